@@ -6,8 +6,8 @@
     db.put("colour", "red")
     db.get("colour")
 
-The names are imported on first use, so that `kvorum.raft` loads without ZeroMQ and a node does not
-load the client library.
+docs/api/stability.md says what is stable. The names are imported on first use, so that
+`kvorum.raft` loads without ZeroMQ and a node does not load the client library.
 """
 
 from importlib import import_module
@@ -15,32 +15,24 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from .client import (
-        Admin,
-        AsyncAdmin,
-        AsyncClerk,
-        AsyncLease,
-        AsyncPipeline,
-        AsyncTransaction,
-        AsyncWatch,
+    from .client.admin import Admin
+    from .client.async_admin import AsyncAdmin
+    from .client.async_clerk import AsyncClerk, AsyncPipeline
+    from .client.async_txn import AsyncTransaction
+    from .client.clerk import Clerk, Pipeline
+    from .client.errors import (
         BatchFailed,
-        Clerk,
         ClerkClosed,
-        Codec,
         Compacted,
         Conflict,
-        Credentials,
         CrossShard,
         DecodeError,
         DiskFull,
         ErrorCode,
-        Event,
         FutureRevision,
         InvalidRequest,
-        Item,
         KeyNotFound,
         KvorumError,
-        Lease,
         LeaseExpired,
         MembershipRejected,
         NoSuchSpace,
@@ -48,22 +40,16 @@ if TYPE_CHECKING:
         NotApplied,
         OutcomeUnknown,
         Overloaded,
-        PeerInfo,
         PermissionDenied,
-        Pipeline,
         QuotaExceeded,
         RegionBusy,
-        RegionInfo,
         TooLarge,
-        Transaction,
         TransactionClosed,
-        TxnResult,
         Unavailable,
         UsageError,
-        Watch,
         WrongVersion,
-        op,
     )
+    from .client.lease import AsyncLease, Lease
     from .client.recipes.async_cache import AsyncCache
     from .client.recipes.async_election import AsyncElection
     from .client.recipes.async_job import AsyncJob
@@ -82,6 +68,9 @@ if TYPE_CHECKING:
     from .client.recipes.scheduler import Scheduler
     from .client.recipes.tickets import DeadLetter, QueueCounts
     from .client.recipes.worker import Worker
+    from .client.regions import PeerInfo, RegionInfo
+    from .client.txn import Transaction
+    from .client.watch import AsyncWatch, Watch
     from .cluster.embedded.api import open as open  # noqa: A004
     from .cluster.embedded.api import open_async
     from .cluster.embedded.errors import (
@@ -94,6 +83,10 @@ if TYPE_CHECKING:
     )
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
+    from .kv.clerk import op
+    from .kv.clerk.login import Credentials
+    from .kv.clerk.op.results import Event, Item, TxnResult
+    from .kv.clerk.op.values import Codec
     from .platforms import UnsupportedPlatform
 
 try:  # hatch_build.py writes the file

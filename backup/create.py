@@ -19,6 +19,8 @@ from ..client import (
     Unavailable,
     op,
 )
+from ..kv.clerk.op.admin import list_regions, record_backup
+from ..kv.clerk.op.pagination import Paginator
 from ..messages.access import USERS
 from ..messages.codec import INTEGER_MAX
 from .cut import RegionCut, cut_of, retain_unsharded, retaining
@@ -131,7 +133,7 @@ class Backup:
         reads = [op.in_space("", read) for read in reads]
         names: list[bytes] = []
         while True:
-            requests = [*reads, op.regions(after=INTEGER_MAX), *map(cut_of, names)]
+            requests = [*reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
             try:
                 result = clerk.txn(then=requests, timeout=CUT_S if names else None)
             except NoSuchSpace:  # it has just been dropped
@@ -180,13 +182,13 @@ class Backup:
 
     def record(self, clerk: Clerk) -> None:
         """Record in the cluster that this backup has succeeded. This changes no key or revision."""
-        clerk.call(op.record_backup((self.header.created_at_us or 0) // 1000))
+        clerk.call(record_backup((self.header.created_at_us or 0) // 1000))
 
     def _revision_of(self, space: bytes) -> int:
         return self._users_revision if space == USERS else self.header.revision
 
     def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entry]:
-        pages = op.Paginator(revision=self._revision_of(space), consistency="stale")
+        pages = Paginator(revision=self._revision_of(space), consistency="stale")
         while (request := pages.next()) is not None:
             started, revision = time.monotonic(), clerk.revision
             items = pages.take(self._read_page(clerk, space, request))
@@ -217,7 +219,7 @@ class Backup:
             regions.popleft()
 
     def _region_entries(self, space: Clerk, region: RegionCut) -> Iterator[Entry]:
-        pages = op.Paginator(start=region.start, end=region.end, revision=region.revision)
+        pages = Paginator(start=region.start, end=region.end, revision=region.revision)
         pages.pin()
         latest = region.revision
         while (request := pages.next()) is not None:

@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 from ..client import Clerk, NoSuchSpace, Request, op
 from ..client.revisions import fresh_revision
+from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
@@ -68,7 +69,7 @@ class Restore:
         self._clerk = clerk
         self._backup = backup
         self._force = force
-        record = clerk.call(op.backup_record())
+        record = clerk.call(backup_record())
         is_repeated = record.restore_fingerprint == backup.fingerprint and not force
         self._base = record.restore_revision if is_repeated else 0  # 0 until the restore has begun
         self.is_finished = bool(self._base and record.is_restore_finished)
@@ -144,9 +145,9 @@ class Restore:
         current = self._clerk.call(op.page(limit=0)).revision
         revision = max(fresh_revision(header.revision, header.created_at_us), current + 1)
         fingerprint = 0 if self._force else self._backup.fingerprint  # a merge cannot be resumed
-        record = op.record_restore(fingerprint, revision, is_finished=is_finished)
+        record = record_restore(fingerprint, revision, is_finished=is_finished)
         last = self._enable_auth() if is_finished else ()
-        self._clerk.space("").txn(then=[op.raise_revision(revision), record, *last])
+        self._clerk.space("").txn(then=[raise_revision(revision), record, *last])
         return revision
 
     def _enable_auth(self) -> list[Request[Any]]:

@@ -11,6 +11,7 @@ from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
 from ..client.revisions import fresh_revision
+from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
@@ -137,7 +138,7 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
     if info.space not in names:
         raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
     name, created = names[info.space], 0
-    clerk.call(Request(RecordRegionRestore(op.space_name(name), region)))
+    clerk.call(Request(RecordRegionRestore(space_name(name), region)))
 
     def in_region(block: BackupBlock) -> list[Entry]:
         entries = block.items if block.space == name else ()

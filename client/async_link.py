@@ -1,16 +1,22 @@
 """A clerk's link to its cluster, which the pytest fixtures can redirect to a test cluster."""
 
+import asyncio
 import secrets
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 from weakref import WeakSet, WeakValueDictionary, finalize
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.connections import Target
-from .errors import make_error
+from .errors import KvorumError, NotApplied, make_error
 from .lease import AsyncLeaseKeeper
+from .steps import Sleep, Steps
+
+S = TypeVar("S")
+T = TypeVar("T")
 
 Opener = Callable[[], tuple[Target, Callable[[], None]]]
 """Attaches to an embedded node. It returns the target, and a function that detaches."""
@@ -116,3 +122,41 @@ class AsyncLinked:
     @property
     def _space(self) -> bytes:
         return self._link.space if self._chosen_space is None else self._chosen_space
+
+
+async def perform(client: AsyncLinked, steps: Steps[T]) -> T:
+    """Perform an operation's steps with a clerk or its `admin`, and return the result."""
+    return await drive(steps, partial(_take_step, client._transport))  # noqa: SLF001
+
+
+async def drive(steps: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:
+    """Run a generator, passing it the result or the error of `take` for each of its steps."""
+    try:
+        step = next(steps)
+        while True:
+            try:
+                outcome = await take(step)
+            except KvorumError as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(outcome)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+async def _take_step(transport: AsyncTransport, step: Any) -> object:  # noqa: ANN401 - any step
+    if step is None:
+        return transport
+    if isinstance(step, Sleep):
+        await asyncio.sleep(step.seconds)
+        return None
+    if not isinstance(step, list):
+        return await transport.call(step)
+    results = []
+    for call in [transport.start(request) for request in step]:
+        try:
+            results.append(await transport.wait(call))
+        except NotApplied as error:
+            results.append(error)
+    return results

@@ -4,11 +4,14 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncTransport
 from ..kv.clerk import op
-from ..kv.clerk.op import UNSET, Codec, Duration, Text, V
+from ..kv.clerk.op import Duration, Text
+from ..kv.clerk.op.requests import bind
+from ..kv.clerk.op.values import UNSET, Codec, V, decode_value, encode_key, space_name
 from ..kv.clerk.outcomes import rejected
 from ..kv.clerk.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
+from .async_link import drive
 from .errors import (
     Compacted,
     Conflict,
@@ -48,7 +51,7 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
         Raises:
             ValueError: The name is longer than 64 bytes.
         """
-        space = op.space_name(name) if name else b""
+        space = space_name(name) if name else b""
         return AsyncTransaction(self._transport, self._buffer, space, self._codec)
 
     @overload
@@ -67,11 +70,11 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
             NotANumber: This transaction has incremented the key, but its value is not a 64-bit
                 integer or the result would overflow.
         """
-        encoded = op.encode_key(key)
+        encoded = encode_key(key)
         value = await self._run(self._buffer.get(encoded, self._space))
         if value is None:
             return self._codec.empty if default is UNSET else default
-        return op.decode_value(self._codec, encoded, value)
+        return decode_value(self._codec, encoded, value)
 
     async def scan(
         self, prefix: Text | None = None, *, start: Text = b"", end: Text = b""
@@ -87,7 +90,7 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
             ValueError: Both a prefix and `start` or `end` were given.
         """
         pairs = await self._run(self._buffer.scan(prefix, start, end, self._space))
-        return [(key, op.decode_value(self._codec, key, value)) for key, value in pairs]
+        return [(key, decode_value(self._codec, key, value)) for key, value in pairs]
 
     def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
         """Set a key's value. The key expires after `ttl` (seconds or a timedelta), if given."""
@@ -175,7 +178,7 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
 
     def _write(self, request: op.Request[Any]) -> None:
         self._check_open()
-        command: Any = op.bind(request, b"", self._codec).command
+        command: Any = bind(request, b"", self._codec).command
         self._buffer.write(command, self._space)
 
     async def _run(self, steps: Steps[T]) -> T:
@@ -184,12 +187,7 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
 
     async def _drive(self, steps: Steps[T]) -> T:
         try:
-            request = next(steps)
-            while True:
-                request = steps.send(await self._transport.call(request))
-        except StopIteration as end:
-            result: T = end.value
-            return result
+            return await drive(steps, self._transport.call)
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
 

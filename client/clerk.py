@@ -9,15 +9,26 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
-from functools import partial
 from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall, Transport
 from ..kv.clerk import op
 from ..kv.clerk.login import Credentials
-from ..kv.clerk.op import UNSET, Codec, Consistency, Duration, Item, Request, Text, V
-from ..kv.clerk.txn import TxnBuffer, confirmations
+from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
+from ..kv.clerk.op.pagination import Paginator
+from ..kv.clerk.op.requests import bind, check_request, list_leases
+from ..kv.clerk.op.values import (
+    UNSET,
+    Codec,
+    V,
+    consistency_code,
+    decode_value,
+    encode_key,
+    space_name,
+    to_seconds,
+)
+from ..kv.clerk.txn import ATTEMPTS_MAX, TxnBuffer
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import is_read_only
 from ..kv.commands.command import Name
@@ -26,12 +37,11 @@ from ..kv.commands.leases import PAGE_LEASES
 from ..kv.commands.put import Put
 from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
-from ..kv.commands.validate import LIST_LENGTH_MAX
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from ..messages.regions import Sharding
 from . import hints
-from .admin import POLL_S, Admin
+from .admin import Admin
 from .codecs import resolve_codec
 from .errors import (
     BatchFailed,
@@ -39,19 +49,17 @@ from .errors import (
     Conflict,
     DecodeError,
     KvorumError,
-    OutcomeUnknown,
-    TooLarge,
-    check_one_shard,
 )
+from .get_many import GetMany
 from .lease import Lease
-from .link import Link, Linked, default_links
+from .link import Link, Linked, default_links, drive, perform
 from .recipes.cache import Cache
 from .recipes.election import Election
 from .recipes.lock import Lock, Semaphore
 from .recipes.queue import Queue
 from .recipes.scheduler import Scheduler
 from .recipes.tickets import Backoff, default_backoff
-from .spaces import check_same_options
+from .spaces import create_space, drop_space
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
 from .watch import Watch
@@ -60,8 +68,6 @@ T = TypeVar("T")
 
 IN_FLIGHT_MAX = 16_384
 """The maximum number of unfinished requests in one batch or pipeline."""
-
-TRANSACT_ATTEMPTS = 32
 
 TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
@@ -167,7 +173,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
     ) -> None:
         self._codec: Codec[V] = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
-        seconds = math.inf if timeout is None else op.to_seconds(timeout, "timeout")
+        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         if not seconds > 0:
             raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")
         super().__init__(Link(target, seconds, has_login=login is not None))
@@ -248,12 +254,12 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             renewal = self.txn(then=[op.expire(key, ttl), op.get(key, default)], timeout=timeout)
             return renewal.results[-1]
         # The hot path: it builds the request directly, which saves a third of the client's time.
-        command = Get(op.encode_key(key), revision, 0, Name(self._space) or None)
-        level = op.consistency_code(consistency)
+        command = Get(encode_key(key), revision, 0, Name(self._space) or None)
+        level = consistency_code(consistency)
         value: bytes | None = self._transport.call(Request(command, timeout, level))
         if value is None:
             return self._codec.empty if default is UNSET else default
-        return op.decode_value(self._codec, command.key, value)
+        return decode_value(self._codec, command.key, value)
 
     def lookup(
         self,
@@ -342,7 +348,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         if ttl is None and not (lease or keep_lease or must_exist or previous):
             # The hot path skips the deferred encoding of `op.put`, which costs a fifth of its time.
             encode: Callable[[Any], Any] = self._codec.encode
-            command = Put(op.encode_key(key), encode(value), Name(self._space) or None)
+            command = Put(encode_key(key), encode(value), Name(self._space) or None)
             return self._transport.call(Request(command, timeout))
         request: Request[Any] = op.put(
             key,
@@ -580,53 +586,10 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """
         if isinstance(keys, str | bytes):
             raise TypeError("get_many takes a list of keys; use get for a single key")
-        keys = list(keys)
-
-        get = partial(op.get, default=default, consistency=consistency, timeout=timeout)
-        if revision:
-            try:
-                return self._read_all([get(key, revision=revision) for key in keys])
-            finally:
-                ranges = ((self._space, (key, key + b"\0")) for key in map(op.encode_key, keys))
-                check_one_shard(self._transport.router, ranges)
-        if self._has_several_shard_keys(keys):
-            return self._get_across_shards(keys, default, consistency, timeout)
-
-        # The reads usually share a request. If a write came between them, repeat the older ones.
-        results = self._read_all([op.with_revision(get(key)) for key in keys])
-        latest = max((result.revision for result in results), default=0)
-        outdated = [index for index, one in enumerate(results) if one.revision < latest]
-        if self._sharding_of(self._space) and (outdated or self._has_several_shard_keys(keys)):
-            return self._get_across_shards(keys, default, consistency, timeout)
-        repeated = self._read_all([get(keys[index], revision=latest) for index in outdated])
-        values = [result.result for result in results]
-        for index, value in zip(outdated, repeated, strict=True):
-            values[index] = value
-        return values
-
-    def _get_across_shards(
-        self, keys: list[Text], default: object, consistency: Consistency, timeout: float | None
-    ) -> list[Any]:
-        if len(keys) <= LIST_LENGTH_MAX:
-            gets = [op.get(key, default) for key in keys]
-            request = op.txn(then=gets, consistency=consistency, timeout=timeout)
-            with suppress(TooLarge, Compacted):  # a large result needs the space's history
-                result = self._call(request)
-                return result.results
-        encoded: list[bytes] = list(map(op.encode_key, keys))
-        lookups = {key: op.with_revision(op.lookup(key, timeout=timeout)) for key in encoded}
         missing = self._codec.empty if default is UNSET else default
-        for _ in range(TRANSACT_ATTEMPTS):
-            found = dict(zip(lookups, self._read_all(list(lookups.values())), strict=True))
-            items = {
-                (self._space, key): (item, revision) for key, (revision, item) in found.items()
-            }
-            with suppress(Compacted):  # a region has been split or merged
-                checks = self._read_all(confirmations(items, [], timeout))
-                if all(check.succeeded for check in checks):
-                    in_order = (found[key].result for key in encoded)
-                    return [item.value if item else missing for item in in_order]
-        raise Conflict(f"the keys kept changing; read fewer at a time, at most {LIST_LENGTH_MAX:,}")
+        encoded: list[bytes] = list(map(encode_key, keys))
+        read = GetMany(self._transport, self._space, encoded, missing, consistency, timeout)
+        return drive(read.at(revision) if revision else read.latest(), self._read_all)
 
     def _read_all(self, requests: Sequence[Request[Any]]) -> list[Any]:
         try:
@@ -637,10 +600,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
     def _sharding_of(self, space: bytes) -> Sharding | None:
         router = self._transport.router
         return router.shards.sharding_of(space) if router else None
-
-    def _has_several_shard_keys(self, keys: list[Text]) -> bool:
-        sharding = self._sharding_of(self._space)
-        return bool(sharding and len({sharding.shard_key(op.encode_key(key)) for key in keys}) > 1)
 
     def put_many(
         self,
@@ -726,7 +685,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             Compacted: The scan took so long that the revision it reads was compacted.
             ValueError: Both a prefix and `start` or `end` were given.
         """
-        paginator = op.Paginator(
+        paginator = Paginator(
             prefix,
             start=start,
             end=end,
@@ -886,7 +845,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
                 raised even if the function has caught it.
         """
-        for attempt in range(TRANSACT_ATTEMPTS):
+        for attempt in range(ATTEMPTS_MAX):
             buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = Transaction(self._transport, buffer, self._space, self._codec)
             try:
@@ -908,8 +867,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
                 raise buffer.commit_error
             time.sleep(random.uniform(0, TRANSACT_BACKOFF_S * attempt))
         raise Conflict(
-            f"the transaction had a conflict in all {TRANSACT_ATTEMPTS} attempts;"
-            " nothing was written"
+            f"the transaction had a conflict in all {ATTEMPTS_MAX} attempts; nothing was written"
         )
 
     # Watches
@@ -1050,7 +1008,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         ids: list[int] = []
         while True:
             page = self._call(
-                op.leases(ids[-1] if ids else 0, consistency=consistency, timeout=timeout)
+                list_leases(ids[-1] if ids else 0, consistency=consistency, timeout=timeout)
             )
             ids += page
             if len(page) < PAGE_LEASES:
@@ -1224,10 +1182,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             splittable=splittable,
             timeout=timeout,
         )
-        is_created = self._call(request)
-        if not is_created:
-            check_same_options(request, self.spaces(timeout=timeout))
-        return is_created
+        return perform(self, create_space(request))
 
     def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.
@@ -1238,14 +1193,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name is empty or longer than 64 bytes.
         """
-        existed = self._call(op.drop_space(name, timeout=timeout))
-        listing = op.regions(name, timeout=timeout)
-        deadline = time.monotonic() + (self._transport.timeout if timeout is None else timeout)
-        while any(space.is_dropping for space in (self._call(listing)).spaces):
-            if time.monotonic() >= deadline:
-                raise OutcomeUnknown("the space is still being dropped; see `kvorum region list`")
-            time.sleep(POLL_S)
-        return existed
+        return perform(self, drop_space(name, timeout))
 
     def spaces(
         self, *, consistency: Consistency = "linearizable", timeout: float | None = None
@@ -1264,7 +1212,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Raises:
             ValueError: The name is longer than 64 bytes.
         """
-        return self._derive(op.space_name(name) if name else b"", self._codec)
+        return self._derive(space_name(name) if name else b"", self._codec)
 
     @overload
     def with_codec(self, codec: Literal["bytes"]) -> "Clerk[bytes]": ...
@@ -1286,8 +1234,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """Return a client for the same cluster, keyspace and codec, logged in as another user.
 
         The new client opens its own connections and must be closed separately. If `login` is None,
-        the client is anonymous. `login` may also be another client's `credentials`, which avoids
-        hashing the password again.
+        the client is anonymous.
 
         Raises:
             ConfigError: `login` names a key file that is invalid.
@@ -1307,7 +1254,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Example:
             >>> revision, value = db.call(op.with_revision(op.get("key")))
         """
-        op.check_request(request)
+        check_request(request)
         return self._call(request)
 
     def submit(self, request: Request[T]) -> Future[T]:
@@ -1316,8 +1263,8 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         Writes are applied in the order of submission, but a read may overtake an unfinished write.
         The future fails with `Overloaded` if 65,536 writes or reads are already pending.
         """
-        op.check_request(request)
-        return self._transport.submit(op.bind(request, self._space, self._codec))
+        check_request(request)
+        return self._transport.submit(bind(request, self._space, self._codec))
 
     def batch(self, requests: Iterable[Request[Any]]) -> list[Any]:
         """Send many independent requests together, and return their results in order.
@@ -1330,8 +1277,8 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """
         bound = []
         for request in requests:  # so that an invalid argument is found before anything is sent
-            op.check_request(request)
-            bound.append(op.bind(request, self._space, self._codec))
+            check_request(request)
+            bound.append(bind(request, self._space, self._codec))
         results: list[Any] = []
         for offset in range(0, len(bound), IN_FLIGHT_MAX):
             for call in [self._start(one) for one in bound[offset : offset + IN_FLIGHT_MAX]]:
@@ -1387,7 +1334,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         return self._transport.target._replace(space=self._space)
 
     @property
-    def credentials(self) -> Credentials | None:
+    def _credentials(self) -> Credentials | None:
         """The user name, and the password or login key, that this client logs in with.
 
         After the first successful login, a password is replaced by the secret derived from it.
@@ -1428,7 +1375,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         return f"<{type(self).__name__} {url} codec={self._codec.name}{state}>"
 
     def _call(self, request: Request[T]) -> T:
-        return self._transport.call(op.bind(request, self._space, self._codec))
+        return self._transport.call(bind(request, self._space, self._codec))
 
     def _start(self, request: Request[T]) -> PendingCall[T] | KvorumError:
         try:
@@ -1468,12 +1415,12 @@ class Pipeline(hints.AttributeHints, hints.ProcessLocal):
             A handle for the request. Call its `result()` after `wait`, or after leaving the
             pipeline's block.
         """
-        op.check_request(request)
+        check_request(request)
         if len(self._calls) >= IN_FLIGHT_MAX:
             self._wait_for_oldest()
         if request.timeout is None and self._timeout is not None:
             request = request._replace(timeout=self._timeout)
-        call = self._transport.start(op.bind(request, self._space, self._codec))
+        call = self._transport.start(bind(request, self._space, self._codec))
         self._calls.append(call)
         return call
 

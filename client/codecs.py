@@ -7,7 +7,7 @@ from typing import Any
 
 import msgpack
 
-from ..kv.clerk.op import BYTES, Codec
+from ..kv.clerk.op.values import BYTES, Codec
 
 
 def _encode_text(value: str | bytes) -> bytes:

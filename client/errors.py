@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from ..kv.clerk.explain import REVISION_ADVICE, ranges_of, show_crossing, show_key, show_ranges
-from ..kv.clerk.op import DecodeError
+from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.clerk.router import Router
 from ..kv.commands.command import Command
@@ -14,36 +14,8 @@ from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
 from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
 from ..messages.client_codec import request_bytes_max
 from ..messages.codec import INTEGER_MAX
-from ..messages.errors import ErrorCode
+from ..messages.errors import ErrorCode as ErrorCode  # noqa: PLC0414
 from ..messages.history import KeyRange
-
-__all__ = [
-    "BatchFailed",
-    "ClerkClosed",
-    "Compacted",
-    "Conflict",
-    "DecodeError",
-    "DiskFull",
-    "ErrorCode",
-    "FutureRevision",
-    "KeyNotFound",
-    "KvorumError",
-    "LeaseExpired",
-    "MembershipRejected",
-    "NoSuchSpace",
-    "NotANumber",
-    "NotApplied",
-    "OutcomeUnknown",
-    "Overloaded",
-    "PermissionDenied",
-    "QuotaExceeded",
-    "TooLarge",
-    "TransactionClosed",
-    "Unavailable",
-    "UsageError",
-    "WrongVersion",
-    "make_error",
-]
 
 
 class KvorumError(Exception):

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import math
-import os
 import threading
 import time
 from collections.abc import Coroutine, Generator, Sequence
@@ -11,9 +10,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
 from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.forks import Process, current_process
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import Domain, current_domain, daemon
 from ..kv.clerk import op
+from ..kv.clerk.op.values import to_milliseconds
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 
@@ -35,10 +36,8 @@ class Terms(NamedTuple):
     @classmethod
     def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
         """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
-        limit = (
-            math.inf if time_limit is None else op.to_milliseconds(time_limit, "time_limit") / 1000
-        )
-        now, seconds = time.monotonic(), min(op.to_milliseconds(ttl) / 1000, limit)
+        limit = math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
+        now, seconds = time.monotonic(), min(to_milliseconds(ttl) / 1000, limit)
         return cls(seconds, now, now + (limit - seconds))
 
 
@@ -56,7 +55,7 @@ class BaseLease(AttributeHints, ProcessLocal):
     def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
         self.ttl = terms.ttl
-        self._process = os.getpid()
+        self._process = current_process()
         self._is_invalidated = False
         self._is_revoking = False  # stays set if the request fails, so that it can be retried
         self._was_reported_lost = False
@@ -92,11 +91,11 @@ class BaseLease(AttributeHints, ProcessLocal):
 
     @property
     def _is_held(self) -> bool:
-        return not self._is_invalidated and self._process == os.getpid()
+        return not self._is_invalidated and self._process.is_current
 
     @property
     def _is_revocable(self) -> bool:
-        return self._is_held or (self._is_revoking and self._process == os.getpid())
+        return self._is_held or (self._is_revoking and self._process.is_current)
 
     @property
     def _is_valid(self) -> bool:
@@ -219,7 +218,7 @@ class Lease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        if self._process == os.getpid():  # a forked child must not wait for its parent's lock
+        if self._process.is_current:  # a forked child must not wait for its parent's lock
             self._keeper.forget(self)
 
     def __enter__(self) -> Self:
@@ -370,7 +369,7 @@ class AsyncLeaseKeeper:
 
     def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport
-        self._renewers: dict[tuple[int, asyncio.AbstractEventLoop], _Renewer] = {}
+        self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _Renewer] = {}
 
     def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLeaseGrant:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
@@ -382,7 +381,7 @@ class AsyncLeaseKeeper:
 
     def hold(self, lease_id: int, terms: Terms) -> AsyncLease:
         """Start renewing a lease that has been granted."""
-        owner = os.getpid(), asyncio.get_running_loop()
+        owner = current_process(), asyncio.get_running_loop()
         # Change a copy, because the event loops of other threads may be doing the same.
         renewers = {key: each for key, each in self._renewers.items() if each.is_running}
         if owner not in renewers:

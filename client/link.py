@@ -2,16 +2,22 @@
 """A clerk's link to its cluster, which the pytest fixtures can redirect to a test cluster."""
 
 import secrets
+import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 from weakref import WeakSet, WeakValueDictionary, finalize
 
 from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import Transport
-from .errors import make_error
+from .errors import KvorumError, NotApplied, make_error
 from .lease import LeaseKeeper
+from .steps import Sleep, Steps
+
+S = TypeVar("S")
+T = TypeVar("T")
 
 Opener = Callable[[], tuple[Target, Callable[[], None]]]
 """Attaches to an embedded node. It returns the target, and a function that detaches."""
@@ -117,3 +123,41 @@ class Linked:
     @property
     def _space(self) -> bytes:
         return self._link.space if self._chosen_space is None else self._chosen_space
+
+
+def perform(client: Linked, steps: Steps[T]) -> T:
+    """Perform an operation's steps with a clerk or its `admin`, and return the result."""
+    return drive(steps, partial(_take_step, client._transport))  # noqa: SLF001
+
+
+def drive(steps: Generator[S, Any, T], take: Callable[[S], object]) -> T:
+    """Run a generator, passing it the result or the error of `take` for each of its steps."""
+    try:
+        step = next(steps)
+        while True:
+            try:
+                outcome = take(step)
+            except KvorumError as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(outcome)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+def _take_step(transport: Transport, step: Any) -> object:  # noqa: ANN401 - any step
+    if step is None:
+        return transport
+    if isinstance(step, Sleep):
+        time.sleep(step.seconds)
+        return None
+    if not isinstance(step, list):
+        return transport.call(step)
+    results = []
+    for call in [transport.start(request) for request in step]:
+        try:
+            results.append(transport.wait(call))
+        except NotApplied as error:
+            results.append(error)
+    return results

@@ -3,7 +3,8 @@
 from asyncio import Future
 from collections.abc import Callable
 
-from ..kv.clerk.op import Request, WatchResponse
+from ..kv.clerk.op import Request
+from ..kv.clerk.op.results import WatchResponse
 from ..kv.clerk.stream import Batch, Stream
 from ..kv.commands.watch import Changes
 from .async_clerk import AsyncClerk
@@ -16,7 +17,7 @@ class RawWatch:
 
     Args:
         clerk: The client to watch with.
-        request: An `op.changes` request with a starting revision.
+        request: A `read_changes` request with a starting revision.
         on_update: Called with the new changes, if any, and the revision and offset after them. It
             runs inside the clerk, so it must neither raise nor close the clerk.
         on_error: Called if the watch fails.

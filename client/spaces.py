@@ -1,12 +1,34 @@
-"""Compares an existing space with a request to create it."""
+"""Creates and drops spaces. The methods of `Clerk` document the arguments and errors."""
 
+import time
 from collections.abc import Iterable
 
-from ..kv.clerk.op import Request, SpaceInfo
+from ..kv.clerk import op
+from ..kv.clerk.op import Request, SpaceInfo, Text
+from ..kv.clerk.op.admin import list_regions
 from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
-from .errors import InvalidRequest
+from .errors import InvalidRequest, OutcomeUnknown
+from .steps import POLL_S, Sleep, Steps, call, current_transport
+
+
+def create_space(request: Request[bool]) -> Steps[bool]:
+    is_created = yield from call(request)
+    if not is_created:
+        check_same_options(request, (yield from call(op.spaces(timeout=request.timeout))))
+    return is_created
+
+
+def drop_space(name: Text, timeout: float | None) -> Steps[bool]:
+    existed = yield from call(op.drop_space(name, timeout=timeout))
+    listing, transport = list_regions(name, timeout=timeout), (yield from current_transport())
+    deadline = time.monotonic() + (transport.timeout if timeout is None else timeout)
+    while any(space.is_dropping for space in (yield from call(listing)).spaces):
+        if time.monotonic() >= deadline:
+            raise OutcomeUnknown("the space is still being dropped; see `kvorum region list`")
+        yield Sleep(POLL_S)
+    return existed
 
 
 def check_same_options(request: Request[bool], spaces: Iterable[SpaceInfo]) -> None:

@@ -24,7 +24,7 @@ from ..config import (
 )
 from ..host.members_file import read_members_file
 from ..kv.clerk.login import Credentials
-from ..kv.clerk.op import space_name
+from ..kv.clerk.op.values import space_name
 from ..net.curve import configured_encryption, encryption_with_key
 from ..net.keys import KeySource
 from .errors import make_error

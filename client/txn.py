@@ -5,7 +5,9 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from ..actors.clerk.threaded import Transport
 from ..kv.clerk import op
-from ..kv.clerk.op import UNSET, Codec, Duration, Text, V
+from ..kv.clerk.op import Duration, Text
+from ..kv.clerk.op.requests import bind
+from ..kv.clerk.op.values import UNSET, Codec, V, decode_value, encode_key, space_name
 from ..kv.clerk.outcomes import rejected
 from ..kv.clerk.txn import Steps, TxnBuffer
 from ..kv.commands.command import Rejected
@@ -20,6 +22,7 @@ from .errors import (
     make_error,
 )
 from .hints import ProcessLocal
+from .link import drive
 
 T = TypeVar("T")
 
@@ -49,7 +52,7 @@ class Transaction(ProcessLocal, Generic[V]):
         Raises:
             ValueError: The name is longer than 64 bytes.
         """
-        space = op.space_name(name) if name else b""
+        space = space_name(name) if name else b""
         return Transaction(self._transport, self._buffer, space, self._codec)
 
     @overload
@@ -68,11 +71,11 @@ class Transaction(ProcessLocal, Generic[V]):
             NotANumber: This transaction has incremented the key, but its value is not a 64-bit
                 integer or the result would overflow.
         """
-        encoded = op.encode_key(key)
+        encoded = encode_key(key)
         value = self._run(self._buffer.get(encoded, self._space))
         if value is None:
             return self._codec.empty if default is UNSET else default
-        return op.decode_value(self._codec, encoded, value)
+        return decode_value(self._codec, encoded, value)
 
     def scan(
         self, prefix: Text | None = None, *, start: Text = b"", end: Text = b""
@@ -88,7 +91,7 @@ class Transaction(ProcessLocal, Generic[V]):
             ValueError: Both a prefix and `start` or `end` were given.
         """
         pairs = self._run(self._buffer.scan(prefix, start, end, self._space))
-        return [(key, op.decode_value(self._codec, key, value)) for key, value in pairs]
+        return [(key, decode_value(self._codec, key, value)) for key, value in pairs]
 
     def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
         """Set a key's value. The key expires after `ttl` (seconds or a timedelta), if given."""
@@ -176,7 +179,7 @@ class Transaction(ProcessLocal, Generic[V]):
 
     def _write(self, request: op.Request[Any]) -> None:
         self._check_open()
-        command: Any = op.bind(request, b"", self._codec).command
+        command: Any = bind(request, b"", self._codec).command
         self._buffer.write(command, self._space)
 
     def _run(self, steps: Steps[T]) -> T:
@@ -185,12 +188,7 @@ class Transaction(ProcessLocal, Generic[V]):
 
     def _drive(self, steps: Steps[T]) -> T:
         try:
-            request = next(steps)
-            while True:
-                request = steps.send(self._transport.call(request))
-        except StopIteration as end:
-            result: T = end.value
-            return result
+            return drive(steps, self._transport.call)
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
 

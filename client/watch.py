@@ -7,7 +7,6 @@ import asyncio
 import inspect
 import logging
 import math
-import os
 import sys
 import threading
 import time
@@ -21,6 +20,7 @@ from queue import Empty
 from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.forks import after_fork, current_process
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import (
     current_domain,
@@ -29,12 +29,14 @@ from ..actors.clerk.threads import (
     park_if_forked,
     start_quietly,
 )
-from ..kv.clerk import op
-from ..kv.clerk.op import BYTES, Codec, Event, V, WatchResponse
+from ..kv.clerk.op.requests import bind
+from ..kv.clerk.op.results import Event, WatchResponse, decode_event
+from ..kv.clerk.op.values import BYTES, Codec, V
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .hints import ProcessLocal
+from .steps import AnyTransport
 
 logger = logging.getLogger("kvorum")
 
@@ -56,10 +58,8 @@ class _Calls:
     The clerk refers to this object and not to the watch, so an abandoned watch can be collected.
     """
 
-    def __init__(
-        self, transport: Transport | AsyncTransport, loop: WatchLoop, space: bytes
-    ) -> None:
-        self.process = os.getpid()
+    def __init__(self, transport: AnyTransport, loop: WatchLoop, space: bytes) -> None:
+        self.process = current_process()
         self.error: BaseException | None = None
         self.is_closed = False
         self._transport = transport
@@ -97,12 +97,12 @@ class _Calls:
     def close(self) -> None:
         """Close the streams, and wake the consumer."""
         self.is_closed = True
-        if self.process == os.getpid():
+        if self.process.is_current:
             self._cancel_all()
             self.wake()
 
     def _send(self, call: WatchCall) -> None:
-        request = op.bind(call.request, self._space, BYTES)
+        request = bind(call.request, self._space, BYTES)
         future: _AnyFuture
         if call.stream is None:
             future = self._transport.submit(request)
@@ -186,7 +186,7 @@ class _TaskCalls(_Calls):
 
     def close_soon(self) -> None:
         """Close the streams from any thread."""
-        if not self.is_closed and self.process == os.getpid():
+        if not self.is_closed and self.process.is_current:
             with suppress(RuntimeError):  # the event loop is closed
                 self.event_loop.call_soon_threadsafe(self.close)
 
@@ -200,7 +200,15 @@ class BaseWatch(ProcessLocal, Generic[V]):
     _calls: _Calls
     _instead = "pass the clerk and the watch's `cursor`, and call `watch` in the other process"
 
-    def __init__(self, loop: WatchLoop, space: bytes, codec: Codec[V], cursor: str | None) -> None:
+    def __init__(
+        self,
+        transport: AnyTransport,
+        loop: WatchLoop,
+        space: bytes,
+        codec: Codec[V],
+        cursor: str | None,
+    ) -> None:
+        self._transport = transport
         self._loop = loop
         if cursor is not None:
             if loop.has_started:
@@ -210,6 +218,7 @@ class BaseWatch(ProcessLocal, Generic[V]):
         self._space = space
         self._codec = codec
         self._is_closed = False
+        self._start()
 
     @property
     def revision(self) -> int:
@@ -255,10 +264,13 @@ class BaseWatch(ProcessLocal, Generic[V]):
         state = " closed" if self._is_closed else ""
         return f"<{type(self).__name__} [{start!r}, {end!r}) revision={self.revision}{state}>"
 
+    def _start(self) -> None:
+        raise NotImplementedError
+
     def _pop_event(self) -> Event[V]:
         event: Event[Any] = self._events.popleft()
         codec: Codec[Any] = self._codec
-        return event if codec is BYTES else op.decode_event(event, codec)
+        return event if codec is BYTES else decode_event(event, codec)
 
     def _pop_events(self) -> list[Event[V]]:
         codec: Codec[Any] = self._codec
@@ -269,7 +281,7 @@ class BaseWatch(ProcessLocal, Generic[V]):
         events = [self._pop_event()]
         with suppress(DecodeError):  # the event stays queued, so the next call raises it
             while self._events:
-                events.append(op.decode_event(self._events[0], codec))
+                events.append(decode_event(self._events[0], codec))
                 self._events.popleft()
         return events
 
@@ -287,23 +299,15 @@ class Watch(BaseWatch[V]):
     """
 
     _calls: _ThreadCalls
+    _transport: Transport
 
-    def __init__(
-        self,
-        transport: Transport,
-        loop: WatchLoop,
-        space: bytes,
-        codec: Codec[V],
-        cursor: str | None = None,
-    ) -> None:
-        super().__init__(loop, space, codec, cursor)
-        self._transport = transport
+    def _start(self) -> None:
         self._checkpoint: list[Position] = []  # where a forked child process resumes the watch
         self._connect()
-        while not loop.has_started:
-            transport.check_may_block()
+        while not self._loop.has_started:
+            self._transport.check_may_block()
             self._calls.advance()
-            if not loop.has_started:
+            if not self._loop.has_started:
                 self._calls.sleep(math.inf)
 
     def poll(self, timeout: float = math.inf) -> Event[V] | None:
@@ -434,7 +438,7 @@ def _after_fork() -> None:
         resume()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+after_fork(_after_fork)
 
 
 class AsyncWatch(BaseWatch[V]):
@@ -446,18 +450,9 @@ class AsyncWatch(BaseWatch[V]):
     """
 
     _calls: _TaskCalls
+    _transport: AsyncTransport
 
-    def __init__(
-        self,
-        transport: AsyncTransport,
-        loop: WatchLoop,
-        space: bytes,
-        codec: Codec[V],
-        cursor: str | None = None,
-    ) -> None:
-        super().__init__(loop, space, codec, cursor)
-        self._transport = transport
-        self._task: asyncio.Task[None] | None = None
+    def _start(self) -> None:
         self._connect()
         self._calls.advance()  # start now, not when the first event is requested
 
@@ -505,9 +500,9 @@ class AsyncWatch(BaseWatch[V]):
             except Exception as error:  # noqa: BLE001 - passed to the application
                 self._report(error, on_error)
 
-        self._task = asyncio.create_task(run(), name=THREAD_NAME)
-        _tasks.add(self._task)
-        self._task.add_done_callback(_tasks.discard)
+        task = asyncio.create_task(run(), name=THREAD_NAME)
+        _tasks.add(task)
+        task.add_done_callback(_tasks.discard)
         return self
 
     async def aclose(self) -> None:

@@ -9,7 +9,17 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from ..client import AsyncClerk, Clerk, Event, Item, NotApplied, OutcomeUnknown, Request, op
+from ..client import (
+    AsyncClerk,
+    Clerk,
+    Event,
+    Item,
+    NotApplied,
+    OutcomeUnknown,
+    Request,
+    key_range,
+    op,
+)
 from .history import Operation, Recorder, Version, Write
 from .testbed import GUEST, SHARDED_SPACE, SHARDS, USER, Testbed
 
@@ -148,7 +158,7 @@ class Client:
             case "get":
                 return op.lookup(call.keys[0], revision=call.at, consistency=consistency)
             case "scan":
-                start, end = op.key_range(call.prefix)
+                start, end = key_range(call.prefix)
                 return op.page(start, end, revision=call.at, consistency=consistency)
             case "txn":
                 when = [

@@ -10,7 +10,7 @@ from typing import Any
 
 import h11
 
-from ..client import OutcomeUnknown, Unavailable, op
+from ..client import OutcomeUnknown, Unavailable, key_range, to_bytes
 from .clients import GROUPS, Client
 from .history import Operation, Version, Write
 from .testbed import ETCD_USER
@@ -113,7 +113,7 @@ async def _next_event(http: h11.Connection, reader: asyncio.StreamReader) -> obj
 
 
 def _encode(text: str | bytes) -> str:
-    return b64encode(op.to_bytes(text)).decode()
+    return b64encode(to_bytes(text)).decode()
 
 
 def _key(key: str) -> Json:
@@ -121,7 +121,7 @@ def _key(key: str) -> Json:
 
 
 def _range(prefix: str | None) -> Json:
-    start, end = op.key_range(prefix)
+    start, end = key_range(prefix)
     return {"key": _encode(start), "range_end": _encode(end)}
 
 

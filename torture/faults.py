@@ -16,7 +16,7 @@ from random import Random
 from typing import BinaryIO, NamedTuple
 
 from ..backup.file import BackupError
-from ..client import KvorumError
+from ..client import KvorumError, set_outage
 from ..cluster.admin.rotation import advance_unchecked, has_key
 from .audit import Audit
 from .bank import restore_backup
@@ -317,8 +317,8 @@ async def _make_leader(testbed: Testbed, name: str) -> None:
 
 async def _set_outage(testbed: Testbed, name: str, *, active: bool) -> None:
     """Announce a loss of data, which the cluster refuses while a quorum depends on that data."""
-    request = partial(testbed.admin.set_outage, testbed.config.node(name).node_id, active=active)
-    await until(request, f"the cluster to be able to spare {name}")
+    request = set_outage(testbed.config.node(name).node_id, active=active)
+    await until(partial(testbed.operator.call, request), f"the cluster to be able to spare {name}")
 
 
 async def _attempt(request: Awaitable[object], detail: str) -> str:

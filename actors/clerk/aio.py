@@ -5,7 +5,6 @@ thread costs more than sending a frame, and a burst wakes it only once. See
 docs/decisions/0006-clerk-io-thread.md.
 """
 
-import os
 import threading
 import time
 import weakref
@@ -16,7 +15,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
@@ -26,7 +26,8 @@ from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
+from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
+from .forks import Process, abandon, after_fork, current_process
 
 TIMER_S_MIN = 0.001
 
@@ -52,7 +53,7 @@ class AsyncTransport:
         self.timeout = timeout
         self.is_closed = False
         self._make_error = make_error
-        self._process = os.getpid()
+        self._process = current_process()
         self._lock = threading.Lock()
         self._runners: dict[AbstractEventLoop, AsyncRunner] = {}
         self._latest: AsyncRunner | None = None
@@ -99,10 +100,10 @@ class AsyncTransport:
 
     def reset_if_forked(self) -> None:
         """In a forked child, forget the parent's connections without closing them."""
-        if self._process != os.getpid():
+        if not self._process.is_current:
             abandon(self._runners.copy())
             self._runners.clear()
-            self._process, self._lock = os.getpid(), threading.Lock()
+            self._process, self._lock = current_process(), threading.Lock()
 
     def _attach(self, request: AnyRequest) -> "AsyncRunner":
         if self.is_closed:
@@ -132,7 +133,7 @@ def _after_fork() -> None:
         transport.reset_if_forked()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+after_fork(_after_fork)
 
 
 class AsyncRunner:
@@ -141,7 +142,7 @@ class AsyncRunner:
     def __init__(
         self, loop: AbstractEventLoop, target: Target, timeout: float, make_error: ErrorFactory
     ) -> None:
-        self.process = os.getpid()
+        self.process = current_process()
         self.connections = Connections(target, self._watch, self._unwatch)
         self.router = self.connections.router
         self.loop = loop
@@ -204,7 +205,7 @@ class AsyncRunner:
 
     def close(self) -> None:
         """Fail all pending calls and close the connections. Does nothing in a forked child."""
-        if self._is_closed or self.process != os.getpid():
+        if self._is_closed or not self.process.is_current:
             return
         if self.loop.is_running() and not _is_current(self.loop):
             self.loop.call_soon_threadsafe(self.close)
@@ -315,11 +316,11 @@ class Batcher:
             self._set_timer(min(self._due.values()))
 
 
-_batchers = weakref.WeakValueDictionary[tuple[int, AbstractEventLoop], Batcher]()
+_batchers = weakref.WeakValueDictionary[tuple[Process, AbstractEventLoop], Batcher]()
 
 
 def _batcher_for(loop: AbstractEventLoop) -> Batcher:
-    key = os.getpid(), loop
+    key = current_process(), loop
     batcher = _batchers.get(key)
     if batcher is None:
         batcher = _batchers[key] = Batcher(loop)
@@ -338,7 +339,7 @@ def _close_when_idle(runners: dict[AbstractEventLoop, AsyncRunner]) -> None:
     A running event loop may be using the connections, so that loop is asked to close them.
     """
     for loop, runner in runners.items():
-        if loop.is_running() and runner.process == os.getpid():
+        if loop.is_running() and runner.process.is_current:
             loop.call_soon_threadsafe(runner.close)
         else:
             runner.close()

@@ -6,7 +6,6 @@ that arrived meanwhile (`recheck`).
 """
 
 import logging
-import os
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -22,7 +21,8 @@ from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials, Forwarding
-from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.clerk.router import Router
 from ...kv.clerk.session import Observer
@@ -55,6 +55,7 @@ from ...net.sockets import (
     send_frame,
     tcp_dealer,
 )
+from .forks import PerProcess
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
 logger = logging.getLogger("kvorum")
@@ -247,15 +248,14 @@ class Connections:
             observer=_LoggingObserver(),
             nodes_min=target.nodes_min,
         )
-        self.bad_replies = 0
         self.follows_rotation = False  # whether a connection may have to change its key
         self._encryption = target.encryption
         self._credentials = target.credentials
         self._forwarder = target.forwarding.operator if target.forwarding else None
         self._check_keys_at = 0.0
         self._wake_at = NEVER
-        self._shared_context = _acquire_context()
-        self._context = self._shared_context.context
+        self._shared_context = _shared_context.get()
+        self._context = self._shared_context.acquire()
         # Dropped at the first successful connection.
         self._probe = ConnectionProbe(self._context, self._encryption) if diagnose else None
         self._watch, self._unwatch = watch, unwatch
@@ -398,7 +398,7 @@ class Connections:
         for endpoint in list(self._by_endpoint):
             self.disconnect(endpoint)
         self._outgoing.clear()
-        _release_context(self._shared_context)
+        self._shared_context.release()
         return self.router.close()
 
     def _maintain(self, now: float) -> None:
@@ -535,7 +535,6 @@ class Connections:
         except zmq.Again:
             pass
         except CodecError:
-            self.bad_replies += 1
             self._on_misunderstanding(connection, now)
         else:
             connection.received_at = now
@@ -632,45 +631,22 @@ class _SharedContext:
     """The ZeroMQ context, and its I/O thread, that all clients in a process share."""
 
     def __init__(self) -> None:
-        self.context = context_for_many_sockets()
-        self.users = 0
+        self._context: Context | None = None
+        self._users = 0
+        self._lock = threading.RLock()  # reentrant, because garbage collection may close a client
+
+    def acquire(self) -> Context:
+        with self._lock:
+            context = self._context = self._context or context_for_many_sockets()
+            self._users += 1
+            return context
+
+    def release(self) -> None:
+        with self._lock:
+            self._users -= 1
+            if self._users == 0 and (context := self._context):
+                self._context = None
+                context.term()
 
 
-_current_context: _SharedContext | None = None
-_context_lock = threading.RLock()  # reentrant, because garbage collection may close a client
-
-_inherited: list[object] = []
-
-
-def _acquire_context() -> _SharedContext:
-    global _current_context  # noqa: PLW0603
-    with _context_lock:
-        shared = _current_context = _current_context or _SharedContext()
-        shared.users += 1
-        return shared
-
-
-def _release_context(shared: _SharedContext) -> None:
-    global _current_context  # noqa: PLW0603
-    with _context_lock:
-        shared.users -= 1
-        if shared.users == 0:
-            _current_context = None
-            shared.context.term()
-
-
-def abandon(inherited: object) -> None:
-    """Keep an object that was inherited through `fork` from being garbage-collected.
-
-    The object's finalizer would otherwise close sockets that belong to the parent process.
-    """
-    _inherited.append(inherited)
-
-
-def _after_fork() -> None:
-    global _current_context, _context_lock
-    abandon(_current_context)
-    _current_context, _context_lock = None, threading.RLock()
-
-
-os.register_at_fork(after_in_child=_after_fork)
+_shared_context = PerProcess(_SharedContext)

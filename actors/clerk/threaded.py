@@ -22,7 +22,8 @@ from queue import Empty
 from typing import Any, Generic, Protocol, TypeVar
 
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.op import Request, to_seconds
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import Completion, Failed, Ok
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
@@ -33,7 +34,8 @@ from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from .connections import AnyRequest, Connections, ErrorFactory, Target, abandon, check_public_key
+from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
+from .forks import PerProcess, abandon
 from .threads import Domain, current_domain, daemon, new_poll, new_wakeups, park_if_forked
 
 CLOSE_S = 5.0
@@ -43,19 +45,11 @@ NO_THREAD = 0
 
 T = TypeVar("T")
 
-_lock = threading.Lock()
+_lock = PerProcess(threading.Lock)
 """Held briefly while creating a Runner, or while creating the lock that a PendingCall waits on.
 
 Its holder must not switch greenlets, because it may be a native lock.
 """
-
-
-def _after_fork() -> None:
-    global _lock  # noqa: PLW0603
-    _lock = threading.Lock()
-
-
-os.register_at_fork(after_in_child=_after_fork)
 
 
 class _Call(Protocol):
@@ -83,7 +77,7 @@ class PendingCall(Generic[T]):
     def result(self) -> T:
         """Wait for the call, and return its result or raise its error."""
         if self._outcome is None:
-            with _lock:
+            with _lock.get():
                 if self._ready is None:
                     ready = threading.Lock()
                     ready.acquire()
@@ -194,7 +188,7 @@ class Transport:
 
     def close(self) -> None:
         """Fail all pending calls, and close the connections."""
-        with _lock:
+        with _lock.get():
             self.is_closed = True
         for runner in list(self._runners.values()):
             runner.close()
@@ -217,13 +211,13 @@ class Transport:
         command = request.command if isinstance(request, Request) else None
         if not self.is_closed:
             check_public_key(self.target, self._make_error)
-        with _lock:
+        with _lock.get():
             if self.is_closed:
                 raise self._make_error(Failed(ErrorCode.CLOSED), command, SizeLimits(), "")
             if runner := self._runners.get(domain):
                 self._runner = runner
                 return runner
-            if self._runner is not None and self._runner.process != os.getpid():
+            if self._runner is not None and not self._runner.process.is_current:
                 abandon(self._runners)
                 self._runners = {}
             try:
@@ -314,7 +308,7 @@ class Runner:
         if not future.cancelled():
             return
         future.set_running_or_notify_cancel()
-        if not self._is_closing and self.process == os.getpid():
+        if not self._is_closing and self.process.is_current:
             self._enqueue(future, self.router.cancel, (read,))
             self.ensure_running()
 
@@ -345,7 +339,7 @@ class Runner:
 
     def close(self) -> None:
         """Fail all pending requests and stop the I/O thread. Does nothing in a forked child."""
-        if self._is_closing or self.process != os.getpid():
+        if self._is_closing or not self.process.is_current:
             return
         self._is_closing = True
         self._background_wakeups.put(None)

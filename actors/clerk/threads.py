@@ -7,7 +7,6 @@ the *domain* that created them: a process, or under gevent one of its native thr
 import _thread
 import atexit
 import gc
-import os
 import queue
 import select
 import sys
@@ -19,17 +18,19 @@ from importlib import import_module
 from types import BuiltinFunctionType
 from typing import Any
 
-Domain = tuple[int, int]
-"""A process ID, and under gevent a native thread ID."""
+from .forks import Process, after_fork, current_process
+
+Domain = tuple[Process, int]
+"""A process, and under gevent a native thread ID."""
 
 FREEZE_S = 1.0
 """How long the exit waits for a thread from before a patch to stop."""
 
 _native_threads = set[int]()
-_started_in = ContextVar("kvorum_process", default=0)
+_started_in = ContextVar[Process | None]("kvorum_process", default=None)
 
-os.register_at_fork(after_in_child=_native_threads.clear)
-os.register_at_fork(after_in_child=lambda: _started_in.set(0))
+after_fork(_native_threads.clear)
+after_fork(lambda: _started_in.set(None))
 
 
 def is_green() -> bool:
@@ -40,14 +41,14 @@ def is_green() -> bool:
 def current_domain() -> Domain:
     """Return the caller's domain, after `park_if_forked`."""
     if type(threading.get_ident) is BuiltinFunctionType:
-        return os.getpid(), 0
+        return current_process(), 0
     park_if_forked()
-    return os.getpid(), threading.get_native_id()
+    return current_process(), threading.get_native_id()
 
 
 def park_if_forked() -> None:
     """Never return to a greenlet that has survived a fork, and would repeat its parent's work."""
-    if _started_in.get() not in (0, os.getpid()):
+    if (process := _started_in.get()) and not process.is_current:
         threading.Event().wait()
 
 
@@ -69,7 +70,7 @@ def daemon(function: Callable[[], object], name: str) -> threading.Thread:
             else:
                 park_if_forked()  # `threading` has forgotten this thread, so it cannot end
 
-    process, is_native = os.getpid(), not is_green()
+    process, is_native = current_process(), not is_green()
     return threading.Thread(target=run, name=name, daemon=True)
 
 

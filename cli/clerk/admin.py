@@ -8,6 +8,8 @@ import click
 from ...client import Consistency, SpaceInfo, leadership, op
 from ...client.spaces import check_same_options
 from ...client.status import status_fields
+from ...kv.clerk.op.admin import compact as compact_request
+from ...kv.clerk.op.admin import list_regions, transfer_leadership
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
 from ..commands import Command, Group
@@ -190,11 +192,11 @@ def print_status(session: CliSession, endpoints: list[str] | None = None) -> Non
 def compact(session: CliSession, revision: int) -> None:
     """Discard the history before a revision."""
     space = session.clerk.target.space
-    sharded = session.clerk.call(op.regions(space)).spaces if space else ()
+    sharded = session.clerk.call(list_regions(space)).spaces if space else ()
     if any(each.sharding.splittable for each in sharded):
         session.clerk.admin.compact(revision)  # explains why the space cannot be compacted
     else:
-        write(session, op.compact(revision), {})
+        write(session, compact_request(revision), {})
 
 
 @click.command(cls=Command, examples=["clerk move-leader 2"], exit_codes=WRITE_EXIT_CODES)
@@ -205,4 +207,4 @@ def move_leader(session: CliSession, node: int) -> None:
 
     Without ID, the most up-to-date voter becomes the leader.
     """
-    write(session, op.transfer_leadership(node), {"node": node})
+    write(session, transfer_leadership(node), {"node": node})

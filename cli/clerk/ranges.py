@@ -6,6 +6,7 @@ from typing import Any, NamedTuple, TypeVar
 import click
 
 from ...client import Clerk, Consistency, Item, Request, SortOrder, op
+from ...kv.clerk.op.values import encode_key, key_range
 from .session import BYTES
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -120,11 +121,11 @@ def select_range(key: bytes, end: bytes | None, *, prefix: bool, from_key: bool)
     if bool(end) + prefix + from_key > 1:
         raise ValueError("pass at most one of END, --prefix and --from-key")
     if prefix:
-        return op.key_range(key)
+        return key_range(key)
     if from_key:
         return key, b""
     # Empty arguments may be unset shell variables, so they must not widen the range.
-    return (op.encode_key(key), end) if end else None
+    return (encode_key(key), end) if end else None
 
 
 class Query(NamedTuple):

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from ...client import Consistency, Item, Request, TxnResult, op
+from ...kv.clerk.op.values import encode_key, key_range
 from ..commands import Command
 from ..output import ExitCode
 from .output import (
@@ -59,7 +60,7 @@ def get(
     is stored, without a trailing newline.
     """
     bounds = select_range(key, end, prefix=prefix, from_key=from_key)
-    query = Query(*(bounds or (op.encode_key(key), key + b"\0")), **options)
+    query = Query(*(bounds or (encode_key(key), key + b"\0")), **options)
 
     def render(value: bytes | None, revision: int) -> Result:
         fields = json_field("key", key) | json_field("value", value) | {"revision": revision}
@@ -96,7 +97,7 @@ def scan(
     **options: Any,  # noqa: ANN401 - the fields of Query
 ) -> None:
     """Print all keys, or those with a prefix or in a range."""
-    _print_range(session, Query(*op.key_range(prefix, start, end), **options))
+    _print_range(session, Query(*key_range(prefix, start, end), **options))
 
 
 @click.command(cls=Command, examples=["clerk count users/"])
@@ -111,7 +112,7 @@ def count(
     **options: Any,  # noqa: ANN401 - the fields of Query
 ) -> None:
     """Count all keys, or those with a prefix or in a range."""
-    _print_count(session, Query(*op.key_range(prefix, start, end), **options))
+    _print_count(session, Query(*key_range(prefix, start, end), **options))
 
 
 @click.command(cls=Command, examples=["clerk ttl session/42"], exit_codes=MISSING_KEY)

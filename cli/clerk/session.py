@@ -23,6 +23,7 @@ from ...client import (
 )
 from ...client.target import TIMEOUT_S
 from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
+from ...kv.clerk.op.admin import list_regions
 from ..commands import CommandError
 from ..files import FILE
 from ..options import ConnectionOptions, connection_options
@@ -108,7 +109,7 @@ class CliSession(NamedTuple):
 
 def is_sharded(clerk: Clerk, space: bytes) -> bool:
     """Return whether a space exists and is sharded."""
-    return bool(space and clerk.call(op.regions(space)).spaces)
+    return bool(space and clerk.call(list_regions(space)).spaces)
 
 
 def _parse_duration(text: str | float) -> float:

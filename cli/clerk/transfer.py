@@ -17,6 +17,7 @@ from typing import Any, BinaryIO, NamedTuple
 import click
 
 from ...client import Clerk, Consistency, Item, KvorumError, Request, op
+from ...kv.clerk.op.values import key_range
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
@@ -74,7 +75,7 @@ def export_keys(
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
-    clerk, query = session.clerk, Query(*op.key_range(prefix, start, end), **options)
+    clerk, query = session.clerk, Query(*key_range(prefix, start, end), **options)
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
     if looks_like_file and not query.count_keys(clerk).result:
         raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")

@@ -9,7 +9,9 @@ from collections.abc import Iterator
 
 import click
 
-from ...client import Clerk, CrossShard, Event, Watch, op
+from ...client import Clerk, CrossShard, Event, Watch
+from ...kv.clerk.op.requests import read_changes
+from ...kv.clerk.op.values import encode_key
 from ..commands import Command, CommandError
 from ..output import ExitCode
 from .output import encode_json, json_field, write_line, write_row
@@ -83,7 +85,7 @@ def watch(  # noqa: PLR0913
     start, end = b"", end or b""
     if key is not None:
         bounds = select_range(key, end, prefix=prefix, from_key=from_key)
-        start, end = bounds or (op.encode_key(key), key + b"\0")
+        start, end = bounds or (encode_key(key), key + b"\0")
     after = _starting_revision(session.clerk, start, end, after, cursor)
     with session.clerk.watch(
         start=start,
@@ -124,7 +126,7 @@ def _starting_revision(
         raise ValueError("pass either a revision or --cursor, not both")
     try:
         # Fail at once if the cluster is unreachable. The watch itself would retry forever.
-        current = clerk.call(op.changes(start, end)).revision
+        current = clerk.call(read_changes(start, end)).revision
     except CrossShard:
         if after is None:
             return None

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from ...client import Item, Request, TxnResult, op
+from ...kv.clerk.op.values import UNSET, encode_key, key_range
 from ...messages.client import VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..output import ExitCode
@@ -69,7 +70,7 @@ def put(
     """
     if keep_value and value is not None:
         raise ValueError("pass either VALUE or --ignore-value, not both")
-    content = op.UNSET if keep_value else _read_value(session, value)
+    content = UNSET if keep_value else _read_value(session, value)
     request = op.put(
         key, content, ttl=ttl, lease=lease, keep_value=keep_value, keep_lease=keep_lease
     )
@@ -106,7 +107,7 @@ def delete(
 
     bounds = select_range(key, end, prefix=prefix, from_key=from_key)
     if bounds or previous:
-        _delete_range(session, bounds or (op.encode_key(key), key + b"\0"), previous=previous)
+        _delete_range(session, bounds or (encode_key(key), key + b"\0"), previous=previous)
     else:
         session.execute(op.delete(key), render)
 
@@ -125,7 +126,7 @@ def delete_range(
     """Delete the keys with a prefix or in a range."""
     if prefix is None and not (start or end):
         raise ValueError("pass PREFIX, --start or --end; to delete all keys, pass '' as PREFIX")
-    _delete_range(session, op.key_range(prefix, start, end), previous=previous)
+    _delete_range(session, key_range(prefix, start, end), previous=previous)
 
 
 @click.command(

@@ -10,12 +10,12 @@ from typing import Any
 
 import click
 
-from ...client import Access, Admin, Target
+from ...client import Access, Admin
 from ...client.auth import ACCESS_BITS
 from ...client.clerk import Clerk
 from ...cluster.local.handle import Selector
 from ...config import ConfigError
-from ...kv.clerk.op import key_range
+from ...kv.clerk.op.values import key_range
 from ...messages.access import ADMIN, Permission
 from ...platforms import sync, sync_directory
 from ..commands import Group
@@ -80,7 +80,7 @@ def add_user(admin: Admin, name: str, roles: tuple[str, ...], key: Path | None) 
     if key and password:
         raise ConfigError("pass either a password or --key, not both")
     if key:
-        _write_key(key, name, partial(admin.add_user, name, roles=roles), admin.target)
+        _write_key(key, name, partial(admin.add_user, name, roles=roles), admin)
     else:
         admin.add_user(name, password or read_new_password(name), roles=roles)
     report(f"added user {name}", stderr=key == STANDARD_STREAM)
@@ -148,7 +148,7 @@ def add_key(admin: Admin, name: str, file: Path) -> None:
 
     Existing keys stay valid until they are revoked, so keys can be rotated without downtime.
     """
-    _write_key(file, name, partial(admin.add_key, name), admin.target)
+    _write_key(file, name, partial(admin.add_key, name), admin)
     report(f"added a key for {name}", stderr=file == STANDARD_STREAM)
 
 
@@ -273,11 +273,12 @@ def status(admin: Admin) -> None:
     report(f"authentication is {'enabled' if enabled else 'disabled'}", enabled=enabled)
 
 
-def _write_key(path: Path, name: str, register: Callable[[], bytes], target: Target) -> None:
+def _write_key(path: Path, name: str, register: Callable[[], bytes], admin: Admin) -> None:
     """Create a login key for user `name`, and save it to a new file at `path`.
 
     `register` adds the key to the cluster and returns it.
     """
+    target = admin._transport.target  # noqa: SLF001
     public_key = target.encryption.key_for_clients(target.endpoints)
     # Create the file first, so that a secret is never registered and then lost.
     with _new_private_file(path) as write:

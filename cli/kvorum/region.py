@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import click
 
 from ...client import Clerk, Target
-from ...client.async_admin import REGION_TIMEOUT_S
+from ...client.region_admin import REGION_TIMEOUT_S
 from ...client.regions import PeerInfo, RegionInfo, survivors
 from ...cluster.local.handle import OperationError, Selector
 from ...cluster.recovery.region import (

@@ -10,10 +10,10 @@ from typing import Any, Literal, Protocol, TypeVar
 
 from ...actors.clerk.connections import Target
 from ...kv.clerk import op
-from ...kv.clerk.op import Codec, Request, Text, V
+from ...kv.clerk.op import Request, Text
+from ...kv.clerk.op.values import Codec, V, to_bytes, to_milliseconds
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
-from ..async_admin import AsyncAdmin
 from ..async_link import AsyncLink, AsyncLinked
 from ..errors import Compacted, KvorumError, UsageError
 from ..hints import ProcessLocal
@@ -35,8 +35,6 @@ class AsyncClerkLike(Protocol[V]):
 
     _link: AsyncLink
 
-    @property
-    def admin(self) -> AsyncAdmin: ...
     @property
     def codec(self) -> Codec[V]: ...
     @property
@@ -142,7 +140,7 @@ def key_prefix(name: Text, kind: bytes) -> bytes:
     Raises:
         ValueError: The name contains `//` or ends with `/`.
     """
-    encoded = op.to_bytes(name)
+    encoded = to_bytes(name)
     if b"//" in encoded + b"/":
         raise ValueError(f"a name must not contain // or end with /: {name!r}")
     return b"%s//%s/" % (encoded, kind)
@@ -164,11 +162,11 @@ def check_limits(
     ttl: op.Duration, max_attempts: int | None, time_limit: op.Duration | None
 ) -> None:
     """Check the options that queued and scheduled jobs share."""
-    op.to_milliseconds(ttl)
+    to_milliseconds(ttl)
     if max_attempts is not None:
         check_count(max_attempts, "max_attempts")
     if time_limit is not None:
-        op.to_milliseconds(time_limit, "time_limit")
+        to_milliseconds(time_limit, "time_limit")
 
 
 def describe_error(error: BaseException | str) -> str:
@@ -228,23 +226,3 @@ async def abandon(lease: AsyncLease) -> None:
     """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
     with suppress(KvorumError):
         await lease.revoke()
-
-
-class AsyncClaim(AsyncLeaseHolder):
-    """The base class of scheduled runs, which end in a transaction.
-
-    In a sharded space, that transaction only deletes the key, and the lease is revoked afterwards.
-    It would otherwise span regions, and lock keys that all other workers read.
-    """
-
-    def __init__(self, clerk: AsyncClerkLike[Any], key: bytes, lease: AsyncLease) -> None:
-        super().__init__(clerk, key, lease)
-        self._is_sharded = is_sharded(clerk)
-
-    def _end(self) -> Request[bool]:
-        return op.delete(self._key) if self._is_sharded else op.revoke(self.lease)
-
-    async def _on_ended(self) -> None:
-        if self._is_sharded:
-            await abandon(self.lease)
-        self.lease.forget()

@@ -3,17 +3,15 @@
 import asyncio
 import logging
 import math
-import os
-import threading
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from typing import Any, Self
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Event, Text, V
-from ...kv.clerk.watch import Position, encode_cursor
-from ...kv.commands.scan import PINNED, Scan
-from ...kv.commands.watch import NOW, Changes
+from ...actors.clerk.forks import current_process
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import V, decode_value, to_bytes
+from ...kv.clerk.watch import encode_cursor
+from ..async_link import drive
 from ..errors import (
     ClerkClosed,
     Compacted,
@@ -27,12 +25,9 @@ from ..hints import ProcessLocal
 from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, check_clerk
 from .background import AsyncGroup
-from .snapshot import Snapshot
+from .snapshot import Contents
 
 logger = logging.getLogger("kvorum")
-
-LOAD_ATTEMPTS = 10
-"""How often a load starts over because the revision that it reads has been compacted."""
 
 RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
@@ -42,55 +37,31 @@ class _Mirror:
     """Keeps a snapshot up to date, in one process and from one cluster."""
 
     def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
-        self.snapshot = self._empty = Snapshot([(*op.key_range(prefix), 0)], {})
+        self.contents = Contents(prefix)
         self.stop_reason = ""
         self._clerk = clerk
         self._prefix = prefix
-        self._publishing = threading.Lock()
         self._watch: AsyncWatch | None = None
-        self._process = os.getpid()
+        self._process = current_process()
         self._link = clerk._link  # noqa: SLF001
         self._generation = self._link.generation
 
     @property
     def is_outdated(self) -> bool:
         """Whether the process has forked, or a pytest fixture has redirected the clerk."""
-        return self._process != os.getpid() or self._generation != self._link.generation
+        return not self._process.is_current or self._generation != self._link.generation
 
     async def start(self) -> Self:
-        await self._load()
+        await drive(self.contents.load(), self._clerk.call)
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
 
     async def refresh(self) -> None:
-        behind = list(self.snapshot.positions)
-        try:
-            while behind:
-                behind += await self._catch_up(*behind.pop())
-        except Compacted:
-            await self._load()
-
-    async def _catch_up(self, start: bytes, end: bytes, after: int) -> list[Position]:
-        """Apply a range's changes so far. If it spans regions, return its parts instead."""
-        latest = NOW
-        while after < latest:
-            request = op.changes(start, end, NOW if latest == NOW else after)
-            assert isinstance(request.command, Changes)
-            pinned = request.command._replace(options=PINNED)
-            response = await self._clerk.call(request._replace(command=pinned))
-            if isinstance(response, op.ScopedWatchResponse) and response.scope != (start, end):
-                _, middle = response.scope
-                return [(start, middle, after), (middle, end, after)]
-            if latest == NOW:
-                latest = response.revision
-            else:
-                after = response.revision
-                self._publish([(start, end, after)], response.events)
-        return []
+        await drive(self.contents.refresh(), self._clerk.call)
 
     def stop(self) -> None:
         self.stop_reason = self.stop_reason or "the cache is closed"
-        if self._watch is not None and self._process == os.getpid():
+        if self._watch is not None and self._process.is_current:
             self._watch.close()
 
     async def _follow(self) -> None:
@@ -100,7 +71,7 @@ class _Mirror:
                     with suppress(Compacted):  # the watch fell behind
                         await self._apply_events()
                         return
-                    await self._load(math.inf)
+                    await drive(self.contents.load(math.inf), self._clerk.call)
                 except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
                     await asyncio.sleep(RETRY_S)
         except KvorumError as error:
@@ -111,37 +82,11 @@ class _Mirror:
             self.stop_reason = self.stop_reason or "the cache has stopped following changes"
 
     async def _apply_events(self) -> None:
-        cursor = encode_cursor(self._clerk.target.space, self.snapshot.positions)
+        cursor = encode_cursor(self._clerk.target.space, self.contents.snapshot.positions)
         async with self._clerk.watch(self._prefix, cursor=cursor) as watch:
             self._watch = watch
             while not self.stop_reason and (events := await watch.poll_batch()):
-                self._publish(watch._loop.positions, events)  # noqa: SLF001
-
-    async def _load(self, timeout: float | None = None) -> None:
-        for _ in range(LOAD_ATTEMPTS - 1):
-            with suppress(Compacted):
-                return await self._load_once(timeout)
-        return await self._load_once(timeout)
-
-    async def _load_once(self, timeout: float | None) -> None:
-        paginator, before = op.Paginator(self._prefix, timeout=timeout), self.snapshot
-        (_, end), values = op.key_range(self._prefix), dict[bytes, bytes]()
-        revisions: dict[bytes, int] = {}  # by the start of each page
-        while request := paginator.next():
-            assert isinstance(request.command, Scan)
-            page = await self._clerk.call(request)
-            revisions[request.command.start] = page.revision
-            values.update((item.key, item.value) for item in paginator.take(page))
-        _, *ends = *revisions, end
-        positions = list(zip(revisions, ends, revisions.values(), strict=True))
-        with self._publishing:
-            # The scan is newer than `before`, even if a restore has lowered the space's revision.
-            known = self._empty if self.snapshot is before else self.snapshot
-            self.snapshot = known.with_scan(positions, values)
-
-    def _publish(self, positions: list[Position], events: list[Event]) -> None:
-        with self._publishing:
-            self.snapshot = self.snapshot.with_events(positions, events)
+                self.contents.publish(watch._loop.positions, events)  # noqa: SLF001
 
 
 class AsyncCache(ProcessLocal, Mapping[Any, V]):
@@ -165,7 +110,7 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
 
         It is 0 if the keys are in several regions, which are at different revisions.
         """
-        return self._current().snapshot.revision
+        return self._current().contents.snapshot.revision
 
     async def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
@@ -201,14 +146,14 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
         return self._decode_all().values()
 
     def __getitem__(self, key: Text) -> V:
-        encoded = op.to_bytes(key)
-        return op.decode_value(self._codec, encoded, self._current().snapshot.values[encoded])
+        encoded = to_bytes(key)
+        return decode_value(self._codec, encoded, self._current().contents.snapshot.values[encoded])
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._current().snapshot.values)
+        return iter(self._current().contents.snapshot.values)
 
     def __len__(self) -> int:
-        return len(self._current().snapshot.values)
+        return len(self._current().contents.snapshot.values)
 
     async def __aenter__(self) -> Self:
         return await self.open()
@@ -218,7 +163,8 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
 
     def __repr__(self) -> str:
         mirror = self._mirror
-        revision, values = (mirror.snapshot.revision, mirror.snapshot.values) if mirror else (0, {})
+        contents = mirror.contents if mirror else Contents(self._prefix)
+        revision, values = contents.snapshot.revision, contents.snapshot.values
         state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
         name = type(self).__name__
         return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
@@ -248,5 +194,5 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
         return mirror
 
     def _decode_all(self) -> dict[bytes, V]:
-        values = self._current().snapshot.values
-        return {key: op.decode_value(self._codec, key, value) for key, value in values.items()}
+        values = self._current().contents.snapshot.values
+        return {key: decode_value(self._codec, key, value) for key, value in values.items()}

@@ -8,6 +8,7 @@ from typing import Any
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import key_range
 from ..errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ..lease import Terms
 from ..watch import AsyncWatch
@@ -187,7 +188,7 @@ class AsyncClaimer(BaseClaimer):
     async def _wait(self, deadline: float) -> set[bytes]:
         """Wait until the idle key, the timer or a worker's key is deleted, and return which."""
         tickets, own, after = self.tickets, self._idle_key, self._idle_since or None
-        _, end = op.key_range(tickets.workers)
+        _, end = key_range(tickets.workers)
         async with self._clerk.watch(
             start=own or tickets.timer, end=end, after=after, puts=False
         ) as self._watch:

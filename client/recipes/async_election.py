@@ -4,7 +4,8 @@ from collections.abc import AsyncIterator
 from typing import Generic
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Item, Text, V, WithRevision
+from ...kv.clerk.op import Item, Text, WithRevision
+from ...kv.clerk.op.values import V, decode_value, key_range
 from ..errors import LeaseExpired
 from .async_base import AsyncClerkLike, check_clerk, wait_for_change
 from .async_lock import AsyncLock
@@ -73,7 +74,7 @@ class AsyncElection(AsyncLock, Generic[V]):
             if leaders and (current := (leaders[0].create_revision, leaders[0].value)) != previous:
                 previous = current
                 yield self._decode(leaders[0])
-            await wait_for_change(self._clerk, op.key_range(self._prefix), revision)
+            await wait_for_change(self._clerk, key_range(self._prefix), revision)
 
     async def _read_leader(self) -> WithRevision[list[Item]]:
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
@@ -83,4 +84,4 @@ class AsyncElection(AsyncLock, Generic[V]):
         return self._codec.encode(value)  # type: ignore[arg-type]
 
     def _decode(self, leader: Item) -> V:
-        return op.decode_value(self._codec, leader.key, leader.value)
+        return decode_value(self._codec, leader.key, leader.value)

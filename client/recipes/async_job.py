@@ -1,12 +1,12 @@
 """One attempt at a job of a queue."""
 
-import os
 import time
 from contextlib import suppress
 from typing import Any, Self
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Request, V
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import V
 from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown
 from .async_base import AsyncClerkLike
 from .async_claimer import AsyncClaimer
@@ -89,7 +89,7 @@ class AsyncJob(BaseJob[V]):
         return self
 
     async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        if self._process != os.getpid():  # a forked child is exiting, and its parent has the job
+        if not self._process.is_current:  # a forked child is exiting, and its parent has the job
             return
         try:
             # After a failed `done`, completing the job here would lose that call's writes.

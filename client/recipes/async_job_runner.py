@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import math
-import os
 import secrets
 import socket
 import time
@@ -11,22 +10,24 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
 from .async_base import (
-    AsyncClaim,
     AsyncClerkLike,
+    AsyncLeaseHolder,
     abandon,
     deadline_after,
     describe_error,
+    is_sharded,
     read_clock,
     seconds_until,
 )
-from .async_job_store import AsyncJobStore, Draft
+from .async_job_store import AsyncJobStore
 from .background import AsyncGroup
-from .firings import Attempt, Definition, Outcome
+from .firings import Attempt, Definition, Draft, Outcome
 
 logger = logging.getLogger("kvorum")
 
@@ -34,7 +35,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class AsyncRun(AsyncClaim):
+class AsyncRun(AsyncLeaseHolder):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:
@@ -77,13 +78,13 @@ class AsyncJobRunner:
     def __init__(
         self, store: AsyncJobStore, jobs: Mapping[str, Definition], ttl: op.Duration
     ) -> None:
-        self.process = os.getpid()
+        self.process = current_process()
         self.is_stopping = False
         self._store = store
         self._clerk = store.clerk
         self._jobs = jobs
         self._ttl = ttl
-        self._holder = f"{socket.gethostname()}:{self.process}"
+        self._holder = f"{socket.gethostname()}:{self.process.pid}"
         self._since_ms: dict[str, int] = {}  # when this process registered each job
         self._group = AsyncGroup()
         self._watch: AsyncWatch | None = None
@@ -193,7 +194,7 @@ class AsyncJobRunner:
                     partial(job.function, run) if job.takes_run else job.function
                 )
             except (Exception, SystemExit) as error:
-                if self.process != os.getpid():  # a child that the job has forked is exiting
+                if not self.process.is_current:  # a child that the job has forked is exiting
                     raise
                 logger.exception("%r has failed", run)
                 failure = describe_error(error)
@@ -211,8 +212,13 @@ class AsyncJobRunner:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
                 draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
-                if await self._store.save(draft, [run.fence], [run._end()]):  # noqa: SLF001
-                    await run._on_ended()  # noqa: SLF001
+                # In a sharded space, revoking would span regions, and lock keys that others read.
+                is_separate = is_sharded(self._clerk)
+                key = self._store.claim_key(run.name, claim)
+                end = op.delete(key) if is_separate else op.revoke(run.lease)
+                if await self._store.save(draft, [run.fence], [end]):
+                    if is_separate:
+                        await abandon(run.lease)
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)

@@ -12,35 +12,13 @@ from typing import Any
 from msgspec import json
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Item, Request, Text
+from ...kv.clerk.op import Request, Text
 from ...kv.commands.transaction import Compare
 from .async_base import AsyncClerkLike, key_prefix, read_clock, read_together
-from .firings import Attempt, JobState
+from .firings import Attempt, Draft
 
 HISTORY_MAX = 1_000
 """How many attempts of each job stay on record."""
-
-
-class Draft:
-    """A job's state as it was read, which the caller may change and then save.
-
-    Attributes:
-        state: The state, in which the attempts whose claims have expired are already lost.
-        attempts: The attempts whose records in the history are to be written.
-        revision: The revision at which it was read.
-        leases: The lease of each live claim, by the claim's name.
-        stored: The state's key as it was read, or None if the job is unknown.
-    """
-
-    def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
-        by_suffix = {item.key.rpartition(b"/")[2].decode(): item for item in items}
-        self.name = name
-        self.now_ms = now_ms
-        self.revision = revision
-        self.stored = by_suffix.pop("state", None)
-        self.leases = {claim: item.lease for claim, item in by_suffix.items()}
-        self.state = json.decode(self.stored.value, type=JobState) if self.stored else JobState()
-        self.attempts = self.state.expire(by_suffix, now_ms)
 
 
 class AsyncJobStore:

@@ -10,7 +10,8 @@ from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Item, Request, Text, V
+from ...kv.clerk.op import Item, Request, Text
+from ...kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound
 from ...kv.commands.sequences import DeleteFirst
 from ..async_txn import AsyncTransaction
@@ -83,8 +84,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
         self._raw_clerk = clerk.with_codec("bytes")
         self._name = name
         self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
-        self._time_limit = math.inf if time_limit is None else op.to_seconds(time_limit, "")
-        self._ttl = min(op.to_milliseconds(ttl) / 1000, self._time_limit)
+        self._time_limit = math.inf if time_limit is None else to_seconds(time_limit, "")
+        self._ttl = min(to_milliseconds(ttl) / 1000, self._time_limit)
 
     async def put(
         self,
@@ -224,7 +225,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             raise TypeError(f"a handler cannot be a generator function: {handler!r}")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
-        grace_s, (start, end) = delay_ms(grace, "grace") / 1000, op.key_range(self._tickets.root)
+        grace_s, (start, end) = delay_ms(grace, "grace") / 1000, key_range(self._tickets.root)
         # Workers that start together must know of each other before their first claims.
         load = Workload(self._tickets, concurrency, self._time_limit, AsyncWakeups)
         try:
@@ -282,7 +283,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         async for job in self._jobs(dead=True):
             value: Any = job.value
             with suppress(DecodeError):  # which may be why the job has failed
-                value = op.decode_value(self._clerk.codec, job.id.encode(), value)
+                value = decode_value(self._clerk.codec, job.id.encode(), value)
             yield DeadLetter(job.id, value, job.failures, job.error)
 
     async def retry(self, job_id: str) -> bool:
@@ -353,7 +354,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         return False
 
     async def _pages(self, prefix: bytes, *, keys_only: bool = False) -> AsyncIterator[list[Item]]:
-        rest: tuple[bytes, bytes] | None = op.key_range(prefix)
+        rest: tuple[bytes, bytes] | None = key_range(prefix)
         while rest is not None:
             page = op.page(*rest, limit=self._tickets.batch_max, keys_only=keys_only)
             _, items, rest, _ = await self._raw_clerk.call(page)

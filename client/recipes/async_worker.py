@@ -7,13 +7,14 @@ The runners call the handler. A supervisor sends what has waited too long, and s
 import asyncio
 import logging
 import math
-import os
 import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Self
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
+from ...kv.clerk.op.values import to_seconds
 from ..errors import ClerkClosed, KvorumError
 from ..hints import ProcessLocal
 from .async_base import AsyncClerkLike, deadline_after
@@ -45,26 +46,26 @@ class AsyncWorker(ProcessLocal):
         self._load = load
         self._handler = handler
         self._grace = grace
-        self._process = os.getpid()
+        self._process = current_process()
         self._main, self._requests, self._runners = AsyncGroup(), AsyncGroup(), AsyncGroup()
 
     @property
     def is_running(self) -> bool:
         """Whether the worker claims jobs in this process."""
-        return not self._load.is_stopping and self._process == os.getpid()
+        return not self._load.is_stopping and self._process.is_current
 
     async def stop(self, *, grace: op.Duration | None = None) -> None:
         """Claim no more jobs, return those that have not started, and wait for the running ones.
 
         Jobs that still run after `grace`, by default that of `work`, go back to the queue.
         """
-        self._load.stop_within(self._grace if grace is None else op.to_seconds(grace, "grace"))
+        self._load.stop_within(self._grace if grace is None else to_seconds(grace, "grace"))
         if not self._runners.has_caller:  # a handler would wait for itself
             await self.wait()
 
     async def wait(self, *, timeout: float | None = None) -> bool:
         """Wait until the worker has stopped. Return False if `timeout` seconds pass first."""
-        return self._process != os.getpid() or await self._main.join(deadline_after(timeout))
+        return not self._process.is_current or await self._main.join(deadline_after(timeout))
 
     async def __aenter__(self) -> Self:
         return self
@@ -146,10 +147,10 @@ class AsyncWorker(ProcessLocal):
             await self._runners.call(partial(self._handler, job))
         except BaseException as failure:
             # async-only: begin
-            if isinstance(failure, asyncio.CancelledError) or self._process != os.getpid():
+            if isinstance(failure, asyncio.CancelledError) or not self._process.is_current:
                 raise  # which also lets a forked child leave the event loop
             # async-only: end
-            if self._process == os.getpid():
+            if self._process.is_current:
                 logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
             error = failure
         return self._load.on_handled(job, error, time.monotonic() - started_at)

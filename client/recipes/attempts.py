@@ -2,7 +2,6 @@
 
 import logging
 import math
-import os
 import time
 from collections import deque
 from collections.abc import Callable
@@ -10,9 +9,10 @@ from contextlib import suppress
 from typing import Any, Generic
 from weakref import WeakValueDictionary, finalize
 
+from ...actors.clerk.forks import after_fork, current_process
 from ...kv.clerk import op
-from ...kv.clerk.op import Codec, V
 from ...kv.clerk.op.compares import AllOf
+from ...kv.clerk.op.values import Codec, V, decode_value
 from ...kv.commands.transaction import Compare
 from ..errors import LeaseExpired, UsageError
 from ..hints import ProcessLocal
@@ -36,7 +36,7 @@ WAIT_S_MAX = 3_600
 _workloads = WeakValueDictionary[int, "Workload"]()
 """Those of this process. A job that crashes it loses the claims of all of them."""
 
-os.register_at_fork(after_in_child=_workloads.clear)
+after_fork(_workloads.clear)
 
 
 class BaseJob(ProcessLocal, Generic[V]):
@@ -52,7 +52,7 @@ class BaseJob(ProcessLocal, Generic[V]):
         self._codec = codec
         self._claimer = claimer
         self._claim = claim
-        self._process = os.getpid()
+        self._process = current_process()
         self._deadline = time.monotonic() + time_limit  # on the monotonic clock
         self._is_finished = False
         self._was_done_called = False
@@ -62,7 +62,7 @@ class BaseJob(ProcessLocal, Generic[V]):
     @property
     def value(self) -> V:
         """The job's value, decoded by the clerk's codec."""
-        return op.decode_value(self._codec, self._claim.ticket.id, self._claim.value)
+        return decode_value(self._codec, self._claim.ticket.id, self._claim.value)
 
     @property
     def is_lost(self) -> bool:

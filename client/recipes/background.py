@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import os
 import signal
 import threading
 import time
@@ -13,12 +12,13 @@ from contextvars import copy_context
 from queue import Empty
 from typing import Any
 
+from ...actors.clerk.forks import Process, current_process
 from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
 
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
-_stoppers: list[tuple[int, Callable[[], bool]]] = []
+_stoppers: list[tuple[Process, Callable[[], bool]]] = []
 """The callbacks of `stopping_on_signals`, each with its process."""
 
 _replaced_handlers: dict[int, Any] = {}
@@ -80,14 +80,14 @@ class Group:
     def __init__(self) -> None:
         self._running: set[threading.Thread] = set()
         self._changed = threading.Condition()
-        self._process = os.getpid()
+        self._process = current_process()
 
     def spawn(self, function: Callable[[], None], name: str) -> None:
         def run() -> None:
             try:
                 function()
             finally:
-                if self._process == os.getpid():  # a forked child may have inherited a held lock
+                if self._process.is_current:  # a forked child may have inherited a held lock
                     with self._changed:
                         self._running.discard(thread)
                         self._changed.notify_all()
@@ -159,7 +159,10 @@ def stopping_on_signals(stop: Callable[[], bool]) -> Iterator[None]:
 
     If it returns False, the signal ends the process.
     """
-    stopper, is_main = (os.getpid(), stop), threading.current_thread() is threading.main_thread()
+    stopper, is_main = (
+        (current_process(), stop),
+        threading.current_thread() is threading.main_thread(),
+    )
     _stoppers.append(stopper)
     if is_main and not _replaced_handlers:
         for number in signal.SIGTERM, signal.SIGINT:
@@ -173,7 +176,7 @@ def stopping_on_signals(stop: Callable[[], bool]) -> Iterator[None]:
 
 
 def _on_signal(number: int, _frame: object) -> None:
-    is_handled = [stop() for process, stop in _stoppers if process == os.getpid()]
+    is_handled = [stop() for process, stop in _stoppers if process.is_current]
     if not any(is_handled):
         _restore_handlers()
         if is_handled:  # otherwise this may be a child that a job has forked

@@ -2,7 +2,6 @@
 
 import logging
 import math
-import os
 import secrets
 import time
 from collections.abc import Sequence
@@ -13,8 +12,10 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import key_range
 from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
@@ -125,7 +126,7 @@ class BaseClaimer:
         self.space = space
         self._ttl = ttl
         self._keeper = keeper
-        self._spare_key = os.getpid(), space, tickets.root, ttl
+        self._spare_key = current_process(), space, tickets.root, ttl
         self._lease: Lease | AsyncLease | None = None
         self._surveyed_at = -math.inf
         self._idle_key = b""  # set while it may exist
@@ -218,7 +219,7 @@ class BaseClaimer:
         tickets = self.tickets
         requests: list[Request[Any]] = [op.delete(self._idle_key)] if self._idle_key else []
         for prefix in self._unconfirmed:
-            start, end = map(Bound, op.key_range(prefix))
+            start, end = map(Bound, key_range(prefix))
             requests.append(Request(MoveFirst(start, end, Key(tickets.waiting), tickets.batch_max)))
         if self._unconfirmed:
             requests += tickets.wake(tickets.batch_max, is_full=True)
@@ -271,7 +272,7 @@ class BaseClaimer:
     # Looking and waiting
 
     def _look_at(self, idle_key: bytes) -> list[Request[Any]]:
-        delayed, (ready, end) = self.tickets.due_before(1), op.key_range(self.tickets.waiting)
+        delayed, (ready, end) = self.tickets.due_before(1), key_range(self.tickets.waiting)
         head = partial(op.sort, keys_only=True)
         heads = head(start=ready, end=delayed, limit=1), head(start=delayed, end=end, limit=2)
         return [op.wall_clock(), op.ttl(self.tickets.timer), op.contains(idle_key), *heads]

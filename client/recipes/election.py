@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from typing import Generic
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Item, Text, V, WithRevision
+from ...kv.clerk.op import Item, Text, WithRevision
+from ...kv.clerk.op.values import V, decode_value, key_range
 from ..errors import LeaseExpired
 from .base import ClerkLike, check_clerk, wait_for_change
 from .lock import Lock
@@ -74,7 +75,7 @@ class Election(Lock, Generic[V]):
             if leaders and (current := (leaders[0].create_revision, leaders[0].value)) != previous:
                 previous = current
                 yield self._decode(leaders[0])
-            wait_for_change(self._clerk, op.key_range(self._prefix), revision)
+            wait_for_change(self._clerk, key_range(self._prefix), revision)
 
     def _read_leader(self) -> WithRevision[list[Item]]:
         oldest = op.sort(self._prefix, by="create_revision", limit=1)
@@ -84,4 +85,4 @@ class Election(Lock, Generic[V]):
         return self._codec.encode(value)  # type: ignore[arg-type]
 
     def _decode(self, leader: Item) -> V:
-        return op.decode_value(self._codec, leader.key, leader.value)
+        return decode_value(self._codec, leader.key, leader.value)

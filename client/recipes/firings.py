@@ -4,15 +4,17 @@ Each job has one state, which every process changes by compare-and-swap. That is
 one claimant, whatever the clocks say.
 """
 
+import inspect
 import math
 from collections.abc import Callable, Container
+from contextlib import suppress
 from datetime import datetime
 from typing import Literal, NamedTuple
 
-from msgspec import Struct, field
+from msgspec import Struct, field, json
 from msgspec.structs import replace
 
-from ...kv.clerk.op import Duration
+from ...kv.clerk.op import Duration, Item
 from .schedules import CLOCK_ERROR_MS, Schedule, to_datetime
 
 Outcome = Literal["running", "succeeded", "failed", "lost"]
@@ -196,3 +198,42 @@ class JobState(Struct):
         )
         self._plan(job.schedule, self.fired_ms)
         return Firing(to_datetime(self.fired_ms), coalesced=coalesced)
+
+
+class Draft:
+    """A job's state as it was read, which the caller may change and then save.
+
+    Attributes:
+        state: The state, in which the attempts whose claims have expired are already lost.
+        attempts: The attempts whose records in the history are to be written.
+        revision: The revision at which it was read.
+        leases: The lease of each live claim, by the claim's name.
+        stored: The state's key as it was read, or None if the job is unknown.
+    """
+
+    def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
+        by_suffix = {item.key.rpartition(b"/")[2].decode(): item for item in items}
+        self.name = name
+        self.now_ms = now_ms
+        self.revision = revision
+        self.stored = by_suffix.pop("state", None)
+        self.leases = {claim: item.lease for claim, item in by_suffix.items()}
+        self.state = json.decode(self.stored.value, type=JobState) if self.stored else JobState()
+        self.attempts = self.state.expire(by_suffix, now_ms)
+
+
+def takes_run(function: Callable[..., object]) -> bool:
+    """Return whether a job's function has a required parameter, or a first one named `run`."""
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"a job cannot be a generator function: {function!r}")
+    try:
+        signature = inspect.signature(function)
+    except ValueError:  # some built-in functions have none
+        return False
+    with suppress(TypeError):
+        signature.bind()
+        return next(iter(signature.parameters), "") == "run"
+    with suppress(TypeError):
+        signature.bind(None)
+        return True
+    raise TypeError(f"a job takes either no argument or the run, but {function!r} has {signature}")

@@ -1,13 +1,13 @@
 # Generated from client/recipes/async_job.py by `python -m tests.unasync`. Do not edit.
 """One attempt at a job of a queue."""
 
-import os
 import time
 from contextlib import suppress
 from typing import Any, Self
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Request, V
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import V
 from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown
 from .attempts import BaseJob
 from .base import ClerkLike
@@ -90,7 +90,7 @@ class Job(BaseJob[V]):
         return self
 
     def __exit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        if self._process != os.getpid():  # a forked child is exiting, and its parent has the job
+        if not self._process.is_current:  # a forked child is exiting, and its parent has the job
             return
         try:
             # After a failed `done`, completing the job here would lose that call's writes.

@@ -1,20 +1,18 @@
 # Generated from client/recipes/async_scheduler.py by `python -m tests.unasync`. Do not edit.
 """Runs each firing of a job in one of many processes."""
 
-import inspect
 import logging
-import os
 from collections.abc import Callable
-from contextlib import suppress
 from datetime import tzinfo
 from typing import Any, Self, TypeVar
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import to_milliseconds
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from ..hints import ProcessLocal
 from .base import ClerkLike, check_clerk, check_limits, key_prefix
-from .firings import Attempt, Definition, Options, ScheduledJob
+from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
 from .job_runner import JobRunner
 from .job_store import JobStore
 from .schedules import Cron, Interval, Schedule
@@ -34,7 +32,7 @@ class Scheduler(ProcessLocal):
         self, clerk: ClerkLike[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
     ) -> None:
         check_clerk(clerk, "scheduler")
-        op.to_milliseconds(ttl)
+        to_milliseconds(ttl)
         self._store = JobStore(clerk, name)
         self._name = name
         self._ttl = ttl
@@ -191,7 +189,7 @@ class Scheduler(ProcessLocal):
     @property
     def _runner(self) -> JobRunner | None:
         runner = self._latest_runner
-        return runner if runner and runner.process == os.getpid() else None
+        return runner if runner and runner.process.is_current else None
 
     def _decorator(
         self, name: str | None, schedule: Schedule, options: Options
@@ -205,26 +203,9 @@ class Scheduler(ProcessLocal):
             if job in self._jobs:
                 raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
             key_prefix(job, b"")  # checks the name
-            self._jobs[job] = Definition(job, function, _takes_run(function), schedule, options)
+            self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
             if runner := self._runner:
                 runner.wake()
             return function
 
         return define
-
-
-def _takes_run(function: Callable[..., object]) -> bool:
-    """Return whether a job's function has a required parameter, or a first one named `run`."""
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"a job cannot be a generator function: {function!r}")
-    try:
-        signature = inspect.signature(function)
-    except ValueError:  # some built-in functions have none
-        return False
-    with suppress(TypeError):
-        signature.bind()
-        return next(iter(signature.parameters), "") == "run"
-    with suppress(TypeError):
-        signature.bind(None)
-        return True
-    raise TypeError(f"a job takes either no argument or the run, but {function!r} has {signature}")

@@ -8,6 +8,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from ...kv.clerk import op
+from ...kv.clerk.op.values import to_milliseconds
 
 NEVER_MS = 253_370_764_800_000
 """The year 9999, which stands for the next firing of a schedule that has none."""
@@ -30,7 +31,7 @@ class Interval:
     timezone: tzinfo = UTC
 
     def __init__(self, period: op.Duration) -> None:
-        self._period_ms = op.to_milliseconds(period, "the interval")
+        self._period_ms = to_milliseconds(period, "the interval")
 
     def after(self, time_ms: int) -> int:
         """Return the first firing after a time."""

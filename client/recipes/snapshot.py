@@ -1,11 +1,24 @@
 """The contents of a cache. In a sharded space, each part of its range has a revision of its own."""
 
+import threading
 from bisect import bisect_right
+from contextlib import suppress
 from operator import itemgetter
 from typing import NamedTuple
 
-from ...kv.clerk.op import Event
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.pagination import Paginator
+from ...kv.clerk.op.requests import read_changes
+from ...kv.clerk.op.results import Event, ScopedWatchResponse
+from ...kv.clerk.op.values import key_range
+from ...kv.clerk.txn import Steps
 from ...kv.clerk.watch import Position
+from ...kv.commands.scan import PINNED, Scan
+from ...kv.commands.watch import NOW, Changes
+from ..errors import Compacted
+
+LOAD_ATTEMPTS = 10
+"""How often a load starts over because the revision that it reads has been compacted."""
 
 _START = itemgetter(0)
 
@@ -57,6 +70,67 @@ class Snapshot(NamedTuple):
             is_continued = advanced and advanced[-1][-1] == revision
             advanced.append((_START(advanced.pop()) if is_continued else start, end, revision))
         return advanced
+
+
+class Contents:
+    """Holds the latest snapshot of a prefix, and produces the reads that load and refresh it."""
+
+    def __init__(self, prefix: Text) -> None:
+        self.snapshot = self._empty = Snapshot([(*key_range(prefix), 0)], {})
+        self._prefix = prefix
+        self._publishing = threading.Lock()
+
+    def refresh(self) -> Steps[None]:
+        behind = list(self.snapshot.positions)
+        try:
+            while behind:
+                behind += yield from self._catch_up(*behind.pop())
+        except Compacted:
+            yield from self.load()
+
+    def _catch_up(self, start: bytes, end: bytes, after: int) -> Steps[list[Position]]:
+        """Apply a range's changes so far. If it spans regions, return its parts instead."""
+        latest = NOW
+        while after < latest:
+            request = read_changes(start, end, NOW if latest == NOW else after)
+            assert isinstance(request.command, Changes)
+            pinned = request.command._replace(options=PINNED)
+            response = yield request._replace(command=pinned)
+            if isinstance(response, ScopedWatchResponse) and response.scope != (start, end):
+                _, middle = response.scope
+                return [(start, middle, after), (middle, end, after)]
+            if latest == NOW:
+                latest = response.revision
+            else:
+                after = response.revision
+                self.publish([(start, end, after)], response.events)
+        return []
+
+    def load(self, timeout: float | None = None) -> Steps[None]:
+        for _ in range(LOAD_ATTEMPTS - 1):
+            with suppress(Compacted):
+                return (yield from self._load_once(timeout))
+        return (yield from self._load_once(timeout))
+
+    def _load_once(self, timeout: float | None) -> Steps[None]:
+        paginator, before = Paginator(self._prefix, timeout=timeout), self.snapshot
+        (_, end), values = key_range(self._prefix), dict[bytes, bytes]()
+        revisions: dict[bytes, int] = {}  # by the start of each page
+        while request := paginator.next():
+            assert isinstance(request.command, Scan)
+            page = yield request
+            revisions[request.command.start] = page.revision
+            values.update((item.key, item.value) for item in paginator.take(page))
+        _, *ends = *revisions, end
+        positions = list(zip(revisions, ends, revisions.values(), strict=True))
+        with self._publishing:
+            # The scan is newer than `before`, even if a restore has lowered the space's revision.
+            known = self._empty if self.snapshot is before else self.snapshot
+            self.snapshot = known.with_scan(positions, values)
+
+    def publish(self, positions: list[Position], events: list[Event]) -> None:
+        with self._publishing:
+            self.snapshot = self.snapshot.with_events(positions, events)
 
 
 def _revision_of(key: bytes, positions: list[Position]) -> int:

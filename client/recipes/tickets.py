@@ -27,7 +27,8 @@ from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
 
 from ...kv.clerk import op
-from ...kv.clerk.op import Duration, Item, Request, V
+from ...kv.clerk.op import Duration, Item, Request
+from ...kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound, Key, Value
 from ...kv.commands.put import KEEP_EARLIER, PutWithOptions
 from ...kv.commands.sequences import (
@@ -167,7 +168,7 @@ def default_backoff(failures: int) -> float:
 
 def delay_ms(delay: Duration, name: str = "delay") -> int:
     """Check a duration that may be 0, and convert it to milliseconds."""
-    return op.to_milliseconds(delay, name) if op.to_seconds(delay, name) else 0
+    return to_milliseconds(delay, name) if to_seconds(delay, name) else 0
 
 
 def encode_id(job_id: str) -> bytes:
@@ -229,7 +230,7 @@ class Tickets:
 
     def future_starts(self, now_ms: int) -> tuple[bytes, bytes]:
         """Return the range that lists the delays which cannot have begun yet."""
-        _, end = op.key_range(self.starts)
+        _, end = key_range(self.starts)
         return self.starts + b"%012x" % (now_ms + CLOCK_ERROR_MS), end
 
     def restart(self, start: Item, now_ms: int) -> Step:
@@ -289,7 +290,7 @@ class Tickets:
     def wake(self, count: int, wait_ms: int = 0, *, is_full: bool = False) -> list[Request[Any]]:
         """Wake the newest idle workers now, and all of them if jobs due in `wait_ms` are left."""
         ttl_ms = min(wait_ms + TIMER_MS, IDLE_S * 1000)
-        start, end = map(Bound, op.key_range(self.idle))
+        start, end = map(Bound, key_range(self.idle))
         timer = PutWithOptions(Key(self.timer), Value(b""), 0, ttl_ms, KEEP_EARLIER)
         return [Request(DeleteFirst(start, end, count)), *[Request[Any](timer)] * (not is_full)]
 

@@ -29,6 +29,7 @@ from ...config import (
     parse_node,
     split_endpoint,
 )
+from ...kv.clerk.op.admin import remove_member, set_member, set_outage
 from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
@@ -173,7 +174,7 @@ class MemberChanges:
         """Remove a member, given by name or ID, once its regions have moved to other nodes."""
         node_id = self._node_id(name)
         node = self._snapshot.nodes.get(node_id)
-        self._submit(op.remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
+        self._submit(remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
         if obstacle := self._wait_for_regions(name, lambda regions: regions.hosted_by(node_id)):
             message = f"{name} will be removed once it has no regions, but {obstacle}"
             return ChangeResult(message, node, done=False)
@@ -313,7 +314,7 @@ class MemberChanges:
 
         The leader then makes the corresponding Raft configuration change in the background.
         """
-        build = op.set_member if voter else op.set_learner
+        build = partial(set_member, learner=not voter)
         is_new = not self._snapshot.is_member(node.node_id)
         fields = node.node_id, node.name, node.client, node.peer
         self._submit(build(*fields, new=is_new, force=self._force), node.node_id, node.name, risk)
@@ -332,7 +333,7 @@ class MemberChanges:
         may_vote = node.node_id in snapshot.voters or has_regions
         is_reserved = snapshot.leader or (may_vote and not self._force)
         if is_reserved:
-            request = op.set_outage(node.node_id, active=True, force=self._force)
+            request = set_outage(node.node_id, active=True, force=self._force)
             self._submit(request, node.node_id, node.name, _REBUILD_RISK)
         try:
             yield expires_at
@@ -343,7 +344,7 @@ class MemberChanges:
 
     def _release(self, node: NodeAddress) -> None:
         with self._clerk() as clerk, suppress(KvorumError):  # the reservation expires anyway
-            clerk.admin.set_outage(node.node_id, active=False)
+            clerk.call(set_outage(node.node_id, active=False))
 
     def _submit(self, request: op.Request[bool], node_id: int, name: str, risk: str) -> None:
         """Send a membership command, or raise `ConfigError` if the cluster keeps rejecting it.

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...client import Clerk, NotApplied, Target
+from ...client.link import perform
+from ...client.nodes import read_raft_view
 from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS
 from ...messages.hello import node_of
@@ -98,10 +100,10 @@ def heartbeat_times_ms(leader: Target, followers: Collection[int]) -> dict[int, 
     times: dict[int, list[float]] = {}
     with suppress(NotApplied), Clerk(leader) as clerk:
         (endpoint,) = leader.endpoints
-        started = now_us = clerk.admin.raft_view(endpoint, timeout=PROBE_S).clock_us
+        started = now_us = perform(clerk, read_raft_view(endpoint, timeout=PROBE_S)).clock_us
         while now_us - started < PROBE_S * 1e6:
             time.sleep(TRACE_POLL_S)
-            view = clerk.admin.raft_view(endpoint, after=now_us, timeout=PROBE_S)
+            view = perform(clerk, read_raft_view(endpoint, after=now_us, timeout=PROBE_S))
             rows, now_us = [*rows, *view.trace], view.clock_us
             times = _round_trips_ms(rows, now_us - int(UNANSWERED_S * 1e6))
             if all(len(times.get(node, ())) >= HEARTBEATS for node in followers):

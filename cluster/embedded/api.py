@@ -12,7 +12,8 @@ from ...client.async_link import default_links as async_default_links
 from ...client.codecs import resolve_codec
 from ...client.link import default_links
 from ...client.target import TIMEOUT_S
-from ...kv.clerk.op import Codec, Duration, V
+from ...kv.clerk.op import Duration
+from ...kv.clerk.op.values import Codec, V
 from ...platforms import check_platform
 
 TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"

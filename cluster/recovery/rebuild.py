@@ -10,7 +10,7 @@ from ...client.revisions import fresh_revision
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host.audit import audit_files
 from ...host.members_file import KnownMembers, read_members_file, write_members_file
-from ...kv.clerk.op import set_member
+from ...kv.clerk.op.admin import set_member
 from ...kv.commands import encode
 from ...kv.commands.audit import RecordRecovery
 from ...kv.commands.backups import ReissueLeases, SkipIds

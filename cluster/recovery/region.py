@@ -3,6 +3,8 @@
 from contextlib import suppress
 
 from ...client import Admin, NotApplied
+from ...client.link import perform
+from ...client.nodes import read_raft_view
 from ...client.regions import (
     RegionInfo,
     descendants,
@@ -123,7 +125,9 @@ def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, 
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
     for node in ends:
         with suppress(NotApplied):
-            view = admin.raft_view(client_address(regions.members, node), region=region.id)
+            view = perform(
+                admin, read_raft_view(client_address(regions.members, node), region=region.id)
+            )
             state = dict(view.state)
             # A log that is compacted to its end shows no term, but all of it is committed.
             term = max((row[0] for row in view.terms), default=state.get("term", 0))

@@ -5,9 +5,12 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target, op
+from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target
+from ...client.link import perform
+from ...client.nodes import read_peers
 from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
 from ...config import ConfigError
+from ...kv.clerk.op.admin import list_regions
 from ...messages.errors import ErrorCode
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
 from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
@@ -165,7 +168,7 @@ class RegionReader:
         reports: dict[int, list[PeerReport]] = {}
         for node in members.statuses:
             with suppress(NotApplied):
-                reports[node] = clerk.admin.peers(client_address(members, node))
+                reports[node] = perform(clerk, read_peers(client_address(members, node)))
         by_peer = {report.peer: report for each in reports.values() for report in each}
         regions = [describe_region(each, spaces[each.space], by_peer) for each in records]
         regions.sort(key=lambda region: (region.space, region.start, region.id))
@@ -247,7 +250,7 @@ def _read_pages(
     records: list[RegionRecord] = []
     while True:
         after = records[-1].id if records else 0
-        page = clerk.call(op.regions(after=after, consistency=consistency))
+        page = clerk.call(list_regions(after=after, consistency=consistency))
         spaces |= {space.name: space for space in page.spaces}
         records += page.regions
         if not page.has_more:

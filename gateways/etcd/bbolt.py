@@ -6,8 +6,10 @@ per bucket. All integers are little-endian.
 
 import os
 import struct
-from collections.abc import Iterable, Iterator, Mapping
-from typing import BinaryIO, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import BinaryIO, NamedTuple, TypeVar
+
+T = TypeVar("T")
 
 PAGE_BYTES = 4_096
 
@@ -75,21 +77,12 @@ class PageWriter:
 
         With `are_buckets`, the values are marked as bbolt buckets instead of plain data.
         """
-        level = self._leaves(pairs, are_buckets=are_buckets)
+        leaves = _fill_pages(pairs, lambda pair: LEAF_ELEMENT.size + len(pair[0]) + len(pair[1]))
+        level = [self._leaf(each, are_buckets=are_buckets) for each in leaves]
         while len(level) > 1:
-            level = self._branches(level)
+            branches = _fill_pages(level, lambda child: BRANCH_ELEMENT.size + len(child.first_key))
+            level = list(map(self._branch, branches))
         return level[0].page
-
-    def _leaves(self, pairs: Pairs, *, are_buckets: bool) -> list[Subtree]:
-        level, batch, size = [], list[tuple[bytes, bytes]](), HEAD.size
-        for key, value in pairs:
-            length = LEAF_ELEMENT.size + len(key) + len(value)
-            if batch and size + length > PAGE_BYTES:
-                level.append(self._leaf(batch, are_buckets=are_buckets))
-                batch, size = [], HEAD.size
-            batch.append((key, value))
-            size += length
-        return [*level, self._leaf(batch, are_buckets=are_buckets)]
 
     def _leaf(self, pairs: list[tuple[bytes, bytes]], *, are_buckets: bool) -> Subtree:
         elements, data, data_offset = [], [], len(pairs) * LEAF_ELEMENT.size
@@ -100,17 +93,6 @@ class PageWriter:
             data_offset += len(data[-1])
         first_key = pairs[0][0] if pairs else b""
         return Subtree(first_key, self._write(LEAF, len(pairs), b"".join(elements + data)))
-
-    def _branches(self, children: list[Subtree]) -> list[Subtree]:
-        level, batch, size = [], list[Subtree](), HEAD.size
-        for subtree in children:
-            length = BRANCH_ELEMENT.size + len(subtree.first_key)
-            if batch and size + length > PAGE_BYTES:
-                level.append(self._branch(batch))
-                batch, size = [], HEAD.size
-            batch.append(subtree)
-            size += length
-        return [*level, self._branch(batch)]
 
     def _branch(self, children: list[Subtree]) -> Subtree:
         elements, data_offset = [], len(children) * BRANCH_ELEMENT.size
@@ -207,6 +189,18 @@ class StoreReader:
                 raise ValueError(f"page {page} is invalid")
             key, value = self.read(key_start, key_bytes), self.read(value_start, value_bytes)
             yield Row(key, value, value_start)
+
+
+def _fill_pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Divide elements into pages. One that is larger than a page gets its own."""
+    page, size = list[T](), HEAD.size
+    for element in elements:
+        if page and size + size_of(element) > PAGE_BYTES:
+            yield page
+            page, size = [], HEAD.size
+        page.append(element)
+        size += size_of(element)
+    yield page
 
 
 def _pad(data: bytes) -> bytes:

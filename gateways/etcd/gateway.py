@@ -4,8 +4,7 @@ import asyncio
 import os
 import signal
 import socket
-from collections.abc import Callable, Sequence
-from pathlib import Path
+from collections.abc import Sequence
 from ssl import SSLContext
 from typing import NamedTuple
 
@@ -14,43 +13,14 @@ import uvloop
 from ...client import AsyncClerk, Encryption, Target, poll_once
 from ...config import NodeAddress, split_endpoint
 from ..connections import ConnectionTracker, DropReporter, connection_limit
-from .services.cluster import SoleMember
-from .services.table import TXN_OPS_MAX, serving
-from .services.tokens import DEFAULT_LIFETIME, TokenLifetime
-from .services.watch import PROGRESS_S
+from .services.table import ServedCluster as ServedCluster  # noqa: PLC0414
+from .services.table import serving
 from .transport.port import Access, Port
 
 DISCOVERY_TIMEOUT_S = 2.0
 """How long a standalone gateway waits at startup for the nodes to report their names and IDs."""
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-
-
-class ServedCluster(NamedTuple):
-    """Describes the Kvorum cluster to which a gateway forwards etcd requests."""
-
-    nodes: tuple[NodeAddress, ...]
-    client_url: Callable[[NodeAddress], str]
-    """Returns the etcd client URL to advertise for a node, or "" if it has none."""
-    own: int | None
-    """The ID of the node that this gateway is a sidecar of, or None if it is standalone."""
-
-    directory: Path | None = None
-    """Where to create temporary files for large responses, or None for the system's default."""
-
-    txn_ops_max: int = TXN_OPS_MAX
-    """The most compares, or operations per branch, in a transaction."""
-
-    progress_s: float = PROGRESS_S
-    """The interval of progress notifications for idle watches."""
-
-    sole_member: SoleMember | None = None
-    """How to list the node, if the cluster has only one and cannot grow."""
-
-    token_lifetime: TokenLifetime = DEFAULT_LIFETIME
-
-    log: Callable[..., None] = lambda *_, **__: None
-    """Called with the name, the level and the fields of an event."""
 
 
 class Listener(NamedTuple):
@@ -130,18 +100,7 @@ async def _serve(
     own_first = sorted(cluster.nodes, key=lambda node: node.node_id != cluster.own)
     async with (
         AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
-        serving(
-            clerk,
-            cluster.nodes,
-            cluster.client_url,
-            cluster.own,
-            directory=cluster.directory,
-            txn_ops_max=cluster.txn_ops_max,
-            progress_s=cluster.progress_s,
-            sole_member=cluster.sole_member,
-            token_lifetime=cluster.token_lifetime,
-            log=cluster.log,
-        ) as api,
+        serving(clerk, cluster) as api,
     ):
         if stopped.is_set():
             return

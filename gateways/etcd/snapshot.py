@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ...client import AsyncClerk, DiskFull, Item, NoSuchSpace, Page, Request, op
+from ...kv.clerk.op.pagination import Paginator
+from ...kv.clerk.op.requests import read_changes
 from ...kv.commands.audit import RecordExport
 from ...messages.access import USERS
 from .bbolt import Pairs, write_store
@@ -68,13 +70,13 @@ async def save_snapshot(
 
 async def _users_revision(clerk: AsyncClerk) -> int:
     with suppress(NoSuchSpace):
-        return (await clerk.space(USERS).call(op.changes())).revision
+        return (await clerk.space(USERS).call(read_changes())).revision
     return 0
 
 
 async def read_pages(clerk: AsyncClerk, revision: int) -> AsyncIterator[Page]:
     """Yield all keys at a revision."""
-    paginator = op.Paginator(revision=revision)
+    paginator = Paginator(revision=revision)
     while request := paginator.next():
         page = await clerk.call(request)
         paginator.take(page)

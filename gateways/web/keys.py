@@ -19,6 +19,9 @@ from ...client import (
     Target,
     op,
 )
+from ...kv.clerk.op.requests import list_leases, read_changes
+from ...kv.clerk.op.results import ScopedPage
+from ...kv.clerk.op.values import key_range
 from .live import server_sent_event, to_base64
 
 STALE: Consistency = "stale"
@@ -62,7 +65,7 @@ class KeyBrowser:
         The query parameters are `prefix`, `limit` (the page size) and `after` (the last key of the
         previous page).
         """
-        start, end = op.key_range(_bytes_parameter(query, "prefix"))
+        start, end = key_range(_bytes_parameter(query, "prefix"))
         after = _bytes_parameter(query, "after")
         limit = min(int(query.get("limit", "100")), LIMIT_MAX)
         list_start = max(start, after + b"\0") if after else start
@@ -106,7 +109,7 @@ class KeyBrowser:
 
     async def leases(self) -> dict[str, Any]:
         """Return the first `LEASES_MAX` leases, each with a few of its unsharded keys."""
-        lease_ids = await self._clerk.call(op.leases(consistency=STALE))
+        lease_ids = await self._clerk.call(list_leases(consistency=STALE))
         items = [
             {
                 "lease": str(lease_id),  # a string, because JavaScript numbers have 53 bits
@@ -146,7 +149,7 @@ class KeyBrowser:
         return self._clerk.space(query.get("space", ""))
 
     async def _revision(self, prefix: bytes = b"") -> int:
-        request = op.changes(*op.key_range(prefix), consistency=STALE)
+        request = read_changes(*key_range(prefix), consistency=STALE)
         return (await self._clerk.call(request)).revision
 
 
@@ -165,7 +168,7 @@ async def _list(
         items += [_item_json(item, PREVIEW_BYTES) for item in page.items]
         remaining = page.rest
         # A page also ends where its region does, and many regions in a row can be empty.
-        pages += bool(page.items) or not isinstance(page, op.ScopedPage)
+        pages += bool(page.items) or not isinstance(page, ScopedPage)
     return items, remaining
 
 
@@ -185,7 +188,7 @@ async def _revisions(space: AsyncClerk, key: bytes, known: int) -> list[tuple[in
     after = 1
     for _ in range(HISTORY_PAGES_MAX):
         try:
-            page = await space.call(op.changes(key, key + b"\0", after, consistency=STALE))
+            page = await space.call(read_changes(key, key + b"\0", after, consistency=STALE))
         except Compacted as error:
             after = error.limit - 1
             continue

@@ -5,7 +5,7 @@ import json
 import time
 from asyncio import Queue, Task
 from base64 import b64encode
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -13,16 +13,19 @@ from typing import Any, TypeVar
 
 from ... import __version__
 from ...client import (
-    AsyncAdmin,
     AsyncClerk,
     ErrorCode,
     NotApplied,
     PermissionDenied,
     RaftView,
     Target,
-    op,
 )
+from ...client.async_link import perform
+from ...client.nodes import read_clients, read_peers, read_raft_view, read_samples
+from ...client.steps import Steps
 from ...config import NodeAddress
+from ...kv.clerk.op.admin import list_regions
+from ...kv.clerk.op.results import CatalogPage
 from .model.cluster import LEADER, SLOW_US_MAX, ClusterModel
 from .model.history import history
 from .model.regions import RegionMap
@@ -114,12 +117,12 @@ class LiveCluster:
 
     async def history(self) -> dict[str, Any]:
         """Return the cluster's metrics for the last ten minutes, as rows for the page's graphs."""
-        samples = await self._request_all(AsyncAdmin.samples)
+        samples = await self._request_all(read_samples)
         return {"rows": history(samples, self._model.names, self._model.unix_ms(_now_us()))}
 
     async def sessions(self) -> dict[str, Any]:
         """Return the most recently used client sessions, for the page's session list."""
-        clients = await self._request_all(AsyncAdmin.clients)
+        clients = await self._request_all(read_clients)
         # Every node has all sessions, but only the leader's idle times are accurate.
         source = max(clients, key=lambda name: self._model.role(name) == LEADER, default="")
         return {
@@ -139,14 +142,12 @@ class LiveCluster:
                 "end": to_base64(watched.end),
                 "clients": watched.clients,
             }
-            for name, clients in (await self._request_all(AsyncAdmin.clients)).items()
+            for name, clients in (await self._request_all(read_clients)).items()
             for watched in clients.watches
         ]
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
-    async def _request_all(
-        self, request: Callable[[AsyncAdmin, str], Awaitable[T]]
-    ) -> dict[str, T]:
+    async def _request_all(self, request: Callable[[str], Steps[T]]) -> dict[str, T]:
         """Send a request to every node. Nodes that fail or time out are left out.
 
         Raises:
@@ -156,16 +157,16 @@ class LiveCluster:
         denials: list[PermissionDenied] = []
         responses: dict[str, T] = {}
 
-        async def send(admin: AsyncAdmin, node: NodeAddress) -> None:
+        async def send(clerk: AsyncClerk, node: NodeAddress) -> None:
             try:
-                responses[node.name] = await request(admin, node.client)
+                responses[node.name] = await perform(clerk, request(node.client))
             except PermissionDenied as error:
                 denials.append(error)
             except NotApplied:
                 pass
 
         async with AsyncClerk(self._target) as clerk:
-            await asyncio.gather(*(send(clerk.admin, node) for node in nodes if node.client))
+            await asyncio.gather(*(send(clerk, node) for node in nodes if node.client))
         if denials:
             raise denials[0]
         return {node.name: responses[node.name] for node in nodes if node.name in responses}
@@ -232,8 +233,11 @@ class LiveCluster:
         after, every = self._model.trace_cursor(node.name), self._model.sample_every
         view, requested_at, timeout_s = None, _now_us(), SLOW_US_MAX / 1e6
         try:
-            view = await self._clerk.admin.raft_view(
-                node.client, after=after, every=every, region=self._region, timeout=timeout_s
+            view = await perform(
+                self._clerk,
+                read_raft_view(
+                    node.client, after=after, every=every, region=self._region, timeout=timeout_s
+                ),
             )
         except NotApplied as error:
             # A bootstrapping node responds with NOT_LEADER.
@@ -254,7 +258,7 @@ class LiveCluster:
         node = self._model.address(name)
         if self._model.catalog_version(_now_us()) is not None:
             with suppress(NotApplied):
-                reports = await self._clerk.admin.peers(node.client, timeout=TIMEOUT_S)
+                reports = await perform(self._clerk, read_peers(node.client, timeout=TIMEOUT_S))
                 self._regions.on_reports(node.node_id, reports)
 
     async def _update_map(self) -> None:
@@ -273,16 +277,16 @@ class LiveCluster:
         if updated != self._map:
             self._map, self._map_number = updated, self._map_number + 1
 
-    async def _read_catalog(self) -> list[op.CatalogPage] | None:
+    async def _read_catalog(self) -> list[CatalogPage] | None:
         """Read the catalog of regions with stale reads, which work without a quorum.
 
         Return None if the page has no credentials, or its user has access to no sharded space.
         """
-        pages: list[op.CatalogPage] = []
+        pages: list[CatalogPage] = []
         try:
             while not pages or pages[-1].has_more:
                 after = pages[-1].regions[-1].id if pages else 0
-                request = op.regions(after=after, consistency="stale", timeout=TIMEOUT_S)
+                request = list_regions(after=after, consistency="stale", timeout=TIMEOUT_S)
                 pages.append(await self._clerk.call(request))
         except PermissionDenied:
             return None

@@ -31,9 +31,8 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     async with AsyncClerk(target) as clerk:
         await clerk.spaces(consistency="stale")  # needs a login, but no permission and no quorum
         config, cluster_id = await _discover(clerk)
-        target = Target(
-            [node.client for node in config.nodes], clerk.credentials, target.encryption
-        )
+        login = clerk._credentials  # noqa: SLF001
+        target = Target([node.client for node in config.nodes], login, target.encryption)
     host, port, *_ = listener.getsockname()
     token, stopped = secrets.token_urlsafe(), asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):

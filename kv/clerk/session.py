@@ -228,7 +228,7 @@ class RegionSession:
         """Return the messages to send, and the calls that have timed out."""
         self._now = now
         watches = self.watches
-        if now >= self.writes.due or now >= self.reads.due or now >= watches.due:
+        if now >= self.writes.due or now >= self.reads.due:
             self._expire(now)
         messages, self._outbox = self._outbox, []
         if watches.closes:
@@ -249,7 +249,7 @@ class RegionSession:
             due = self._selector.due(now)
         else:
             due = watches.check_at if watches.check_at > now else now + CHECK_S
-        due = min(due, ack_at, writes.due, reads.due, watches.due)
+        due = min(due, ack_at, writes.due, reads.due)
         for resume_at in (self._writer.flow_control.not_before, self._read_flow_control.not_before):
             if now < resume_at < due:
                 due = resume_at
@@ -265,8 +265,7 @@ class RegionSession:
 
     def _expire(self, now: float) -> None:
         self._completed += self.writes.expire(now, self._writer.flow_control.code)
-        for queue in (self.reads, self.watches):
-            self._completed += queue.expire(now, self._read_flow_control.code)
+        self._completed += self.reads.expire(now, self._read_flow_control.code)
 
     def _closes(self) -> list[Outgoing]:
         return [(self.endpoint, each) for each in self.watches.take_closes()]

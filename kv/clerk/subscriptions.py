@@ -49,18 +49,17 @@ class _Subscription:
 
 
 class Subscriptions:
-    """A session's watches. Each call has a `Stream`, and completes only when that fails.
+    """A session's watches. Each call has a `Stream`, has no deadline, and ends only with an error.
 
     Attributes:
         pending: The number of calls.
-        due: The earliest time at which a call may time out.
         check_at: When the next `CheckWatches` is due.
         closes: The messages that end the watches that are no longer needed.
     """
 
     def __init__(self, region: int, check_interval_s: float) -> None:
         self.pending = 0
-        self.due = self.check_at = NEVER
+        self.check_at = NEVER
         self.closes: list[CloseWatch] = []
         self._region = region
         self._check_interval_s = check_interval_s
@@ -80,7 +79,6 @@ class Subscriptions:
         assert isinstance(command, Changes) and call.stream
         self._by_call[call] = self._unsent[call] = _Subscription(call, command, call.stream)
         self.pending += 1
-        self.due = min(self.due, call.deadline)
         return True
 
     def resume(self, call: ReadCall) -> None:
@@ -164,19 +162,11 @@ class Subscriptions:
         closes, self.closes = self.closes, []
         return closes
 
-    def expire(self, now: float, code: ErrorCode) -> list[Completion]:
-        """Fail the calls whose deadline has passed."""
-        if now < self.due:
-            return []
-        expired = [call for call in self._by_call if call.deadline <= now]
-        completed: list[Completion] = [(call.token, Failed(code)) for call in expired]
-        for call in expired:
-            self.cancel(call)
-        self.due = min((call.deadline for call in self._by_call), default=NEVER)
-        return completed
-
     def fail_all(self, code: ErrorCode) -> list[Completion]:
-        return self.expire(NEVER, code)
+        completed: list[Completion] = [(call.token, Failed(code)) for call in self._by_call]
+        for call in list(self._by_call):
+            self.cancel(call)
+        return completed
 
     def _close(self, subscription: _Subscription) -> None:
         if self._open.pop(subscription.id, None):

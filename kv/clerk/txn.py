@@ -18,6 +18,9 @@ from ..commands.transaction import PINNED_RELATION, Compare
 from ..commands.validate import LIST_LENGTH_MAX
 from . import op
 from .op import Item, Page, Request, Text
+from .op.pagination import Paginator
+from .op.results import ScopedPage
+from .op.values import key_range
 
 T = TypeVar("T")
 
@@ -26,6 +29,9 @@ Steps = Generator[Request[Any], Any, T]
 
 It yields requests. The caller runs each request and sends its result to the generator.
 """
+
+ATTEMPTS_MAX = 32
+"""How often a transaction, or a read of many shard keys, is tried while it has conflicts."""
 
 Write = Put | PutWithOptions | Append | Delete | Increment
 
@@ -116,14 +122,14 @@ class TxnBuffer:
         self, prefix: Text | None, start: Text, end: Text, space: bytes = b""
     ) -> Steps[list[tuple[bytes, bytes]]]:
         """Read the keys and values of a range, including the effect of buffered writes."""
-        low, high = op.key_range(prefix, start, end)
+        low, high = key_range(prefix, start, end)
         values: dict[bytes, bytes] = {}
         page = yield from self._read_page(space, low, high)
-        pages = op.Paginator(start=low, end=high, timeout=self._timeout)
+        pages = Paginator(start=low, end=high, timeout=self._timeout)
         is_first_of_region, low_of_page = True, low
         while True:
             if is_first_of_region:
-                keys = page.scope if isinstance(page, op.ScopedPage) else None
+                keys = page.scope if isinstance(page, ScopedPage) else None
                 self._on_scanned(space, keys or (low_of_page, high), page.revision)
             values |= {item.key: item.value for item in pages.take(page)}
             if (request := pages.next()) is None:

@@ -22,17 +22,10 @@ from ...messages.history import KeyRange
 from ..commands.command import Bound
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, NOW, Changes
-from .op import (
-    Event,
-    Request,
-    ScopedWatchResponse,
-    Text,
-    WatchResponse,
-    changes,
-    key_range,
-    make_events,
-    to_bytes,
-)
+from .op import Request, Text
+from .op.requests import read_changes
+from .op.results import Event, ScopedWatchResponse, WatchResponse, make_events
+from .op.values import key_range, to_bytes
 from .stream import Stream
 
 Position = tuple[bytes, bytes, int]
@@ -102,7 +95,7 @@ class WatchLoop:
         self.progress_at = math.inf
         self.is_divided = False
         self._is_pinned = False  # its revisions come from the regions that serve it
-        self._template = changes(previous=previous, puts=puts, deletes=deletes)
+        self._template = read_changes(previous=previous, puts=puts, deletes=deletes)
         self._progress_s = progress or math.inf
         self._segments = [Segment(*self.range, NOW if after is None else after)]
         self._requested: deque[int] = deque()  # by `request_progress`, which any thread may call

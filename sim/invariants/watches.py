@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from ...kv.clerk.op import Event
+from ...kv.clerk.op.results import Event
 
 
 @dataclass

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from ...kv.clerk.op import Event, make_events
+from ...kv.clerk.op.results import Event, make_events
 from ...kv.clerk.outcomes import Failed, Ok, Outcome
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.stream import Stream

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from ...kv.clerk import op
 from ...kv.clerk.coordinator import StepToken
 from ...kv.clerk.login import Credentials
+from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
@@ -139,7 +140,7 @@ class ShardClerk(ClientProcess):
 
         Return the record of the request for the first page.
         """
-        paginator = op.Paginator(start=keys[0], end=keys[1], reverse=reverse)
+        paginator = Paginator(start=keys[0], end=keys[1], reverse=reverse)
         called, name = self._history.time, self.name
         items: list[tuple[bytes, bytes]] = []
 

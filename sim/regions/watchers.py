@@ -1,6 +1,6 @@
 """Simulated applications that watch the sharded space through the production `WatchLoop`."""
 
-from ...kv.clerk.op import Event
+from ...kv.clerk.op.results import Event
 from ...kv.clerk.outcomes import Failed
 from ...kv.clerk.watch import WatchCall, WatchLoop
 from ...messages.errors import ErrorCode

@@ -5,7 +5,9 @@ import asyncio
 import pytest
 
 from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavailable
-from kvorum.client import Alarm, Permission, StatusPoller
+from kvorum.client import Alarm, Permission, StatusPoller, async_link
+from kvorum.client.link import perform
+from kvorum.client.nodes import read_clients, read_raft_view, read_samples
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
@@ -30,9 +32,11 @@ def test_monitoring_calls_work_with_the_async_clerk(cluster):
             admin, (node,) = clerk.admin, cluster.endpoints
             revision = await clerk.put("monitored", "1")
             assert (await admin.counters(node, timeout=TIMEOUT_S))["revision"] == revision
-            assert (await admin.raft_view(node, timeout=TIMEOUT_S)).state
-            assert (await admin.clients(node, timeout=TIMEOUT_S)).sessions
-            assert isinstance(await admin.samples(node, timeout=TIMEOUT_S), tuple)
+            assert (await async_link.perform(admin, read_raft_view(node, timeout=TIMEOUT_S))).state
+            assert (await async_link.perform(admin, read_clients(node, timeout=TIMEOUT_S))).sessions
+            assert isinstance(
+                await async_link.perform(admin, read_samples(node, timeout=TIMEOUT_S)), tuple
+            )
             statuses = await admin.statuses([node, "127.0.0.1:1"], timeout=2)
             assert [status is not None for status in statuses.values()] == [True, False]
 
@@ -68,11 +72,11 @@ def test_users_and_roles_are_managed_regardless_of_the_clerks_space_and_codec():
         admin.add_user("ann", "sesame", roles=["reader"])
         admin.enable_auth()
         assert admin.roles() == {"reader": (Permission(READ, None, b"a/", b"a0"),)}
-        assert admin.clients(node, timeout=TIMEOUT_S).sessions
+        assert perform(admin, read_clients(node, timeout=TIMEOUT_S)).sessions
 
         with operator.as_user(("ann", "sesame")) as ann:
             assert ann.get("a/1") == b""
-            hashed = ann.credentials
+            hashed = ann._credentials
         assert hashed and hashed.secret and not hashed.password
         with operator.as_user(hashed) as ann:
             assert ann.get("a/1") == b""

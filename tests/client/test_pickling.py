@@ -8,8 +8,9 @@ from operator import methodcaller
 import pytest
 
 import kvorum
-from kvorum import Codec, op
+from kvorum import Codec
 from kvorum.cluster.local.data_directory import ATTACH_LOCK, is_attached
+from kvorum.kv.clerk.op.values import BYTES
 
 
 @pytest.mark.slow
@@ -41,7 +42,7 @@ def test_copies_share_one_connection_and_outlive_the_original(cluster):
     first, second = pickle.loads(pickled), pickle.loads(pickled)
 
     first.put("key", "value")
-    assert second._transport is first._transport and second.codec is op.BYTES
+    assert second._transport is first._transport and second.codec is BYTES
     first._link.close()
 
 

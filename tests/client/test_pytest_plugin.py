@@ -61,7 +61,7 @@ def test_redirected(kvorum_cluster, kvorum_clerk, repetition):
     queue.put("job")
     with lock:
         assert kvorum_clerk.count("q//queue/waiting") == kvorum_clerk.count("l//") == 1
-    assert admin.target.endpoints == kvorum_cluster.endpoints
+    assert admin._transport.target.endpoints == kvorum_cluster.endpoints
     assert explicit.get("home") == b"real"
     if not repetition:
         kvorum_cluster.kill("node1")

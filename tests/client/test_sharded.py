@@ -14,6 +14,7 @@ from kvorum import (
     OutcomeUnknown,
     op,
 )
+from kvorum.client import region_admin
 from tests.cluster.harness.cluster import until
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
@@ -180,22 +181,6 @@ def test_a_watch_ends_if_its_space_is_recreated_without_sharding(clerk, prefix):
         watch.poll(20)
 
 
-def test_raise_revision_in_a_named_space_leaves_the_other_spaces_alone(clerk):
-    space, revision = clerk.space("sharded"), clerk.put("k", "")
-    request = op.raise_revision(revision + 1_000)
-
-    for attempt in (
-        lambda: space.admin.raise_revision(revision + 1_000),
-        lambda: space.call(request),
-        lambda: space.txn(then=[request]),
-    ):
-        with pytest.raises(ValueError, match="default space"):
-            attempt()
-
-    assert clerk.put("k", "") == revision + 1
-    assert space.space("").admin.raise_revision(revision + 1_000)
-
-
 def test_a_cursor_resumes_a_watch_only_in_its_own_space(clerk):
     clerk.create_space("plain")
     cursors = {}
@@ -232,13 +217,13 @@ def test_a_region_change_fails_if_its_space_is_dropped_meanwhile(clerk, monkeypa
     clerk.space("sharded").put("k", "")
     admin = clerk.admin
     (region,) = admin.regions("sharded")
-    submit = admin._change_region
+    submit = region_admin._change_region
 
     def submit_and_drop(request, deadline):
-        result = submit(request, deadline)
+        result = yield from submit(request, deadline)
         clerk.drop_space("sharded")
         return result
 
-    monkeypatch.setattr(admin, "_change_region", submit_and_drop)
+    monkeypatch.setattr(region_admin, "_change_region", submit_and_drop)
     with pytest.raises(error):
         change(admin, region.id)

@@ -50,15 +50,15 @@ def test_arguments_override_the_url_and_the_url_overrides_the_environment(monkey
     monkeypatch.setenv("KVORUM_PASSWORD", "from-env")
 
     assert Clerk().target[:2] == (["localhost:1", "localhost:2"], Credentials("env", "from-env"))
-    assert Clerk("kvorum://url@localhost").credentials == Credentials("url", "from-env")
-    assert Clerk("kvorum://a:b@localhost", login=("c", "d")).credentials == Credentials("c", "d")
-    assert Clerk().as_user(None).credentials is None
+    assert Clerk("kvorum://url@localhost")._credentials == Credentials("url", "from-env")
+    assert Clerk("kvorum://a:b@localhost", login=("c", "d"))._credentials == Credentials("c", "d")
+    assert Clerk().as_user(None).target.credentials is None
 
 
 def test_a_password_in_the_user_variable_is_used_and_hidden(monkeypatch):
     monkeypatch.setenv("KVORUM_USER", "ann:sesame")
 
-    assert Clerk().credentials == Credentials("ann", "sesame")
+    assert Clerk()._credentials == Credentials("ann", "sesame")
     assert "sesame" not in repr(Clerk())
 
 
@@ -156,7 +156,7 @@ def test_reprs_logs_and_connection_errors_hide_the_password(caplog):
     with Clerk("kvorum://app:sesame@127.0.0.1:1") as clerk:
         with pytest.raises(Unavailable) as caught:
             clerk.get("k", timeout=0.3)
-        texts = map(repr, (clerk, clerk.target, clerk.credentials, clerk.admin, caught.value))
+        texts = map(repr, (clerk, clerk.target, clerk._credentials, clerk.admin, caught.value))
         assert "retrying the requests sent to 127.0.0.1:1: unreachable" in caplog.text
         assert "sesame" not in "".join([*texts, caplog.text])
 

@@ -11,6 +11,9 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
+from kvorum.client.link import perform
+from kvorum.client.nodes import read_clients
+from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
@@ -74,7 +77,7 @@ def test_request_progress_and_close_wake_a_waiting_task(cluster):
                 )
                 await clerk.delete("marked")
                 assert (await received.get()).is_delete
-            await watch._task
+            await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == THREAD_NAME))
             timed = clerk.watch(key="marked", progress=0.01)
             assert (await anext(timed)).is_progress and (await anext(timed)).is_progress
 
@@ -114,7 +117,7 @@ def test_a_watch_does_not_join_a_call_from_a_closed_event_loop(cluster, clerk):
 # This runs before the next test, whose leftover watches would crowd out the listing for a minute.
 def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
     def is_watched() -> bool:
-        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
+        watches = perform(clerk, read_clients(cluster.endpoints[0], timeout=DEADLINE_S)).watches
         return b"cancelled" in [watched.start for watched in watches]
 
     async def main():
@@ -137,7 +140,7 @@ def test_closing_a_watch_cancels_its_read_on_the_server(cluster, clerk):
 
 def test_an_abandoned_watch_is_closed_on_the_server(cluster, clerk):
     def is_forgotten() -> bool:
-        watches = clerk.admin.clients(cluster.endpoints[0], timeout=DEADLINE_S).watches
+        watches = perform(clerk, read_clients(cluster.endpoints[0], timeout=DEADLINE_S)).watches
         return b"abandoned" not in [watched.start for watched in watches]
 
     async def main():

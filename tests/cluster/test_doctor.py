@@ -7,10 +7,11 @@ import time
 
 import pytest
 
-from kvorum import Clerk, op
+from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
+from kvorum.kv.clerk.op.admin import record_backup
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
 
 
@@ -106,7 +107,7 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     assert launcher.main(["doctor", "--strict", *remote]) == 1
 
     with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
-        clerk.call(op.record_backup(1000 * int(time.time() - 2 * 86_400)))
+        clerk.call(record_backup(1000 * int(time.time() - 2 * 86_400)))
     resource.prlimit(cluster.nodes[1].pid, resource.RLIMIT_NOFILE, (500, 500))
     monkeypatch.setattr(checks, "__version__", "99.0")
 

@@ -16,7 +16,7 @@ from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.admin import changes
 from kvorum.cluster.status import members as members_module
-from kvorum.kv.clerk.op import raise_revision
+from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.turnover import TurnoverLoad
 from tests.ports import reserve_base_port
@@ -219,11 +219,11 @@ def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deploym
     deployment.run("up", "--detach")
     with Clerk(deployment.directory / "config.yaml") as clerk:
         deployment.wait_for_voters(3)
-        clerk.admin.set_outage(2, active=True, force=True)
+        clerk.call(set_outage(2, active=True, force=True))
 
         assert "being moved or rebuilt" in deployment.run("member", "rebuild", "node3", code=2)
         with pytest.raises(MembershipRejected):
-            clerk.txn([], [op.remove_member(3)])
+            clerk.txn([], [remove_member(3)])
 
     assert not (deployment.directory / "data/node3.damaged").exists()
 

@@ -14,7 +14,10 @@ import pytest
 
 from kvorum import Clerk, MembershipRejected, Unavailable, op
 from kvorum.cli.kvorum import region as region_command
+from kvorum.client.link import perform
+from kvorum.client.nodes import read_peers
 from kvorum.cluster.status import members
+from kvorum.kv.clerk.op.admin import set_member, set_outage
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.cluster import until
@@ -109,21 +112,21 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
     region = int(sharded.place("orders", "node1", "node2", "node5"))
     sharded.run("node", "stop", "node5")
     with sharded.clerk() as clerk:
-        new_address = op.set_member(2, "node2", "127.0.0.1:1", "127.0.0.1:2")
-        for request in op.set_outage(2, active=True), new_address:
+        new_address = set_member(2, "node2", "127.0.0.1:1", "127.0.0.1:2")
+        for request in set_outage(2, active=True), new_address:
             with pytest.raises(MembershipRejected) as error:
                 clerk.call(request)
             assert (error.value.code, error.value.limit) == (ErrorCode.REGION_AT_RISK, region)
-        clerk.admin.set_outage(3, active=True)  # it hosts no peer
+        clerk.call(set_outage(3, active=True))  # it hosts no peer
 
 
 def test_a_stop_does_not_count_on_a_node_that_is_about_to_stop(sharded):
     sharded.fill("orders", replicas=3)
     with sharded.clerk() as clerk:
         until(lambda: clerk.admin.regions("orders")[0].is_settled, COMMAND_S)
-        clerk.admin.set_outage(3, active=True, force=True)  # as a rebuild does before its stop
+        clerk.call(set_outage(3, active=True, force=True))  # as a rebuild does before its stop
         assert "being moved or rebuilt" in sharded.run("node", "stop", "node1", code=2)
-        clerk.admin.set_outage(3, active=False)
+        clerk.call(set_outage(3, active=False))
 
     command = [sys.executable, "-m", "kvorum.launcher", "node", "stop"]
     with (
@@ -200,7 +203,10 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
         for node in (2, 3):  # `member remove` would wait in vain for the regions to move
             clerk.admin.remove_member(node)
         survivor = clerk.target.endpoints[0]
-        until(lambda: any(each.applied_index for each in clerk.admin.peers(survivor)), COMMAND_S)
+        until(
+            lambda: any(each.applied_index for each in perform(clerk, read_peers(survivor))),
+            COMMAND_S,
+        )
 
     monkeypatch.setattr(region_command, "GRACE_S", 0)
     refusal = sharded.run("region", "recover", str(child), "node1", "--empty", "--yes", code=2)
@@ -253,7 +259,7 @@ def test_children_that_moved_and_were_lost_are_recovered_from_their_parent(shard
 def has_stopped(region: int, endpoint: str) -> bool:
     """Return whether a removed node has stopped its peer, which must serve nothing until then."""
     with suppress(Unavailable), Clerk(endpoint) as clerk:
-        clerk.admin.peers(endpoint)  # fails until the node has started
+        perform(clerk, read_peers(endpoint))  # fails until the node has started
         get, put = (GET, b"z/lost", 0, 0, b"orders"), (PUT, b"z/1", b"", b"orders")
         codes = set()
         with RawClerk(endpoint, COMMAND_S) as raw:
@@ -280,7 +286,7 @@ def test_recovered_cluster_keeps_the_survivors_regions_and_names_the_others(shar
         until(
             lambda: all(
                 each.applied_index >= max(peer.applied_index for peer in goal[each.region])
-                for each in clerk.admin.peers("node1")
+                for each in perform(clerk, read_peers("node1"))
                 if each.region in goal
             )
         )

@@ -11,7 +11,7 @@ import uvloop
 
 from kvorum import AsyncClerk
 from kvorum.config import NodeAddress
-from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, serving
+from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, ServedCluster, serving
 from kvorum.gateways.etcd.services.watch import PROGRESS_S
 from kvorum.gateways.etcd.transport.port import Port
 from kvorum.kv.clerk.login import Credentials
@@ -53,7 +53,10 @@ class Gateways:
         clerk = await stack.enter_async_context(AsyncClerk(endpoints, login=self._operator))
         options = self._flags._asdict()
         api = await stack.enter_async_context(
-            serving(clerk, self._nodes, lambda node: urls.get(node.client, ""), own, **options)
+            serving(
+                clerk,
+                ServedCluster(self._nodes, lambda node: urls.get(node.client, ""), own, **options),
+            )
         )
         port = Port(api)
         await port.open(self._listeners[index])

@@ -26,6 +26,8 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.snapshotpb_pb2 import Lease
 from kvorum.gateways.etcd.services import errors
 from kvorum.gateways.etcd.snapshot import EMPTY_BUCKETS, write_snapshot
+from kvorum.kv.clerk.op.requests import renew_leases
+from kvorum.kv.clerk.op.values import TTL_S_MAX
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
@@ -174,7 +176,7 @@ def test_users_keep_their_passwords_and_permissions(source, imported):
     assert call(gateway, "KV/Range", pb.RangeRequest(key=b"app/0")) == errors.USER_EMPTY
     with imported.operator.as_user(("ann", LONG_PASSWORD)) as ann:
         assert ann.get("app/0")
-        assert list(ann.call(op.renew(7))) == [LEASES[7]]
+        assert list(ann.call(renew_leases(7))) == [LEASES[7]]
         with pytest.raises(PermissionDenied):
             ann.get("other")
 
@@ -282,7 +284,7 @@ def test_an_incomplete_import_serves_nothing_and_can_be_repeated(
 
         with pytest.raises(PermissionDenied):
             anonymous.get("app/0")
-        for request in (op.get("app/0"), op.renew(7)):
+        for request in (op.get("app/0"), renew_leases(7)):
             with pytest.raises(Unavailable, match="import has not finished"):
                 new.operator.call(request)
         for command in ("status", "doctor"):
@@ -366,9 +368,9 @@ def test_bumped_revisions_pending_compactions_and_negative_leases_are_understood
 
 
 def test_a_snapshot_yields_only_leases_that_could_be_granted():
-    write_snapshot(file := BytesIO(), 2, [], {1: op.TTL_S_MAX + 1})
+    write_snapshot(file := BytesIO(), 2, [], {1: TTL_S_MAX + 1})
     with opened(file.getvalue(), needs_hash=False) as snapshot:
-        assert snapshot.leases == [(1, 1_000 * op.TTL_S_MAX)]
+        assert snapshot.leases == [(1, 1_000 * TTL_S_MAX)]
     write_snapshot(file := BytesIO(), 2, [], {0: 10})
     with pytest.raises(MigrationError, match="damaged"), opened(file.getvalue(), needs_hash=False):
         pass

@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from kvorum import Clerk, op
+from kvorum.kv.clerk.op.admin import record_backup
 from kvorum.messages.meta import CORRUPT
 from kvorum.net.keys import read_key
 from kvorum.storage.directory import open_node
@@ -102,4 +103,4 @@ def write_unflushed_data(clerk: Clerk) -> None:
     clerk.delete_range("l", "long")
     clerk.admin.set_member(7, "node7", "host7:1", "host7:2")
     clerk.admin.remove_member(9)
-    clerk.call(op.record_backup(1_000))
+    clerk.call(record_backup(1_000))

@@ -226,5 +226,5 @@ def unwrapped(replies):
 
 
 def open_watch(request_id, request, credit=10**6):
-    """Build the request that watches what an `op.changes` request reads."""
+    """Build the request that watches what a `read_changes` request reads."""
     return OpenWatch(request_id, credit, (encode_operation(request.command),))

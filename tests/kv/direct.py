@@ -88,7 +88,7 @@ class DirectCluster:
         return call
 
     def watch(self, request: Request[Any], client: str = "main") -> Call:
-        """Open a watch from an `op.changes` request. The call completes only if the watch fails."""
+        """Open a watch from a `read_changes` request. The call ends only if the watch fails."""
         return self.submit(request._replace(consistency=WAIT), client)
 
     def next_revision(self, watch: Call) -> int:

@@ -197,6 +197,12 @@ def test_only_the_platform_module_depends_on_the_operating_system():
     assert _not_portable("__init__", "launcher", *set(SHIPPED) - {"platforms"}) == []
 
 
+def test_only_one_module_of_the_client_looks_for_forks():
+    sources = {file: file.read_text() for file in files("client", "actors/clerk")}
+    users = [file for file, text in sources.items() if re.search("getpid|register_at_fork", text)]
+    assert users == [ROOT / "actors/clerk/forks.py"]
+
+
 def test_directories_are_created_durably():
     """The exceptions are temporary, or are synced together with their first contents."""
     files = [file for package in SHIPPED for file in (ROOT / package).rglob("*.py")]

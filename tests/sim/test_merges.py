@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.results import Event
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands.regions import MergeRegions, MovePeer
 from kvorum.kv.state.regions import DRIFT_MS_MAX, CatalogEditor
@@ -128,7 +129,7 @@ def test_watches_cross_a_large_gap_between_the_parents_revisions(monkeypatch):
         return WatchDriver(WatchLoop("a/", after=after), scenario.user)
 
     def next_value(driver):
-        events: list[op.Event] = []
+        events: list[Event] = []
 
         def poll():
             events.extend(driver.poll())

@@ -16,6 +16,7 @@ from ....client import (
     WithRevision,
     op,
 )
+from ....kv.clerk.op.admin import compact
 from ....kv.commands import is_read_only
 from ....messages.client import LINEARIZABLE, STALE
 from ..calls import Context
@@ -142,7 +143,7 @@ class KeyValueService:
         if request.revision < 0:
             raise failed(COMPACTED)
         try:
-            result = await self._callers.clerk.call(op.with_revision(op.compact(request.revision)))
+            result = await self._callers.clerk.call(op.with_revision(compact(request.revision)))
         except Compacted as error:
             if error.limit:
                 raise

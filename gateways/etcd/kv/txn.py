@@ -7,6 +7,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 from msgspec import Struct
 
 from ....client import Compare, Request, TxnResult, op
+from ....kv.clerk.op.values import UNSET
 from ....kv.commands.command import Command
 from ....kv.commands.leases import Grant
 from ....kv.commands.put import NO_HEADROOM, Put, PutWithOptions
@@ -138,7 +139,7 @@ def translate_put(request: pb.PutRequest) -> Request[int]:
     """Translate a validated put, ignoring `prev_kv`."""
     put = op.put(
         request.key,
-        op.UNSET if request.ignore_value else request.value,
+        UNSET if request.ignore_value else request.value,
         lease=request.lease,
         keep_lease=request.ignore_lease,
         keep_value=request.ignore_value,

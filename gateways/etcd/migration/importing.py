@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from ....client import Clerk, ErrorCode, NoSuchSpace, Request, op
 from ....kv.clerk.explain import show_key
+from ....kv.clerk.op.admin import backup_record
 from ....kv.commands.command import Command, approximate_size
 from ....kv.commands.imports import BeginImport, FinishImport, HashImport, ImportHash
 from ....messages.access import AUTH_ENABLED, USERS, digest_of
@@ -37,7 +38,7 @@ class Import:
 
     def __init__(self, clerk: Clerk, snapshot: Snapshot, on_progress: OnProgress) -> None:
         self._clerk, self._snapshot, self._on_progress = clerk, snapshot, on_progress
-        revision, record = clerk.call(op.with_revision(op.backup_record()))
+        revision, record = clerk.call(op.with_revision(backup_record()))
         self._hash = self._check_and_hash()
         self._records = access_records(snapshot, self._hash)
         contents = digest_of(pack((snapshot.revision, self._hash, self._records)))

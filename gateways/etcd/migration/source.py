@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from google.protobuf.message import DecodeError
 
-from ....client import op
+from ....kv.clerk.op.values import TTL_S_MAX
 from ....kv.commands.command import Key, Value
 from ....kv.commands.imports import ImportEvent, ImportKey, ImportLease
 from ....messages.history import Record
@@ -112,7 +112,7 @@ class Snapshot:
         # A compaction may have removed deletions, and Kvorum has one event per key and revision.
         self.event_count: int = events if events == keys and self.revision not in compactions else 0
         leases = (pb.Lease.FromString(row.value) for row in store.rows(b"lease"))
-        self._ttls = {lease.id: min(max(lease.ttl, TTL_S_MIN), op.TTL_S_MAX) for lease in leases}
+        self._ttls = {lease.id: min(max(lease.ttl, TTL_S_MIN), TTL_S_MAX) for lease in leases}
         if 0 in self._ttls:
             raise ValueError("a lease has no ID")
         free_ids = (lease for lease in count(1) if lease not in self._ttls)

@@ -3,7 +3,10 @@
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 
-from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied, op
+from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied
+from ....client.async_link import perform
+from ....client.auth import Permissions, add_user, set_password, update_role
+from ....kv.clerk.op.requests import read_changes
 from ....messages.access import ADMIN, READ, USERS, WRITE
 from ....messages.meta import INITIAL_REVISION
 from ..calls import Context
@@ -71,7 +74,7 @@ class AuthService:
         enabled, revision = await self._is_enabled(), INITIAL_REVISION
         with suppress(NoSuchSpace, PermissionDenied):
             users = self._callers.privileged_clerk.space(USERS)
-            revision = (await users.call(op.changes())).revision
+            revision = (await users.call(read_changes())).revision
         return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=revision)
 
     async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
@@ -83,7 +86,7 @@ class AuthService:
             raise failed(errors.USER_EMPTY)
         async with _translating_errors(errors.USER_EXISTS):
             password = "" if request.options.no_password else request.password
-            await self._callers.set_password(AsyncAdmin.add_user, request.name, password)
+            await self._callers.set_password(add_user, request.name, password)
         return pb.AuthUserAddResponse(header=self._header())
 
     async def delete_user(
@@ -101,7 +104,6 @@ class AuthService:
         """Change a user's password, which invalidates the user's tokens."""
         async with _translating_errors(errors.USER_NOT_FOUND):
             if request.password:
-                set_password = AsyncAdmin.set_password
                 await self._callers.set_password(set_password, request.name, request.password)
             else:
                 await set_hashed_password(self._callers.clerk, request.name, request.hashedPassword)
@@ -128,7 +130,7 @@ class AuthService:
         if request.role == ROOT:
             is_added = ROOT in listed(await self._admin.roles())
             permissions = ADDED_ROOT_PERMISSIONS if is_added else ROOT_PERMISSIONS
-            await self._admin.update_role(ROOT, lambda _: permissions)
+            await perform(self._admin, update_role(ROOT, lambda _: permissions))
         else:
             await self._check_role(request.role)
         async with _translating_errors(errors.USER_NOT_FOUND):
@@ -151,7 +153,7 @@ class AuthService:
             raise failed(errors.ROLE_EMPTY)
         async with _translating_errors(errors.ROLE_EXISTS):
             if request.name == ROOT and (await self._admin.roles()).get(ROOT) == ROOT_PERMISSIONS:
-                await self._admin.update_role(ROOT, lambda _: ADDED_ROOT_PERMISSIONS)
+                await perform(self._admin, update_role(ROOT, lambda _: ADDED_ROOT_PERMISSIONS))
             else:
                 await self._admin.add_role(request.name)
         return pb.AuthRoleAddResponse(header=self._header())
@@ -192,10 +194,11 @@ class AuthService:
         if not request.perm.key or added.start == added.end:
             raise failed(errors.INVALID_MANAGEMENT)
         await self._check_role(request.name)
-        await self._admin.update_role(
-            request.name,
-            lambda permissions: (*_without(permissions, added.start, added.end), added),
-        )
+
+        def replace(permissions: Permissions) -> Permissions:
+            return *_without(permissions, added.start, added.end), added
+
+        await perform(self._admin, update_role(request.name, replace))
         return pb.AuthRoleGrantPermissionResponse(header=self._header())
 
     async def revoke_permission(
@@ -204,14 +207,14 @@ class AuthService:
         """Revoke a role's permission for exactly this range."""
         start, end = bounds(request.key or NO_END, request.range_end)
 
-        def remove(permissions: tuple[Permission, ...]) -> tuple[Permission, ...]:
+        def remove(permissions: Permissions) -> Permissions:
             remaining = _without(permissions, start, end)
             if remaining == permissions:
                 raise failed(errors.PERMISSION_NOT_GRANTED)
             return remaining
 
         await self._check_role(request.role)
-        await self._admin.update_role(request.role, remove)
+        await perform(self._admin, update_role(request.role, remove))
         return pb.AuthRoleRevokePermissionResponse(header=self._header())
 
     @property
@@ -256,13 +259,11 @@ async def _translating_errors(error: EtcdError) -> AsyncIterator[None]:
         raise failed(error) from None
 
 
-def _without(
-    permissions: tuple[Permission, ...], start: bytes, end: bytes
-) -> tuple[Permission, ...]:
+def _without(permissions: Permissions, start: bytes, end: bytes) -> Permissions:
     return tuple(other for other in permissions if other[1:] != (DEFAULT_SPACE, start, end))
 
 
-def listed(roles: dict[str, tuple[Permission, ...]]) -> dict[str, tuple[Permission, ...]]:
+def listed(roles: dict[str, Permissions]) -> dict[str, Permissions]:
     """Return the roles that etcd would list."""
     return {name: each for name, each in roles.items() if (name, each) != (ROOT, ROOT_PERMISSIONS)}
 

@@ -24,8 +24,10 @@ from ....client import (
     Request,
     op,
 )
+from ....client.async_link import perform
 from ....config import split_endpoint
 from ....kv.clerk.login import Forwarding
+from ....kv.clerk.op.requests import read_changes
 from ....kv.commands.audit import RecordDenial
 from ....kv.commands.command import Name, Value
 from ....messages.access import AUTH_ENABLED, USERS
@@ -201,7 +203,7 @@ class Callers:
 
     def request_bytes_max(self) -> int:
         """Return the size limit for a write request, which is the cluster's limit for values."""
-        return self._operator.value_bytes_max
+        return self._operator._value_bytes_max  # noqa: SLF001
 
     @contextmanager
     def watch_clerk(self) -> Iterator[AsyncClerk]:
@@ -236,7 +238,7 @@ class Callers:
         This passes if no node can serve reads, so that an operator can still get their status.
         """
         try:
-            await self._check(op.changes(timeout=CHECK_TIMEOUT_S))
+            await self._check(read_changes(timeout=CHECK_TIMEOUT_S))
         except PermissionDenied:
             raise
         except KvorumError:
@@ -261,11 +263,11 @@ class Callers:
         return self._tokens.issue(login, time())
 
     async def set_password(self, change: Callable[..., Any], name: str, password: str) -> None:
-        """Run the `AsyncAdmin` method `change` as the calling user, and in a thread."""
+        """Perform `change`, from client/auth.py, as the calling user, and in a thread."""
 
         async def run() -> None:
             async with self._connect(self.login, split_endpoint(self.call.peer)[0]) as clerk:
-                await change(clerk.admin, name, password, etcd_hash=etcd_hash(password))
+                await perform(clerk, change(name, password, etcd_hash=etcd_hash(password)))
 
         await self.require_admin()  # before the work, which others could otherwise cause
         await self._hash(run)
@@ -325,8 +327,8 @@ class Callers:
                 await clerk.spaces()
             except PermissionDenied:
                 return None
-            assert clerk.credentials is not None
-            return clerk.credentials.secret
+            credentials = clerk._credentials  # noqa: SLF001
+            return credentials.secret if credentials else None
 
     def _connect(self, login: str, source: str = "") -> AsyncClerk:
         name, _, secret = login.rpartition(".")

@@ -1,12 +1,13 @@
 """The Cluster service, which lists and changes members."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from ....client import AsyncClerk, KvorumError, ListedMember, op
+from ....client import AsyncClerk, KvorumError, ListedMember
 from ....config import LAG_MAX, NodeAddress
+from ....kv.clerk.op.requests import read_changes
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.etcdserverpb_pb2 import (
     Member,
@@ -80,7 +81,7 @@ class ClusterService:
     async def members(self, request: MemberListRequest, _: Context) -> MemberListResponse:
         """List the members, with the URLs of their gateways as client URLs."""
         if request.linearizable:
-            await self._callers.clerk.call(op.changes())
+            await self._callers.clerk.call(read_changes())
         else:
             await self._callers.require_user()
         return MemberListResponse(header=self._header(), members=self._members())
@@ -93,8 +94,7 @@ class ClusterService:
         await self._callers.clerk.admin.set_member(
             node, "", "", peer, learner=request.isLearner, new=True
         )
-        if not await self._view.until(lambda: node in self._ids(), CHANGE_TIMEOUT_S):
-            raise failed(TIMED_OUT)
+        await self._wait_until(lambda: node in self._ids())
         members = {member.ID: member for member in self._members()}
         header = self._header()
         return MemberAddResponse(header=header, member=members[node], members=members.values())
@@ -104,8 +104,7 @@ class ClusterService:
         await self._callers.require_admin()
         self._member(request.ID)
         await self._callers.clerk.admin.remove_member(request.ID)
-        if not await self._view.until(lambda: request.ID not in self._ids(), CHANGE_TIMEOUT_S):
-            raise failed(TIMED_OUT)
+        await self._wait_until(lambda: request.ID not in self._ids())
         return MemberRemoveResponse(header=self._header(), members=self._members())
 
     async def update(self, request: MemberUpdateRequest, _: Context) -> MemberUpdateResponse:
@@ -116,10 +115,7 @@ class ClusterService:
         await self._callers.clerk.admin.set_member(
             member.node, member.name, member.client, peer, learner=member.kind == "learner"
         )
-        if not await self._view.until(
-            lambda: self._member(member.node).peer == peer, CHANGE_TIMEOUT_S
-        ):
-            raise failed(TIMED_OUT)
+        await self._wait_until(lambda: self._member(member.node).peer == peer)
         return MemberUpdateResponse(header=self._header(), members=self._members())
 
     async def promote(self, request: MemberPromoteRequest, _: Context) -> MemberPromoteResponse:
@@ -136,11 +132,12 @@ class ClusterService:
         await self._callers.clerk.admin.set_member(
             member.node, member.name, member.client, member.peer
         )
-        if not await self._view.until(
-            lambda: self._member(member.node).kind == "voter", CHANGE_TIMEOUT_S
-        ):
-            raise failed(TIMED_OUT)
+        await self._wait_until(lambda: self._member(member.node).kind == "voter")
         return MemberPromoteResponse(header=self._header(), members=self._members())
+
+    async def _wait_until(self, is_changed: Callable[[], bool]) -> None:
+        if not await self._view.until(is_changed, CHANGE_TIMEOUT_S):
+            raise failed(TIMED_OUT)
 
     def _header(self) -> ResponseHeader:
         return self._view.header(0)  # as in etcd

@@ -8,7 +8,8 @@ two implementations interoperate.
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import NamedTuple
 
-from ....client import Compacted, op
+from ....client import Compacted
+from ....kv.clerk.op.values import key_range
 from ..calls import CallFailed, Context, StatusCode
 from ..composite import parsed
 from ..kv.service import KeyValueService
@@ -131,7 +132,7 @@ class Candidates:
         max_create_revision: int = 0,
         revision: int = 0,
     ) -> tuple[pb.ResponseHeader, KeyValue | None]:
-        start, end = op.key_range(name + b"/")
+        start, end = key_range(name + b"/")
         request = pb.RangeRequest(
             key=start,
             range_end=end,
@@ -209,7 +210,7 @@ class ElectionService:
                 if leader is not None and leader.mod_revision != reported:
                     reported = leader.mod_revision
                     yield election.LeaderResponse(header=header, kv=leader)
-                key, end = (leader.key, b"") if leader else op.key_range(request.name + b"/")
+                key, end = (leader.key, b"") if leader else key_range(request.name + b"/")
                 after = revision or header.revision
                 revision = await self._candidates.wait_for_change(key, end, after)
 

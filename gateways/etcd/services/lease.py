@@ -5,6 +5,8 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 
 from ....client import AsyncClerk, KvorumError, PermissionDenied, op
+from ....kv.clerk.op.requests import renew_leases
+from ....kv.clerk.op.values import TTL_S_MAX
 from ..calls import CallFailed, Context, StatusCode
 from ..composite import Composite
 from ..kv.txn import without_headroom
@@ -65,7 +67,7 @@ class RenewalBatcher:
     async def _send(self, clerk: AsyncClerk, batch: list[Renewal]) -> None:
         if self._queued.get(clerk) is batch:
             del self._queued[clerk]
-        request = op.renew(*[max(0, renewal.lease) for renewal in batch])
+        request = renew_leases(*[max(0, renewal.lease) for renewal in batch])
         try:
             revision, ttls = await clerk.call(op.with_revision(request))
         except KvorumError as error:
@@ -139,7 +141,7 @@ class LeaseService:
     async def grant(self, request: pb.LeaseGrantRequest, _: Context) -> pb.LeaseGrantResponse:
         """Grant a lease. An ID of 0 allocates a new one."""
         ttl = max(request.TTL, TTL_S_MIN)
-        if ttl > op.TTL_S_MAX:
+        if ttl > TTL_S_MAX:
             raise failed(LEASE_TTL_TOO_LARGE)
         if request.ID < 0:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a lease ID must not be negative")

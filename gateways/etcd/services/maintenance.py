@@ -12,7 +12,9 @@ from zlib import crc32
 
 from google.protobuf.text_format import MessageToString
 
-from ....client import Alarm, Compacted, ErrorCode, KvorumError, op
+from ....client import Alarm, Compacted, ErrorCode, KvorumError
+from ....kv.clerk.op.admin import list_alarms
+from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX
 from ..calls import Context
 from ..protobuf import etcdserverpb_pb2 as pb
@@ -59,7 +61,7 @@ class MaintenanceService:
         if request.action == pb.AlarmRequest.GET:
             if not context.is_probe:
                 await self._callers.require_user()
-            read = op.alarms(consistency="stale" if context.is_probe else "linearizable")
+            read = list_alarms(consistency="stale" if context.is_probe else "linearizable")
             alarms = [
                 _alarm_member(each)
                 for each in await self._callers.privileged_clerk.call(read)
@@ -93,7 +95,7 @@ class MaintenanceService:
         if status.importing:
             errors.append(ErrorCode.IMPORTING.message)
         with suppress(KvorumError):
-            read = op.alarms(consistency="stale", timeout=STATUS_TIMEOUT_S)
+            read = list_alarms(consistency="stale", timeout=STATUS_TIMEOUT_S)
             errors += map(_describe, await self._callers.privileged_clerk.call(read))
         return pb.StatusResponse(
             header=self._header(),
@@ -128,7 +130,7 @@ class MaintenanceService:
         revision, checksum = await self._checksum(max(0, request.revision))
         compacted = -1
         try:
-            await self._callers.clerk.call(op.changes(b"\0", b"\0\0", after=0))
+            await self._callers.clerk.call(read_changes(b"\0", b"\0\0", after=0))
         except Compacted as error:
             compacted = error.limit
         return pb.HashKVResponse(

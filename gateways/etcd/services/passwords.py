@@ -11,9 +11,12 @@ from contextlib import suppress
 
 import bcrypt
 
-from ....client import AsyncClerk, NoSuchSpace, op
+from ....client import AsyncClerk, op
+from ....client.async_link import perform
+from ....client.auth import update_user
+from ....kv.clerk.op.admin import backup_record
 from ....messages import access
-from .errors import IMPORTING, INVALID_MANAGEMENT, USER_NOT_FOUND, failed
+from .errors import IMPORTING, INVALID_MANAGEMENT, failed
 
 BCRYPT_PASSWORD_BYTES = 72
 """etcd ignores the rest of a longer password."""
@@ -51,14 +54,8 @@ async def set_hashed_password(admin: AsyncClerk, name: str, encoded: str) -> Non
         digest = b64decode(encoded)
     if encoded and not is_bcrypt(digest):
         raise failed(INVALID_MANAGEMENT)
-    users, key = admin.space(access.USERS), access.USER_PREFIX + name.encode()
-    with suppress(NoSuchSpace):
-        while item := await users.lookup(key):
-            user = access.decode_user(item.value).with_digests((digest,) if digest else ())
-            write = op.put(key, access.encode_user(user))
-            if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
-                return
-    raise failed(USER_NOT_FOUND)
+    digests = (digest,) if digest else ()
+    await perform(admin, update_user(name, lambda user: user.with_digests(digests)))
 
 
 async def convert_password(operator: AsyncClerk, name: str, password: str) -> bool:
@@ -69,7 +66,7 @@ async def convert_password(operator: AsyncClerk, name: str, password: str) -> bo
     users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
     while True:
         item = await users.lookup(key)
-        if (await operator.call(op.backup_record())).is_importing:
+        if (await operator.call(backup_record())).is_importing:
             raise failed(IMPORTING)  # the import would find that the user differs from its source
         # An unknown user's password is hashed too, or the response time would give that away.
         user = access.decode_user(item.value) if item else access.User("", (), ())

@@ -4,13 +4,14 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ....client import AsyncClerk, KvorumError, op
+from ....client import AsyncClerk, KvorumError
 from ....config import EtcdSettings, NodeAddress
+from ....kv.clerk.op.requests import read_changes
 from ..calls import Api, CallFailed, Context, Method, Stream, StreamMethod, Unary, UnaryMethod
 from ..composite import Response
 from ..kv.service import KeyValueService
@@ -43,39 +44,45 @@ Handlers = dict[str, tuple[str, Callable[..., Any]]]
 """Maps each "Service/Method" name to the method's JSON path and handler."""
 
 
+class ServedCluster(NamedTuple):
+    """Describes the Kvorum cluster to which a gateway forwards etcd requests."""
+
+    nodes: Sequence[NodeAddress]
+    client_url: Callable[[NodeAddress], str]
+    """Returns the etcd client URL to advertise for a node, or "" if it has none."""
+    own: int | None
+    """The ID of the node that this gateway is a sidecar of, or None if it is standalone."""
+
+    directory: Path | None = None
+    """Where to create temporary files for large responses, or None for the system's default."""
+
+    txn_ops_max: int = TXN_OPS_MAX
+    """The most compares, or operations per branch, in a transaction."""
+
+    progress_s: float = PROGRESS_S
+    """The interval of progress notifications for idle watches."""
+
+    sole_member: SoleMember | None = None
+    """How to list the node, if the cluster has only one and cannot grow."""
+
+    token_lifetime: TokenLifetime = DEFAULT_LIFETIME
+
+    log: Callable[..., None] = lambda *_, **__: None
+    """Called with the name, the level and the fields of an event."""
+
+
 @asynccontextmanager
-async def serving(  # noqa: PLR0913
-    clerk: AsyncClerk,
-    nodes: Sequence[NodeAddress],
-    client_url: Callable[[NodeAddress], str],
-    own: int | None = None,
-    *,
-    directory: Path | None = None,
-    txn_ops_max: int = TXN_OPS_MAX,
-    progress_s: float = PROGRESS_S,
-    sole_member: SoleMember | None = None,
-    token_lifetime: TokenLifetime = DEFAULT_LIFETIME,
-    log: Callable[..., None] = lambda *_, **__: None,
-) -> AsyncIterator[Api]:
+async def serving(clerk: AsyncClerk, cluster: ServedCluster) -> AsyncIterator[Api]:
     """Start the etcd services, yield the `Api` that exposes them, and stop them on exit.
 
-    Args:
-        clerk: The gateway's own Kvorum client, from which a client for each user is derived.
-        nodes: The known nodes. Others are discovered from them.
-        client_url: Returns the etcd client URL to advertise for a node.
-        own: The ID of this gateway's node, or None if it is standalone.
-        directory: Where to create temporary files for large responses, or None for the default.
-        txn_ops_max: The maximum length of a transaction's compare list and of each branch.
-        progress_s: The interval of progress notifications for idle watches.
-        sole_member: How to list the node, if the cluster has only one and cannot grow.
-        token_lifetime: When auth tokens expire.
-        log: Called with the name, the level and the fields of an event.
+    `clerk` is the gateway's own client, from which a client for each user is derived.
     """
-    view = ClusterView(nodes, client_url, own, clerk.target.encryption)
-    callers = Callers(clerk, token_lifetime)
-    spool, health = Spool(directory), HealthService(clerk, view)
-    watches = WatchService(callers, view, spool, progress_s)
-    kv, leases = KeyValueService(callers, view, spool, txn_ops_max), LeaseService(callers, view)
+    view = ClusterView(cluster.nodes, cluster.client_url, cluster.own, clerk.target.encryption)
+    callers = Callers(clerk, cluster.token_lifetime)
+    spool, health = Spool(cluster.directory), HealthService(clerk, view)
+    watches = WatchService(callers, view, spool, cluster.progress_s)
+    kv = KeyValueService(callers, view, spool, cluster.txn_ops_max)
+    leases = LeaseService(callers, view)
     candidates = Candidates(kv, leases, watches)
     handlers: Handlers = {
         **_kv_handlers(kv),
@@ -83,8 +90,8 @@ async def serving(  # noqa: PLR0913
         **_lease_handlers(leases),
         **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
         **_cluster_handlers(
-            ClusterService(callers, view, sole_member),
-            MaintenanceService(callers, view, directory, log),
+            ClusterService(callers, view, cluster.sole_member),
+            MaintenanceService(callers, view, cluster.directory, cluster.log),
         ),
         **_auth_handlers(AuthService(callers, view)),
         "Health/Check": ("", health.check),
@@ -95,7 +102,7 @@ async def serving(  # noqa: PLR0913
         if view.leader:
             await _learn_limits(clerk)
         background = [_poll_limits(clerk)]
-        if own:
+        if own := cluster.own:
             background.append(register_node(clerk, view, view.nodes[own]))
         tasks = [asyncio.create_task(coroutine) for coroutine in background]
         try:
@@ -108,7 +115,7 @@ async def serving(  # noqa: PLR0913
 
 async def _learn_limits(clerk: AsyncClerk) -> None:
     with suppress(KvorumError):  # a node reports its limits even if it rejects the read
-        await clerk.call(op.changes(consistency="stale", timeout=LIMITS_TIMEOUT_S))
+        await clerk.call(read_changes(consistency="stale", timeout=LIMITS_TIMEOUT_S))
 
 
 async def _poll_limits(clerk: AsyncClerk) -> None:

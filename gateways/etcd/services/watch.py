@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
+from ....kv.clerk.op.requests import read_changes
 from ....kv.shares import Shares, watch_bytes
 from ....messages.codec import INTEGER_MAX
 from ..calls import CallFailed, Context
@@ -136,9 +137,9 @@ class WatchService:
         clerk = self.callers.clerk
         if allow_stale:
             with suppress(KvorumError):  # a lagging node may not know a new user or permission
-                stale = await clerk.call(op.changes(start, end, after, consistency="stale"))
+                stale = await clerk.call(read_changes(start, end, after, consistency="stale"))
                 return stale.revision
-        return (await clerk.call(op.changes(start, end, after))).revision
+        return (await clerk.call(read_changes(start, end, after))).revision
 
     async def lacks_previous_values(self, request: WatchCreateRequest, revision: int) -> bool:
         """Return whether a watch asks for values from before the compaction revision.
@@ -389,7 +390,7 @@ class WatchStream:
     async def _catch_up(self, watchers: list[Watcher]) -> int:
         """Return the store's current revision, once `watchers` have queued all events up to it."""
         async with self._progress_lock:
-            revision = (await self.callers.clerk.call(op.changes())).revision
+            revision = (await self.callers.clerk.call(read_changes())).revision
             for watcher in filter(self._is_open, watchers):
                 if watcher.after < revision:
                     self._lagging.add(watcher)

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
-from ....client import op
 from ....client.raw_watch import RawWatch
+from ....kv.clerk.op.requests import read_changes
 from ....kv.clerk.op.results import make_events
 from ....kv.clerk.stream import Batch
 from ....kv.shares import watch_bytes
@@ -82,7 +82,7 @@ class Watcher:
         self.sent_revision = 0
         self._owner = owner
         self._changes_after = partial(
-            op.changes,
+            read_changes,
             *watched_range(request),
             previous=request.prev_kv,
             puts=WatchCreateRequest.NOPUT not in request.filters,

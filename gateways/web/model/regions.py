@@ -9,8 +9,9 @@ from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
-from ....client import PeerReport, RegionInfo, op
+from ....client import PeerReport, RegionInfo
 from ....client.regions import describe_region, describe_unlisted
+from ....kv.clerk.op.results import CatalogPage
 
 PROBLEM_MS = 2_000
 """A region's problem is shown only after this long, which hides normal elections and splits."""
@@ -31,7 +32,7 @@ class RegionMap:
 
     def __init__(self, names: Mapping[int, str]) -> None:
         self._names = names
-        self._pages: Sequence[op.CatalogPage] | None = None  # None if the page may not read them
+        self._pages: Sequence[CatalogPage] | None = None  # None if the page may not read them
         self._version: int | None = None  # None if the catalog must be read
         self._read_at = 0.0
         self._reports: dict[int, Sequence[PeerReport]] = {}  # by node
@@ -65,7 +66,7 @@ class RegionMap:
             if report.region in records
         )
 
-    def on_catalog(self, pages: Sequence[op.CatalogPage] | None, version: int, now: float) -> None:
+    def on_catalog(self, pages: Sequence[CatalogPage] | None, version: int, now: float) -> None:
         """Cache the list of regions (the catalog), which was read from the cluster as `pages`.
 
         `pages` is None if permission to read it was denied. `version` and `now` are stored to

@@ -63,7 +63,7 @@ def spaces(
     return Request(ListSpaces(), timeout, consistency_code(consistency), parse)
 
 
-def regions(
+def list_regions(
     space: Text = b"",
     after: int = 0,
     *,
@@ -95,8 +95,7 @@ def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bo
     """Advance the revision that all unsharded spaces share to `revision`, and compact history.
 
     A restore from backup uses this so that clients never see the revision go backwards. The result
-    is False if the revision was already at least `revision`. The request must be sent in the
-    default space, or it raises ValueError.
+    is False if the revision was already at least `revision`. The clerk's space is ignored.
     """
     return Request(RaiseRevision(revision), timeout)
 
@@ -126,28 +125,15 @@ def set_member(
     client: str,
     peer: str,
     *,
+    learner: bool = False,
     new: bool = False,
     force: bool = False,
     timeout: float | None = None,
 ) -> Request[bool]:
-    """Add a voting member, or update its addresses. See `Admin.set_member`."""
+    """Add a member, or update its addresses. See `Admin.set_member`."""
     fields = to_bytes(name), to_bytes(client), to_bytes(peer)
-    return Request(SetMember(node, *fields, int(new), int(force)), timeout)
-
-
-def set_learner(
-    node: int,
-    name: str,
-    client: str,
-    peer: str,
-    *,
-    new: bool = False,
-    force: bool = False,
-    timeout: float | None = None,
-) -> Request[bool]:
-    """Add a non-voting member, or update its addresses. See `Admin.set_member`."""
-    fields = to_bytes(name), to_bytes(client), to_bytes(peer)
-    return Request(SetLearner(node, *fields, int(new), int(force)), timeout)
+    command = SetLearner if learner else SetMember
+    return Request(command(node, *fields, int(new), int(force)), timeout)
 
 
 def remove_member(node: int, *, force: bool = False, timeout: float | None = None) -> Request[bool]:
@@ -160,8 +146,10 @@ def set_outage(
 ) -> Request[bool]:
     """Announce that a voter is about to be stopped or wiped, or withdraw that (`active=False`).
 
-    Meanwhile, the quorum checks of membership changes count the voter as down. See
-    `Admin.set_outage`.
+    For 30 seconds, the quorum checks of membership changes and other outages then count the voter
+    as down, and it gets no new region replicas. Unless `force` is set, this fails with
+    `MembershipRejected` if the other healthy voters are not a quorum, in the cluster or in one of
+    the node's regions.
     """
     return Request(SetOutage(node, int(active), int(force)), timeout)
 
@@ -178,7 +166,7 @@ def set_alarm(
     return Request(SetAlarm(kind, Signed(member), int(active)), timeout)
 
 
-def alarms(
+def list_alarms(
     *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[Alarm]]:
     """List the active alarms."""

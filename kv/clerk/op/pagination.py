@@ -1,5 +1,6 @@
 """Reads a range page by page."""
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -8,7 +9,7 @@ from ....messages.regions import intersection
 from ...commands.scan import PAGE_KEYS, PINNED, Scan
 from .requests import Request, page, range_beyond
 from .results import Item, Page, ScopedPage
-from .values import Consistency, Text, V, key_range
+from .values import Text, V, key_range
 
 
 class Paginator:
@@ -17,7 +18,7 @@ class Paginator:
     The arguments are those of `Clerk.scan`.
     """
 
-    def __init__(  # noqa: PLR0913
+    def __init__(
         self,
         prefix: Text | None = None,
         *,
@@ -25,31 +26,15 @@ class Paginator:
         end: Text = b"",
         reverse: bool = False,
         limit: int | None = None,
-        keys_only: bool = False,
         revision: int = 0,
-        min_create_revision: int = 0,
-        max_create_revision: int = 0,
-        min_mod_revision: int = 0,
-        max_mod_revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        **options: Any,  # noqa: ANN401 - those of `page`
     ) -> None:
         self._rest: tuple[bytes, bytes] | None = key_range(prefix, start, end)
         self._remaining = limit
         self._revision = revision
         self._reverse = reverse
         self._scope: KeyRange | None = None  # the range of the region that `_revision` is from
-        self._page = partial(
-            page,
-            reverse=reverse,
-            keys_only=keys_only,
-            min_create_revision=min_create_revision,
-            max_create_revision=max_create_revision,
-            min_mod_revision=min_mod_revision,
-            max_mod_revision=max_mod_revision,
-            consistency=consistency,
-            timeout=timeout,
-        )
+        self._page: Callable[..., Request[Page[Any]]] = partial(page, reverse=reverse, **options)
 
     def pin(self) -> None:
         """Declare that `revision` is from one region, which held the whole range at that time."""

@@ -10,7 +10,6 @@ from ....messages.client import RENEW
 from ....messages.codec import INTEGER_MAX
 from ....messages.history import KeyRange
 from ...commands.command import Bound, Command, Signed, Value
-from ...commands.compact import RaiseRevision
 from ...commands.delete import Delete, DeleteRange
 from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
@@ -215,7 +214,7 @@ def count(
     return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw[1])
 
 
-def changes(
+def read_changes(
     start: Text = b"",
     end: Text = b"",
     after: int = NOW,
@@ -509,7 +508,7 @@ def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[
     return Request(command, timeout, RENEW, lambda raw, _: list(map(bool, raw)))
 
 
-def renew(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
+def renew_leases(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
     """Renew leases. The result has each lease's TTL in seconds, or 0 if it no longer exists.
 
     This is the same request as `keep_alive`, whose result has only bools.
@@ -549,7 +548,7 @@ def time_to_live(
     )
 
 
-def leases(
+def list_leases(
     after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
 ) -> Request[list[int]]:
     """List the first 1,000 lease IDs above `after`."""
@@ -635,10 +634,4 @@ def _set_space(command: Any, space: bytes) -> Any:  # noqa: ANN401 - any command
         return Transaction(*(tuple([_set_space(one, space) for one in part]) for part in command))
     if command._fields[-1:] == ("space",) and command.space is None:
         return type(command)(*command[:-1], space)
-    if space and type(command) is RaiseRevision:
-        raise ValueError(
-            f"raise_revision cannot be limited to the space {space.decode(errors='replace')!r}: it"
-            " applies to all unsharded spaces, and never to a sharded one. To raise their revision,"
-            ' use the default space, as in clerk.space("").admin.raise_revision(...)'
-        )
     return command

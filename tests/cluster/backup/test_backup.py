@@ -15,6 +15,7 @@ from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWr
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.harness.cluster import Cluster, until
 
@@ -49,7 +50,7 @@ def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys
         assert [space[2:] for space in restored.spaces()] == [space[2:] for space in clerk.spaces()]
         assert restored.revision > clerk.revision
         with pytest.raises(Compacted):
-            restored.call(op.changes(after=clerk.revision))
+            restored.call(read_changes(after=clerk.revision))
     capsys.readouterr()
     assert run("inspect", new, tmp_path, "--json") == 0
     assert json.loads(capsys.readouterr().out)["leased"] == 1

@@ -10,6 +10,7 @@ from kvorum import Clerk, LeaseExpired, OutcomeUnknown, op
 from kvorum.backup.file import BackupReader
 from kvorum.backup.restore import Restore
 from kvorum.cluster.recovery.rebuild import recover_cluster
+from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands.two_phase import GetEpoch
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
@@ -213,5 +214,5 @@ def test_a_region_recovery_ends_only_the_leases_with_keys_there(make_cluster, tm
         assert clerk.exists("attached")
         assert run("restore", cluster, tmp_path, "--region", str(new)) == 0
         (restored,) = space.scan("service")
-        assert clerk.call(op.renew(restored.lease)) == [DAY_S]
+        assert clerk.call(renew_leases(restored.lease)) == [DAY_S]
         assert not clerk.txn(when=[lock.fence]).succeeded

@@ -2,8 +2,10 @@
 
 import pytest
 
-from kvorum import Clerk, Compacted, op
+from kvorum import Clerk, Compacted
 from kvorum.cluster.recovery.rebuild import recover_cluster
+from kvorum.kv.clerk.op.admin import raise_revision
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.net.keys import read_key
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
@@ -32,7 +34,7 @@ def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path)
 
             for name, revision in remembered:
                 with pytest.raises(Compacted):
-                    clerk.space(name).call(op.changes(after=revision))
+                    clerk.space(name).call(read_changes(after=revision))
 
             remembered += [(name, clerk.space(name).put("key", "lost")) for name in names]
             if cluster is replacements[1]:  # its revisions jump far ahead of the clock
@@ -45,7 +47,7 @@ def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path)
 def test_a_revision_ahead_of_the_clock_is_restored_into_a_secured_cluster(make_cluster, tmp_path):
     original, *replacements = (make_cluster(1) for _ in range(3))
     with Clerk(original.endpoints(), timeout=DEADLINE_S) as clerk:
-        clerk.admin.raise_revision(2**55)
+        clerk.call(raise_revision(2**55))
         clerk.put("key", "saved")
         assert run("create", original, tmp_path) == 0
         revision = clerk.put("key", "lost")
@@ -54,7 +56,7 @@ def test_a_revision_ahead_of_the_clock_is_restored_into_a_secured_cluster(make_c
             clerk.admin.add_user("ann", "password")
             assert run("restore", cluster, tmp_path) == 0
             with pytest.raises(Compacted):
-                clerk.call(op.changes(after=revision))
+                clerk.call(read_changes(after=revision))
             revision = clerk.put("key", "lost")
 
 

@@ -7,9 +7,10 @@ import sys
 
 import pytest
 
-from kvorum import Clerk, PermissionDenied, op
+from kvorum import Clerk, PermissionDenied
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.testing import LAUNCHER
+from kvorum.kv.clerk.op.admin import backup_record, record_backup
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
@@ -27,16 +28,16 @@ def test_a_backup_is_recorded_invisibly_and_the_record_is_not_restored(make_clus
         revision = clerk.put("a", "1")
         assert restored.count() == 0
         assert run("create", new, tmp_path) == run("create", old, tmp_path) == 0
-        own = restored.call(op.backup_record()).backup_time_ms
+        own = restored.call(backup_record()).backup_time_ms
         assert run("create", old, tmp_path) == 0
         assert (clerk.count(), clerk.spaces(), clerk.revision) == (1, [], revision)
         old.stop()
         old.start()
-        assert clerk.call(op.backup_record()).backup_time_ms > own > 0
+        assert clerk.call(backup_record()).backup_time_ms > own > 0
 
         assert run("restore", new, tmp_path) == 0
 
-        assert restored.call(op.backup_record()).backup_time_ms == own
+        assert restored.call(backup_record()).backup_time_ms == own
 
 
 def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
@@ -61,7 +62,7 @@ def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
     with Clerk(cluster.endpoints(), login=keys["some"], timeout=DEADLINE_S) as clerk:
         assert clerk.admin.counters(cluster.endpoints()[0], timeout=DEADLINE_S)["backup_time_s"]
         with pytest.raises(PermissionDenied):
-            clerk.call(op.record_backup(1))
+            clerk.call(record_backup(1))
     assert launcher.main([*command, *selected(cluster)]) == 0
     second = capsys.readouterr()
     assert (json.loads(second.out)["deleted"], second.err) == ([json.loads(first.out)["file"]], "")

@@ -7,7 +7,10 @@ from itertools import count, cycle, islice
 from typing import Any, Self
 
 from kvorum import Clerk, Compacted, Event, KvorumError, op
-from kvorum.kv.clerk.op import Request, WatchResponse, key_range
+from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.op.requests import read_changes
+from kvorum.kv.clerk.op.results import WatchResponse, make_events
+from kvorum.kv.clerk.op.values import key_range
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import NO_DELETES, Changes
 from kvorum.messages.client import OpenWatch, WatchEvents
@@ -81,7 +84,7 @@ class Watcher(BackgroundLoop):
 
     def next_request(self) -> Request[WatchResponse]:
         """Return the poll that this watcher would send next."""
-        return op.changes(*key_range(PREFIX), self.revision, **self._options)
+        return read_changes(*key_range(PREFIX), self.revision, **self._options)
 
     def _begin(self, after: int) -> None:
         self.reports.append(WatchReport(*key_range(PREFIX), after, **self._options))
@@ -164,7 +167,7 @@ def poll_nodes(endpoints: Sequence[str], first: int) -> Iterator[Poll]:
             if is_current and update.code == ErrorCode.OK:
                 return WatchResponse(
                     update.revision,
-                    op.make_events(
+                    make_events(
                         response.changes[index] for index in response.pages[update.page][1:]
                     ),
                 )

@@ -9,8 +9,9 @@ import shutil
 from random import Random
 from typing import Any
 
-from kvorum import Clerk, op
+from kvorum import Clerk
 from kvorum.client.status import latest_members, poll_once
+from kvorum.kv.clerk.op.admin import remove_member, transfer_leadership
 from tests.cluster.conftest import MakeCluster
 from tests.cluster.harness.clients import (
     TIMEOUT_S,
@@ -52,9 +53,7 @@ class MemberChanges:
     def request_removal(self, *removed: int) -> None:
         """Request the removal of these nodes without stopping them."""
         with self._clerk() as clerk:
-            for future in [
-                clerk.submit(op.remove_member(node_id, force=True)) for node_id in removed
-            ]:
+            for future in [clerk.submit(remove_member(node_id, force=True)) for node_id in removed]:
                 future.result()
 
     def remove(self, *removed: int) -> None:
@@ -84,7 +83,7 @@ class MemberChanges:
             until(
                 lambda: (
                     self._cluster.leader() == node_id
-                    or not clerk.call(op.transfer_leadership(node_id))
+                    or not clerk.call(transfer_leadership(node_id))
                 )
             )
 

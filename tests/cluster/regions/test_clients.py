@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from kvorum import AsyncClerk, Clerk, Compacted, CrossShard, NotApplied, op
+from kvorum.kv.clerk.op.admin import compact
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard
 
@@ -87,7 +88,7 @@ def test_compaction_is_refused_with_an_alternative(make_space):
     old, new = unsharded.put("key", "old"), unsharded.put("key", "new")
     with pytest.raises(NotApplied, match="history_ms"):
         clerk.admin.compact(new)
-    for request in (op.compact(new), op.txn(then=[op.compact(new)])):
+    for request in (compact(new), op.txn(then=[compact(new)])):
         with pytest.raises(CrossShard):
             clerk.call(request)
     assert unsharded.get("key", revision=old) == b"old"
@@ -106,7 +107,7 @@ def test_a_space_that_cannot_split_is_compacted_on_its_own(make_space):
     assert clerk.get("key", revision=second) == b"2"
 
     with Clerk(clerk.target, timeout=DEADLINE_S) as other:  # it does not know the space is sharded
-        assert other.space("events").call(op.compact(third)) is True
+        assert other.space("events").call(compact(third)) is True
     with pytest.raises(Compacted):
         clerk.get("key", revision=second)
     assert unsharded.get("key", revision=kept) == b"old"

@@ -16,6 +16,8 @@ from playwright.sync_api import expect
 from kvorum import Clerk, Cluster, PermissionDenied
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
+from kvorum.client.auth import add_user
+from kvorum.client.link import perform
 from kvorum.cluster.launch.detach import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
@@ -45,8 +47,8 @@ class Secured:
         admin.grant_permission("root", "admin")
         admin.grant_permission("reader", "read", "app/")
         hashed = etcd_hash(PASSWORD)  # or the first login at the gateway would record an update
-        admin.add_user("root", PASSWORD, roles=["root"], etcd_hash=hashed)
-        admin.add_user("ann", PASSWORD, roles=["reader"], etcd_hash=hashed)
+        perform(admin, add_user("root", PASSWORD, roles=["root"], etcd_hash=hashed))
+        perform(admin, add_user("ann", PASSWORD, roles=["reader"], etcd_hash=hashed))
         admin.enable_auth()
         self.operator.create_space("team")
         self.operator.space("team").put("plan", "launch")

@@ -5,6 +5,8 @@ from typing import Any
 
 from kvorum import Clerk, op
 from kvorum.client import Request
+from kvorum.client.link import perform
+from kvorum.client.nodes import read_peers
 from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS
@@ -80,7 +82,7 @@ def assert_peers_agree(space: ShardedSpace) -> None:
 
 
 def peers_on(space: ShardedSpace, node: int):
-    return space.admin.peers(space.cluster.nodes[node].endpoint, timeout=DEADLINE_S)
+    return perform(space.admin, read_peers(space.cluster.nodes[node].endpoint, timeout=DEADLINE_S))
 
 
 def test_region_transfer_leader_3b(make_space):

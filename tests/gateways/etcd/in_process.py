@@ -14,7 +14,7 @@ from kvorum import AsyncClerk, Cluster
 from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
-from kvorum.gateways.etcd.services.table import serving
+from kvorum.gateways.etcd.services.table import ServedCluster, serving
 from kvorum.net.keys import follow_key
 
 TIMEOUT_S = 60
@@ -73,12 +73,7 @@ def run(
         operator = follow_key(cluster.directory).operator()
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
-            serving(
-                clerk,
-                [node],
-                lambda _: "",
-                progress_s=progress_s,
-            ) as api,
+            serving(clerk, ServedCluster([node], lambda _: "", None, progress_s=progress_s)) as api,
             asyncio.timeout(TIMEOUT_S),
         ):
             await scenario(Gateway(api, clerk, cluster.directory))

@@ -21,6 +21,7 @@ from kvorum.gateways.etcd.services.lease import Renewal, RenewalBatcher
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
+from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.messages.client import STALE
 from tests.gateways.etcd import test_txn
 from tests.gateways.etcd.in_process import Gateway, run
@@ -147,15 +148,15 @@ def test_request_size_limit_follows_the_clusters_setting(tmp_path):
 
 
 def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
-    renew, requests = op.renew, []
+    requests = []
 
     def record(*leases: int):
         requests.append(leases)
-        return renew(*leases)
+        return renew_leases(*leases)
 
     async def scenario(gateway: Gateway) -> None:
         await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
-        monkeypatch.setattr(op, "renew", record)
+        monkeypatch.setattr("kvorum.gateways.etcd.services.lease.renew_leases", record)
         async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
             for lease in (3, 2, 1):
                 send(pb.LeaseKeepAliveRequest(ID=lease))

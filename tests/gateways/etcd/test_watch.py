@@ -21,6 +21,7 @@ from kvorum.gateways.etcd.services import callers, watcher
 from kvorum.gateways.etcd.services import watch as watch_service
 from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from kvorum.gateways.etcd.spool import Spool
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.client import LINEARIZABLE
 from tests.gateways.etcd.in_process import Gateway, run
 
@@ -186,7 +187,7 @@ def test_progress_is_never_older_than_a_delivered_event(monkeypatch):
         has_event = asyncio.Event()
 
         async def overtaken(clerk, request):
-            if request != op.changes():  # one of the gateway's background requests
+            if request != read_changes():  # one of the gateway's background requests
                 return await call(clerk, request)
             monkeypatch.setattr(AsyncClerk, "call", call)
             result = await call(clerk, request)

@@ -1,7 +1,7 @@
 """Building the region map from the catalog and the nodes' reports."""
 
 from kvorum.gateways.web.model.regions import CATALOG_MS, PROBLEM_MS, RegionMap
-from kvorum.kv.clerk.op import CatalogPage
+from kvorum.kv.clerk.op.results import CatalogPage
 from kvorum.messages.regions import (
     LEADS,
     SEALED,

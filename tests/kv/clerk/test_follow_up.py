@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from kvorum import Compacted, OutcomeUnknown, op
+from kvorum.kv.clerk.op.admin import raise_revision
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.outcomes import Unknown
 from kvorum.kv.commands import leases, scan, transaction, watch
 from kvorum.kv.commands.command import Rejected
@@ -101,7 +103,7 @@ def test_a_transaction_whose_results_were_compacted_has_an_unknown_outcome(clust
     cluster.call(op.put("k", LARGE))
 
     with pytest.raises(OutcomeUnknown):
-        cluster.call(op.txn(then=[op.get("k"), op.delete("k"), op.raise_revision(100)]))
+        cluster.call(op.txn(then=[op.get("k"), op.delete("k"), raise_revision(100)]))
 
     assert cluster.call(op.count()) == 0
 
@@ -122,7 +124,7 @@ def test_a_watch_receives_a_large_revision_whole(cluster, is_flushed):
     if is_flushed:
         cluster.flush()
 
-    revision, events = cluster.call(op.changes(after=2, previous=True))
+    revision, events = cluster.call(read_changes(after=2, previous=True))
 
     assert reads_sent(cluster) > 2
     assert [(event.key, event.previous.value) for event in events[:9]] == [(k, b"v") for k in keys]
@@ -133,7 +135,7 @@ def test_a_watch_response_never_reports_a_revision_with_undelivered_events(clust
     for number in range(9):
         cluster.call(op.put(f"k{number}", ""))
 
-    revision, events = cluster.call(op.changes(after=1))
+    revision, events = cluster.call(read_changes(after=1))
 
     assert revision < 10
     assert [event.revision for event in events] == list(range(2, revision + 1))
@@ -145,17 +147,17 @@ def test_a_long_history_is_searched_in_bounded_steps(cluster, monkeypatch):
         cluster.call(op.put("other", value))
     cluster.call(op.put("k", ""))
 
-    responses = [cluster.call(op.changes("k", "l", after)) for after in (1, 3, 5)]
+    responses = [cluster.call(read_changes("k", "l", after)) for after in (1, 3, 5)]
 
     assert [(revision, len(events)) for revision, events in responses] == [(3, 0), (5, 0), (7, 1)]
 
 
 def test_a_read_of_changes_gets_no_part_of_a_revision_that_is_compacted_midway(cluster):
     cluster.fill(60)
-    call = cluster.submit(op.changes(after=1))
+    call = cluster.submit(read_changes(after=1))
     cluster.run_until(lambda: reads_sent(cluster) == 2)
 
-    cluster.call(op.raise_revision(100), "other")
+    cluster.call(raise_revision(100), "other")
 
     with pytest.raises(Compacted):
         cluster.wait(call)
@@ -194,4 +196,4 @@ def test_the_longest_keys_can_be_paged_leased_and_watched(cluster):
         assert [item.key for item in items] == sorted(keys, reverse=reverse)
     assert cluster.call(op.time_to_live(lease)).keys == keys
     cluster.call(op.revoke(lease))
-    assert [event.key for event in cluster.call(op.changes(after=2)).events] == keys
+    assert [event.key for event in cluster.call(read_changes(after=2)).events] == keys

@@ -6,6 +6,9 @@ import pytest
 
 from kvorum import op
 from kvorum.kv.clerk.op import Item, Request
+from kvorum.kv.clerk.op.admin import compact
+from kvorum.kv.clerk.op.requests import bind
+from kvorum.kv.clerk.op.values import BYTES
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.transaction import Compare
 from kvorum.kv.commands.validate import SizeLimits, Validator
@@ -30,7 +33,7 @@ def test_operators_build_the_expected_compares(built, expected):
 
 def test_a_compare_with_the_wrong_operand_type_is_rejected_before_sending():
     with pytest.raises(TypeError, match="expected bytes or str"):
-        op.bind(op.txn([op.value("a") == 1]), b"", op.BYTES)
+        bind(op.txn([op.value("a") == 1]), b"", BYTES)
     with pytest.raises(TypeError, match="with an int"):
         _ = op.version("a") > "1"
     with pytest.raises(ValueError, match="must not be empty"):
@@ -55,7 +58,7 @@ def test_every_operation_can_be_a_part_of_a_transaction():
     parts: list[Request[Any]] = [
         *(op.put("a", "1"), op.append("a", "1"), op.increment("a"), op.delete("a")),
         *(op.delete_prefix("a"), op.create("a", "1"), op.compare_and_set("a", None, "1")),
-        *(op.get("a"), op.lookup("a"), op.page(), op.sort(), op.compact(1), op.txn()),
+        *(op.get("a"), op.lookup("a"), op.page(), op.sort(), compact(1), op.txn()),
     ]
     validator = Validator(SizeLimits())
 

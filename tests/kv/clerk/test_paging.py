@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum import op
+from kvorum.kv.clerk.op.pagination import Paginator
 from kvorum.kv.commands import scan
 from kvorum.sim.invariants.model import Model
 from tests.kv.requests import do, fill
@@ -17,7 +18,7 @@ def keys(monkeypatch) -> Model:
     return store
 
 
-def read_pages(keys: Model, paginator: op.Paginator) -> list[str]:
+def read_pages(keys: Model, paginator: Paginator) -> list[str]:
     """Return the keys of each page, writing another key after every page."""
     pages = []
     while (request := paginator.next()) is not None:
@@ -28,11 +29,11 @@ def read_pages(keys: Model, paginator: op.Paginator) -> list[str]:
 
 
 def test_a_scan_ignores_writes_between_its_pages(keys):
-    assert read_pages(keys, op.Paginator()) == ["ab", "cd", "e"]
-    assert read_pages(keys, op.Paginator(revision=6, reverse=True)) == ["ed", "cb", "a"]
+    assert read_pages(keys, Paginator()) == ["ab", "cd", "e"]
+    assert read_pages(keys, Paginator(revision=6, reverse=True)) == ["ed", "cb", "a"]
 
 
 def test_a_scan_sends_no_request_beyond_its_limit(keys):
-    assert read_pages(keys, op.Paginator(limit=3)) == ["ab", "c"]
-    assert read_pages(keys, op.Paginator("a", limit=5)) == ["a"]
-    assert read_pages(keys, op.Paginator(limit=0)) == []
+    assert read_pages(keys, Paginator(limit=3)) == ["ab", "c"]
+    assert read_pages(keys, Paginator("a", limit=5)) == ["a"]
+    assert read_pages(keys, Paginator(limit=0)) == []

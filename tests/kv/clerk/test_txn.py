@@ -4,7 +4,8 @@ from typing import Any, TypeVar
 
 import pytest
 
-from kvorum.kv.clerk.op import Request, compact, create_space, delete, get, in_space, put
+from kvorum.kv.clerk.op import Request, create_space, delete, get, in_space, put
+from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.clerk.txn import Steps, TxnBuffer
 from kvorum.kv.commands.command import Key, Rejected, Signed, Value
 from kvorum.kv.commands.delete import Delete

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.op import Event, WatchResponse
+from kvorum.kv.clerk.op.results import Event, WatchResponse
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.stream import CREDIT_BYTES, Stream

@@ -3,6 +3,22 @@
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.admin import (
+    backup_record,
+    compact,
+    list_alarms,
+    list_regions,
+    raise_revision,
+    record_backup,
+    record_restore,
+    remove_member,
+    set_alarm,
+    set_member,
+    set_outage,
+    transfer_leadership,
+)
+from kvorum.kv.clerk.op.requests import list_leases, read_changes
+from kvorum.kv.clerk.op.values import encode_key, to_bytes
 from kvorum.kv.commands import (
     COMMANDS,
     FEATURE_LEVEL,
@@ -48,7 +64,7 @@ GOLDEN = [
     (op.Request(DeleteFirst(Bound(b"a"), Bound(b"b"), 2)), (58, b"a", b"b", 2, None)),
     (op.wall_clock(), (50,)),
     (op.increment("k", -5, ttl=1), (4, b"k", -5, 1_000, None)),
-    (op.compact(7), (5, 7, None)),
+    (compact(7), (5, 7, None)),
     (op.create_space("s", history=7, value_bytes_max=8), (6, b"s", 7, 8)),
     (op.drop_space("s"), (7, b"s")),
     (op.grant(8, lease=7), (8, 7, 8_000, 0)),
@@ -56,18 +72,18 @@ GOLDEN = [
     (op.put("k", "v", lease=7, must_exist=True), (10, b"k", b"v", 7, 0, 4, None)),
     (op.put("k", ttl=8, keep_value=True), (10, b"k", b"", 0, 8_000, 1, None)),
     (op.put("k", "v", keep_lease=True), (10, b"k", b"v", 0, 0, 2, None)),
-    (op.set_member(4, "n", "c", "p"), (11, 4, b"n", b"c", b"p", 0, 0)),
-    (op.remove_member(4), (12, 4, 0)),
-    (op.transfer_leadership(4), (13, 4)),
-    (op.raise_revision(7), (14, 7)),
-    (op.set_learner(4, "n", "c", "p"), (15, 4, b"n", b"c", b"p", 0, 0)),
+    (set_member(4, "n", "c", "p"), (11, 4, b"n", b"c", b"p", 0, 0)),
+    (remove_member(4), (12, 4, 0)),
+    (transfer_leadership(4), (13, 4)),
+    (raise_revision(7), (14, 7)),
+    (set_member(4, "n", "c", "p", learner=True), (15, 4, b"n", b"c", b"p", 0, 0)),
     (
         op.txn([op.version("k") == 0], [op.put("k", "v")], [op.get("k")]),
         (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, 0, None),)),
     ),
     (op.delete_range("a", "b"), (17, b"a", b"b", None)),
     (op.revoke(7), (18, 7)),
-    (op.set_alarm(1, 4, active=True), (19, 1, 4, 1)),
+    (set_alarm(1, 4, active=True), (19, 1, 4, 1)),
     (op.get("k", revision=5), (20, b"k", 5, 0, None)),
     (op.lookup("k", revision=5), (21, b"k", 5, 0, None)),
     (
@@ -75,11 +91,11 @@ GOLDEN = [
         (22, b"a", b"b", 5, 10, 3, 6, 7, 8, 9, 4, None),
     ),
     (op.count(start="a", end="b", revision=5, offset=4), (23, b"a", b"b", 5, 4, None)),
-    (op.changes("a", "b", 5, previous=True, puts=False), (24, b"a", b"b", 5, 3, 0, None)),
+    (read_changes("a", "b", 5, previous=True, puts=False), (24, b"a", b"b", 5, 3, 0, None)),
     (op.spaces(), (25,)),
     (op.time_to_live(7), (26, 7, 1, 0, b"")),
-    (op.leases(7), (27, 7)),
-    (op.alarms(), (28,)),
+    (list_leases(7), (27, 7)),
+    (list_alarms(), (28,)),
     (op.expire("k", 8), (29, b"k", 8_000, None)),
     (op.ttl("k"), (30, b"k", None)),
     (op.clock(), (31,)),
@@ -87,7 +103,7 @@ GOLDEN = [
         op.create_space("s", history=5, value_bytes_max=6, sharded=True, shard_separator="/"),
         (32, b"s", 5, 6, b"/", 3, 1, 0),
     ),
-    (op.regions("s", 5), (33, b"s", 5)),
+    (list_regions("s", 5), (33, b"s", 5)),
     (op.Request(regions.SplitRegion(Name(b"s"), Key(b"k"), 5)), (34, b"s", b"k", 5, 0)),
     (op.Request(regions.MergeRegions(7, 8)), (66, 7, 8)),
     (op.Request(regions.StartMerge(7, 1, 8, 2, Signed(-3), Signed(4))), (67, 7, 1, 8, 2, -3, 4)),
@@ -101,10 +117,10 @@ GOLDEN = [
     (op.Request(regions.SetSpaceFull(Name(b"s"), 1)), (42, b"s", 1)),
     (op.Request(regions.Seal()), (43,)),
     (op.Request(regions.SetClosed(5, 1)), (68, 5, 1)),
-    (op.record_backup(7), (44, 7)),
-    (op.record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
-    (op.backup_record(), (46,)),
-    (op.set_outage(4, active=True), (47, 4, 1, 0)),
+    (record_backup(7), (44, 7)),
+    (record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
+    (backup_record(), (46,)),
+    (set_outage(4, active=True), (47, 4, 1, 0)),
     (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),
     (op.Request(imports.BeginImport(5, 7)), (51, 5, 7)),
     (op.Request(imports.ImportLease(5, 7)), (52, 5, 7)),
@@ -271,13 +287,13 @@ def test_unknown_write_is_reported_with_its_index_in_the_request(validator, oper
 
 @pytest.mark.parametrize("text", ["grün", "grün".encode(), bytearray("grün".encode())])
 def test_keys_and_values_may_be_text_or_bytes(text):
-    for encoded in (op.encode_key(text), op.to_bytes(text)):
+    for encoded in (encode_key(text), to_bytes(text)):
         assert encoded == "grün".encode()
         assert type(encoded) is bytes
 
 
 def test_empty_keys_and_other_types_are_rejected():
     with pytest.raises(ValueError, match="must not be empty"):
-        op.encode_key("")
+        encode_key("")
     with pytest.raises(TypeError, match="bytes or str, not int"):
-        op.to_bytes(5)
+        to_bytes(5)

@@ -4,7 +4,9 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.op import Request, changes, compact, get, put, raise_revision, txn
+from kvorum.kv.clerk.op import Request, get, put, txn
+from kvorum.kv.clerk.op.admin import compact, raise_revision
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.compact import REVISION_MAX
 from kvorum.messages.errors import ErrorCode
@@ -56,7 +58,7 @@ def test_revisions_before_a_raise_are_compacted(model):
 
     requests: list[tuple[Request[Any], int]] = [
         (get("a", revision=999), 1_000),
-        (changes(after=999), 1_001),
+        (read_changes(after=999), 1_001),
     ]
     for request, first_available in requests:
         with pytest.raises(Rejected) as rejected:

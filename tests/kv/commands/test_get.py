@@ -2,7 +2,8 @@
 
 import pytest
 
-from kvorum.kv.clerk.op import Item, compact, delete, get, lookup
+from kvorum.kv.clerk.op import Item, delete, get, lookup
+from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from tests.kv.requests import do, fill

@@ -13,12 +13,12 @@ from kvorum.kv.clerk.op import (
     in_space,
     increment,
     keep_alive,
-    leases,
     lookup,
     put,
     revoke,
     time_to_live,
 )
+from kvorum.kv.clerk.op.requests import list_leases
 from kvorum.kv.commands.command import Key, Rejected, Value
 from kvorum.kv.commands.put import KEEP_LEASE, KEEP_VALUE, PutWithOptions
 from kvorum.messages.errors import ErrorCode
@@ -52,7 +52,7 @@ def test_expiry_deletes_the_attached_keys_of_all_spaces_in_one_revision(model, d
 
     assert (do(get("a", None)), do(in_space(b"jobs", get("c", None)))) == (None, None)
     assert (do(get("b")), model.revision) == (b"new", before + 1)
-    assert do(leases()) == [other]
+    assert do(list_leases()) == [other]
 
 
 def test_renewal_resets_the_ttl_but_does_not_revive_an_expired_lease(model, do):

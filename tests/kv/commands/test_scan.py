@@ -5,17 +5,9 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.op import (
-    Item,
-    Page,
-    Request,
-    compact,
-    count,
-    delete,
-    key_range,
-    page,
-    sort,
-)
+from kvorum.kv.clerk.op import Item, Page, Request, count, delete, page, sort
+from kvorum.kv.clerk.op.admin import compact
+from kvorum.kv.clerk.op.values import key_range
 from kvorum.kv.commands import scan
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode

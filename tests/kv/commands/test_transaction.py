@@ -9,7 +9,6 @@ from kvorum.kv.clerk.op import (
     Request,
     TxnResult,
     append,
-    compact,
     compare_and_set,
     count,
     create,
@@ -24,6 +23,7 @@ from kvorum.kv.clerk.op import (
     put,
     txn,
 )
+from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, Cost, cost_of, encode, transaction
 from kvorum.kv.commands.command import (
     NAME_BYTES_MAX,

@@ -4,13 +4,9 @@ from functools import partial
 
 import pytest
 
-from kvorum.kv.clerk.op import (
-    Event,
-    Item,
-    changes,
-    delete,
-    put,
-)
+from kvorum.kv.clerk.op import Item, delete, put
+from kvorum.kv.clerk.op.requests import read_changes
+from kvorum.kv.clerk.op.results import Event
 from tests.kv import requests
 
 
@@ -23,7 +19,7 @@ def test_events_have_the_new_and_previous_state_of_the_key(do):
     for request in (put("a", "1"), put("a", "2"), put("b", ""), delete("a")):
         do(request)
 
-    response = do(changes("a", "b", 1, previous=True))
+    response = do(read_changes("a", "b", 1, previous=True))
 
     assert response == (
         5,
@@ -42,6 +38,6 @@ def test_filters_omit_events_but_the_revision_advances(do):
     do(put("a", "1"))
     do(delete("a"))
 
-    assert [event.revision for event in do(changes(after=1, deletes=False)).events] == [2]
-    assert [event.revision for event in do(changes(after=1, puts=False)).events] == [3]
-    assert do(changes(after=1, puts=False, deletes=False)) == (3, [])
+    assert [event.revision for event in do(read_changes(after=1, deletes=False)).events] == [2]
+    assert [event.revision for event in do(read_changes(after=1, puts=False)).events] == [3]
+    assert do(read_changes(after=1, puts=False, deletes=False)) == (3, [])

@@ -4,6 +4,7 @@ import pytest
 
 from kvorum import op
 from kvorum.kv.clerk.flow_control import WINDOW_INITIAL
+from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands import encode
 from kvorum.kv.region import renewals
 from kvorum.kv.state import machine
@@ -31,7 +32,7 @@ def node():
 
 def renew(node, *leases: int):
     """Send a renewal, confirm its read index, and return the responses so far."""
-    request = ReadRequest(7, RENEW, (encode(op.renew(*leases).command),))
+    request = ReadRequest(7, RENEW, (encode(renew_leases(*leases).command),))
     return node.send(b"owner", request) + node.confirm_reads(node.machine.applied_index)
 
 

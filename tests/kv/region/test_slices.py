@@ -6,6 +6,8 @@ from itertools import count
 import pytest
 
 from kvorum import Compacted, KvorumError, NoSuchSpace, op
+from kvorum.kv.clerk.op.admin import compact
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import complete, execute
 from kvorum.kv.region import reads
@@ -73,7 +75,7 @@ def state_of(node):
 @pytest.mark.parametrize("write", [LONG, REJECTED], ids=["committed", "rolled back"])
 def test_readers_see_none_of_a_long_command_until_it_commits(cluster, write):
     node, revision = cluster.node, cluster.node.machine.revision
-    requests = [op.sort(), op.count(), op.get("log"), op.changes(after=1), op.time_to_live(1)]
+    requests = [op.sort(), op.count(), op.get("log"), read_changes(after=1), op.time_to_live(1)]
     requests += [op.page(revision=2), op.count(revision=2), op.sort(reverse=True)]
 
     def observe():
@@ -107,7 +109,7 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
     long = start(cluster, LONG)
     write = cluster.submit(op.put("k000", "later"), "other")
     linearizable = cluster.submit(op.get("log"), "reader")
-    watch = cluster.watch(op.changes(after=revision), "watcher")
+    watch = cluster.watch(read_changes(after=revision), "watcher")
 
     cluster.run_until(lambda: cluster.node.region.reads.waiting)
     cluster.turn()  # the linearizable read now has its read index
@@ -116,7 +118,9 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
     assert cluster.call(op.get("log", revision=2, consistency="stale"), "stale") == b""
     assert cluster.call(op.get("log", revision=2), "historical") == b""
     assert cluster.call(op.count("k0", revision=2), "historical") == KEYS
-    assert cluster.next_revision(cluster.watch(op.changes(after=revision - 1), "stale")) == revision
+    assert (
+        cluster.next_revision(cluster.watch(read_changes(after=revision - 1), "stale")) == revision
+    )
     cluster.node.server.on_frame(b"stale", encode_message(StatusRequest(7)))
     assert LogStatusRequest in map(type, cluster.node.server.turn(cluster.node.now_ms).to_raft)
 
@@ -243,7 +247,7 @@ def test_a_paused_read_fails_if_its_revision_is_compacted(cluster):
     cluster.fill(150)
     call = pause(cluster, SORT)
 
-    cluster.call(op.compact(cluster.call(op.put("other", ""))))
+    cluster.call(compact(cluster.call(op.put("other", ""))))
 
     with pytest.raises(Compacted):
         cluster.wait(call)

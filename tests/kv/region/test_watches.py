@@ -7,18 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.kv.clerk.op import (
-    Request,
-    changes,
-    compact,
-    count,
-    create_space,
-    delete,
-    drop_space,
-    in_space,
-    put,
-    txn,
-)
+from kvorum.kv.clerk.op import Request, count, create_space, delete, drop_space, in_space, put, txn
+from kvorum.kv.clerk.op.admin import compact
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
 from kvorum.kv.region import host, watch_pages, watches
@@ -62,11 +53,11 @@ def writer(node):
 
 
 def watch(number, start="", end="", after=1, credit=10**6, puts=True):
-    return open_watch(number, changes(start, end, after, puts=puts), credit)
+    return open_watch(number, read_changes(start, end, after, puts=puts), credit)
 
 
 def watch_jobs(number, after):
-    return open_watch(number, in_space(b"jobs", changes(after=after)))
+    return open_watch(number, in_space(b"jobs", read_changes(after=after)))
 
 
 def keys_of(replies):

@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import FAILED_LOGINS_MAX
 from kvorum.messages.access import (
@@ -190,7 +191,7 @@ def test_a_forbidden_write_does_not_enter_the_log(node, write):
 def test_reads_admitted_before_authentication_was_enabled_are_asked_to_log_in(node):
     node.send(OTHER, Login(1, "", OPERATOR_SECRET.hex()))
     change(node, 1, 5, op.in_space(USERS, op.delete(AUTH_ENABLED)), OTHER)
-    assert node.send(ANN, get(1, b"k"), open_watch(2, op.changes(after=1))) == []
+    assert node.send(ANN, get(1, b"k"), open_watch(2, read_changes(after=1))) == []
 
     responses = change(node, 1, 6, op.in_space(USERS, op.put(AUTH_ENABLED, b"")), OTHER)
     responses += node.confirm_reads(node.machine.applied_index)

@@ -4,6 +4,7 @@ import pytest
 
 from kvorum.kv.audit.auditor import AWAITED_LOGINS_MAX, KINDS_MAX, LOGIN_GRACE_MS, WINDOW_MS
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.admin import record_backup, set_member
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.audit import RecordDenial
 from kvorum.kv.commands.command import Name, Value
@@ -69,11 +70,11 @@ def test_authentication_cannot_be_disabled_without_a_record(leader, request_, ac
 def test_rejected_changes_and_what_a_mere_reader_can_repeat_are_rate_limited(leader):
     session = leader.session(ANN)
     for number in range(1, 6):
-        change(leader, session, number, op.record_backup(1), ANN)
+        change(leader, session, number, record_backup(1), ANN)
     backup = "user:ann", "ann-host", "backup.create", "ok"
     assert records(leader, WINDOW_MS) == [(*backup, 1), (*backup, 4)]
 
-    change(leader, leader.session(ADMIN), 1, op.set_member(4, "n" * 400, "a:1", "a:2"), ADMIN)
+    change(leader, leader.session(ADMIN), 1, set_member(4, "n" * 400, "a:1", "a:2"), ADMIN)
     assert records(leader) == [("operator", "admin-host", "member.set", "too_large", 1)]
 
 

@@ -2,22 +2,16 @@
 
 import pytest
 
-from kvorum.kv.clerk.op import (
-    Request,
-    compact,
-    create_space,
-    delete,
-    delete_range,
-    grant,
-    in_space,
-    remove_member,
-    set_learner,
-    set_member,
-    transfer_leadership,
-)
+from kvorum.kv.clerk.op import Request, create_space, delete, delete_range, grant, in_space
 from kvorum.kv.clerk.op import get as get_key
 from kvorum.kv.clerk.op import put as put_key
 from kvorum.kv.clerk.op import txn as transaction
+from kvorum.kv.clerk.op.admin import (
+    compact,
+    remove_member,
+    set_member,
+    transfer_leadership,
+)
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
@@ -624,7 +618,7 @@ def test_the_member_list_combines_desired_and_actual_membership(node):
         set_member(2, "node2", "new:2", "new:12"),
         remove_member(3),
         set_member(4, "node4", "four:4", "four:14"),
-        set_learner(5, "node5", "five:5", "five:15"),
+        set_member(5, "node5", "five:5", "five:15", learner=True),
         remove_member(6),
     ]
     operations = tuple(encode_operation(request.command) for request in changes)

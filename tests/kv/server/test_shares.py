@@ -9,6 +9,7 @@ import pytest
 
 from kvorum import QuotaExceeded
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.subscriptions import CHECK_INTERVAL_S
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
@@ -334,7 +335,7 @@ def test_the_state_of_shares_and_bans_survives_a_restart():
 
 
 def watch_codes(node, client: bytes, numbers, key: bytes) -> list[int]:
-    changes = op.changes(key, key + b"\0", node.machine.revision)
+    changes = read_changes(key, key + b"\0", node.machine.revision)
     replies = node.send(client, *[open_watch(number, changes) for number in numbers])
     return [
         update.code for _, events in replies for update in events.updates for _ in update.watches
@@ -359,13 +360,13 @@ def test_a_refused_watch_raises(monkeypatch):
     cluster = DirectCluster()
 
     with pytest.raises(QuotaExceeded, match="full share of the watches"):
-        cluster.wait(cluster.watch(op.changes("a", "b", 1)))
+        cluster.wait(cluster.watch(read_changes("a", "b", 1)))
 
 
 def test_a_watch_that_has_been_served_waits_for_its_share_when_it_is_reopened(monkeypatch):
     cluster = DirectCluster()
     cluster.turn_ms = 100
-    call = cluster.watch(op.changes("a", "b", 1))
+    call = cluster.watch(read_changes("a", "b", 1))
     cluster.run_until(lambda: cluster.node.now_ms > 2_000 * CHECK_INTERVAL_S)
     with monkeypatch.context() as patch:
         patch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)

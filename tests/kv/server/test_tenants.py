@@ -8,6 +8,8 @@ from kvorum import QuotaExceeded
 from kvorum.client.errors import make_error
 from kvorum.gateways.etcd.services.errors import to_etcd_error
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.admin import remove_member
+from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.validate import SizeLimits
@@ -171,7 +173,7 @@ def test_the_watch_quota_covers_all_connections_of_a_user():
     node.connect(b"ann2", "ann")
 
     def watch(client: bytes, key: bytes):
-        changes = op.changes(key, key + b"\0", node.machine.revision)
+        changes = read_changes(key, key + b"\0", node.machine.revision)
         return node.send(client, open_watch(1, changes))
 
     assert watch(b"ann", b"a") == watch(b"bob", b"b") == []
@@ -282,13 +284,13 @@ def test_a_user_cannot_make_a_new_leader_hold_all_writes_for_a_health_check():
     node.server.on_raft(node.region.replica.role._replace(term=4))
     node.term = 4
 
-    assert node.write(b"ann", op.remove_member(2)) == ErrorCode.OVERLOADED
+    assert node.write(b"ann", remove_member(2)) == ErrorCode.OVERLOADED
     assert node.machine.applied_index == index
 
 
 def test_idle_watches_end_when_their_permission_is_revoked_but_not_another_users_same_watch():
     node = Tenants()
-    request = op.changes("a", "b", node.machine.revision)
+    request = read_changes("a", "b", node.machine.revision)
     assert node.send(b"operator", open_watch(1, request)) == []
     assert node.send(b"ann", open_watch(1, request), open_watch(2, request)) == []
     revocation = op.in_space(USERS, op.delete(ROLE_PREFIX + b"ann"))

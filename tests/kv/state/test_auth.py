@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from kvorum.kv.auth import Guard
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.op.admin import compact, remove_member, transfer_leadership
+from kvorum.kv.clerk.op.requests import list_leases, renew_leases
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.pins import PinLease
@@ -105,9 +107,9 @@ def sequence(command, *fields: object):
         pytest.param(op.txn([op.exists("c/1")]), set(), id="a compare elsewhere"),
         pytest.param(op.in_space("other", op.put("c", "v")), {b"walt", b"both"}, id="a space"),
         pytest.param(op.in_space(USERS, op.put(USER_PREFIX + b"eve", "")), set(), id="the users"),
-        pytest.param(op.compact(2), set(), id="compact"),
-        pytest.param(op.transfer_leadership(2), set(), id="lead"),
-        pytest.param(op.remove_member(2), set(), id="members"),
+        pytest.param(compact(2), set(), id="compact"),
+        pytest.param(transfer_leadership(2), set(), id="lead"),
+        pytest.param(remove_member(2), set(), id="members"),
         pytest.param(op.create_space("new"), set(), id="create a space"),
         pytest.param(op.drop_space("other"), set(), id="drop a space"),
         pytest.param(op.drop_space(USERS), set(), id="drop the users"),
@@ -140,8 +142,8 @@ def test_a_role_change_applies_to_the_next_operation_unless_it_is_rolled_back(cl
     promote = op.in_space(USERS, op.put(USER_PREFIX + b"ada", encode_user(User("", (), ()))))
     undone = op.txn(then=[promote, op.increment("a/1")])  # the value is not a number
 
-    assert cluster.run(b"ada", undone, op.compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.OK]
-    assert cluster.run(b"ada", promote, op.compact(3)) == [ErrorCode.OK, DENIED]
+    assert cluster.run(b"ada", undone, compact(2)) == [ErrorCode.NOT_A_NUMBER, ErrorCode.OK]
+    assert cluster.run(b"ada", promote, compact(3)) == [ErrorCode.OK, DENIED]
 
 
 def test_an_expired_user_record_invalidates_the_cache(cluster):
@@ -231,7 +233,7 @@ def test_the_users_space_has_its_own_revisions(cluster):
     keys, users = machine.revision, machine.users_revision
     user, key = op.in_space(USERS, op.put("x", "1")), op.put("x", "1")
 
-    cluster.run(OPERATOR, user, user, op.txn(then=[user, key]), op.compact(keys + 1))
+    cluster.run(OPERATOR, user, user, op.txn(then=[user, key]), compact(keys + 1))
 
     assert (machine.revision, machine.users_revision) == (keys + 1, users + 3)
     lookup = op.in_space(USERS, op.lookup("x", revision=users + 2))
@@ -252,7 +254,7 @@ def test_chosen_lease_ids_never_collide_with_allocated_ones(cluster):
 
     cluster.run(b"walt", op.grant(60), op.grant(60))
 
-    assert read(cluster.machine, encode(op.leases().command)) == (1, 2, 3, 2**63 - 1)
+    assert read(cluster.machine, encode(list_leases().command)) == (1, 2, 3, 2**63 - 1)
 
 
 @pytest.mark.parametrize("damaged", [USER_PREFIX + b"ada", ROLE_PREFIX + b"admin"])
@@ -297,7 +299,13 @@ def test_sharded_keys_protect_their_lease_like_other_keys(cluster):
     assert cluster.run(b"walt", pin(1, b"a1"), pin(1, b"a2"), pin(2, b"a")) == [0, 0, 0]
     cluster.run(b"ada", pin(2, b"c"))
 
-    for request in pin(1, b"c"), pin(3, b"a"), op.put("a", "", lease=3), op.renew(2), op.revoke(2):
+    for request in (
+        pin(1, b"c"),
+        pin(3, b"a"),
+        op.put("a", "", lease=3),
+        renew_leases(2),
+        op.revoke(2),
+    ):
         assert cluster.run(b"walt", request) == [DENIED]
     assert cluster.run(b"walt", op.txn(then=[op.time_to_live(1)])) == [DENIED]
-    assert cluster.run(b"walt", op.renew(1), op.revoke(1)) == [0, 0]
+    assert cluster.run(b"walt", renew_leases(1), op.revoke(1)) == [0, 0]

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from kvorum import op
+from kvorum.kv.clerk.op.admin import set_alarm
 from kvorum.kv.commands.backups import ReissueLeases
 from kvorum.kv.state.headroom import HEADROOM_BYTES, LEASE_BYTES_MAX, Headroom, Loan
 from kvorum.kv.state.machine import StateMachine
@@ -29,7 +30,7 @@ def store(request, monkeypatch):
     if request.param == "disk":
         cluster.node.server.on_raft(DiskSpace(has_space=False))
     elif request.param == "alarm":
-        cluster.call(op.set_alarm(NOSPACE, 7, active=True))
+        cluster.call(set_alarm(NOSPACE, 7, active=True))
     return cluster
 
 
@@ -81,7 +82,7 @@ def test_a_refused_write_does_not_fail_those_that_it_was_sent_with(store):
 def test_a_recovery_reissues_any_number_of_leases_during_an_alarm():
     cluster = DirectCluster()
     leases = cluster.call(op.txn(then=[op.grant(600)] * 1_000)).results
-    cluster.call(op.set_alarm(NOSPACE, 7, active=True))
+    cluster.call(set_alarm(NOSPACE, 7, active=True))
     cluster.call(op.Request(ReissueLeases()))
     assert not any(map(cluster.node.machine.leases.get, leases))
 

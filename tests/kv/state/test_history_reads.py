@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.txn import WriteTxn
@@ -84,7 +85,7 @@ def random_transaction(random, oldest, revision):
                     reverse=random.random() < 0.5,
                 ),
                 op.txn([op.unchanged(since, start=key, end=end)]),
-                op.compact(max(oldest + 1, since - 5)),
+                compact(max(oldest + 1, since - 5)),
             ]
         )
     return op.txn(then=parts)

@@ -6,6 +6,8 @@ from typing import Any
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.admin import compact, raise_revision, record_restore
+from kvorum.kv.clerk.op.requests import list_leases, read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Command, Key, Rejected, Value
 from kvorum.kv.commands.imports import (
@@ -67,9 +69,9 @@ def test_a_repeated_import_gives_the_same_state_whenever_a_replica_restarts():
         page = op.page(revision=100)
         items = page.returns(read(machine, encode(page.command))).items
         assert [item.value for item in items] == [each.value for each in (*KEYS, LEASED)]
-        _, _, previous, _ = read(machine, encode(op.changes(after=100, previous=True).command))
+        _, _, previous, _ = read(machine, encode(read_changes(after=100, previous=True).command))
         assert previous == (KEYS[7], LEASED)
-    compacted = run([*commands, op.compact(102).command], restarts=True)
+    compacted = run([*commands, compact(102).command], restarts=True)
     assert rows_of(compacted.keyspaces[0]) == [*KEYS[:7], (b"7", 9, 101, 4, b"new", 0)]
 
 
@@ -81,14 +83,14 @@ def test_a_watch_gets_the_events_of_the_imported_revision(restarts):
 
     machine = run(commands, restarts=restarts)
 
-    _, rows, previous, _ = read(machine, encode(op.changes(after=99, previous=True).command))
+    _, rows, previous, _ = read(machine, encode(read_changes(after=99, previous=True).command))
     assert rows == ((b"deleted", 0, 100, 0, b"", 0), KEYS[0], *later)
     assert previous == (None, None, KEYS[0], None)
     assert read(machine, encode(op.count(revision=100).command)) == (100, len(KEYS))
-    for request in (op.changes(after=98), op.get("0", revision=99)):
+    for request in (read_changes(after=98), op.get("0", revision=99)):
         with pytest.raises(Rejected, match="COMPACTED"):
             read(machine, encode(request.command))
-    compacted = run([*commands, op.compact(102).command], restarts=restarts)
+    compacted = run([*commands, compact(102).command], restarts=restarts)
     assert rows_of(compacted.keyspaces[0]) == sorted([*later, *KEYS[1:]])
 
 
@@ -96,7 +98,7 @@ def test_a_watch_gets_the_events_of_the_imported_revision(restarts):
 def test_the_imported_revision_is_compacted_without_all_its_events(stored, expected):
     machine = run([BEGIN, *KEYS, *EVENTS[:stored], FinishImport(expected)], restarts=True)
     with pytest.raises(Rejected, match="COMPACTED"):
-        read(machine, encode(op.changes(after=99).command))
+        read(machine, encode(read_changes(after=99).command))
 
 
 def test_events_follow_the_keys_in_order():
@@ -113,14 +115,14 @@ def test_the_state_hash_covers_imported_keys():
 def test_an_unfinished_import_keeps_clients_and_other_imports_out():
     machine = run([BEGIN, LEASE, LEASED], restarts=True)
     writes: list[op.Request[Any]] = [
-        *(op.put("k", "v"), op.create("k", "v"), op.delete_range("a", "z"), op.compact(100)),
+        *(op.put("k", "v"), op.create("k", "v"), op.delete_range("a", "z"), compact(100)),
         *(op.grant(5), op.revoke(5), op.create_space("s"), op.create_space("s", sharded=True)),
-        *(op.raise_revision(200), op.record_restore(1, 1, is_finished=True)),
+        *(raise_revision(200), record_restore(1, 1, is_finished=True)),
     ]
 
     others = [BeginImport(2, 100), *(each.command for each in writes)]
     assert codes(machine, *others) == {ErrorCode.IMPORTING}
-    for request in (op.get("k"), op.count(), op.changes(), op.leases(), op.time_to_live(5)):
+    for request in (op.get("k"), op.count(), read_changes(), list_leases(), op.time_to_live(5)):
         with pytest.raises(Rejected, match="IMPORTING"):
             read(machine, encode(request.command))
 
@@ -138,7 +140,7 @@ def test_leases_start_when_the_import_finishes(machine):
 
 
 @pytest.mark.parametrize(
-    "write", [op.put("k", "v"), op.grant(5), op.create_space("s"), op.raise_revision(100)]
+    "write", [op.put("k", "v"), op.grant(5), op.create_space("s"), raise_revision(100)]
 )
 def test_a_cluster_in_use_takes_no_import(machine, write):
     execute(machine, write.command)

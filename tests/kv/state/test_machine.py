@@ -4,17 +4,10 @@ from random import Random
 
 import pytest
 
-from kvorum.kv.clerk.op import (
-    Paginator,
-    Request,
-    compact,
-    count,
-    increment,
-    page,
-    remove_member,
-    set_member,
-)
+from kvorum.kv.clerk.op import Request, count, increment, page
 from kvorum.kv.clerk.op import txn as transaction
+from kvorum.kv.clerk.op.admin import compact, remove_member, set_member
+from kvorum.kv.clerk.op.pagination import Paginator
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Noop, Rejected, Signed, Value

@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from kvorum.kv.clerk.op import Request, remove_member, set_learner, set_member, set_outage
+from kvorum.kv.clerk.op import Request
+from kvorum.kv.clerk.op.admin import remove_member, set_member, set_outage
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.regions import CancelMove, MovePeer
 from kvorum.kv.state.machine import StateMachine
@@ -57,7 +58,11 @@ def run(machine, health, *requests: Request[bool], elapsed_ms=0, servers=range(1
         ("+", [add(8), add(9), move(1)], [OK, OK, OK]),
         ("+", [rebuild(1)], [RISK]),
         ("++", [add(9), move(2), remove_member(2)], [OK, RISK, OK]),
-        ("++-", [add(9), set_learner(9, "", "", ""), add(9, force=True)], [RISK, OK, OK]),
+        (
+            "++-",
+            [add(9), set_member(9, "", "", "", learner=True), add(9, force=True)],
+            [RISK, OK, OK],
+        ),
         ("++-", [remove_member(2), rebuild(2), move(2), rebuild(3)], [RISK, RISK, RISK, OK]),
         ("++-", [remove_member(2, force=True), remove_member(3)], [OK, OK]),
         ("+++", [rebuild(2), rebuild(3), move(3), remove_member(3)], [OK, BUSY, BUSY, BUSY]),
@@ -127,9 +132,14 @@ def move_peer(source, target):
         ("+++++++", "1+ 2+ 3+ 4+ 5+", [rebuild(1), rebuild(2), rebuild(3)], [OK, OK, BUSY]),
         # Nodes 8 and 9 are learners in the cluster, but vote in the region.
         ("+++", "1+ 8+ 9-", [rebuild(1), rebuild(8), rebuild(9)], [REGION, REGION, OK]),
-        ("+++", "1+ 8+ 9+", [set_learner(8, "", "", "host8:3"), rebuild(9)], [OK, BUSY]),
+        (
+            "+++",
+            "1+ 8+ 9+",
+            [set_member(8, "", "", "host8:3", learner=True), rebuild(9)],
+            [OK, BUSY],
+        ),
         ("+++", "1+ 8+ 9+", [rebuild(8), set_outage(8, active=False), rebuild(1)], [OK, OK, OK]),
-        ("+++", "8-", [rebuild(8), set_learner(8, "", "", "host8:3")], [REGION, OK]),
+        ("+++", "8-", [rebuild(8), set_member(8, "", "", "host8:3", learner=True)], [REGION, OK]),
         # A move is in progress, so the voters before and after it both need a quorum.
         ("+++++", "1+> 2?", [rebuild(2), rebuild(1)], [REGION, REGION]),
         ("+++++", "1+ 2+ 3+> 4?", [rebuild(1), rebuild(3)], [REGION, OK]),
