@@ -108,6 +108,7 @@ nav:
           - Use the web page: web.md
   - Reference:
       - Python API:
+          - api/stability.md
           - api/embedded.md
           - api/clerk.md
           - api/async-clerk.md

@@ -11,6 +11,7 @@ import pytest
 import kvorum
 from kvorum import AsyncClerk, Clerk, op
 from tests import ROOT, unasync
+from tests.client import surface
 
 TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 
@@ -28,6 +29,16 @@ def parameters(method: Callable[..., object]) -> list[tuple[object, ...]]:
     declared = inspect.signature(method).parameters.values()
     # An event loop does not survive a fork, so only the blocking `each` has `in_children`.
     return [(p.name, p.kind, p.default) for p in declared if p.name != "in_children"]
+
+
+def test_the_stable_api_is_as_recorded():
+    """If the change is intended, run `python -m tests.client.surface` and edit the changelog."""
+    assert surface.describe().splitlines() == surface.RECORD.read_text().splitlines()
+
+
+def test_op_has_no_unlisted_names():
+    names = {name for name, value in vars(op).items() if not inspect.ismodule(value)}
+    assert {name for name in names if not name.startswith("_")} == set(op.__all__)
 
 
 @pytest.mark.slow
