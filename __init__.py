@@ -11,8 +11,9 @@ docs/api/stability.md says what is stable. The names are imported on first use, 
 """
 
 from importlib import import_module
-from pathlib import Path
 from typing import TYPE_CHECKING
+
+from .version import __version__ as __version__
 
 if TYPE_CHECKING:
     from .client.admin import Admin
@@ -88,11 +89,6 @@ if TYPE_CHECKING:
     from .kv.clerk.op.results import Event, Item, TxnResult
     from .kv.clerk.op.values import Codec
     from .platforms import UnsupportedPlatform
-
-try:  # hatch_build.py writes the file
-    __version__ = Path(__file__).with_name("VERSION").read_text("ascii")
-except OSError:
-    __version__ = "0.1.0"
 
 __all__ = [
     "Admin",

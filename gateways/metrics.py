@@ -13,8 +13,8 @@ from prometheus_client.core import (
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from .. import __version__
 from ..client import Status
+from ..version import __version__
 from .readiness import readiness_problem
 
 Counters = Mapping[str, int]

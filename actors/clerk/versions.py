@@ -1,6 +1,5 @@
 """Finds out which version a server runs, once it and the client fail to understand each other."""
 
-from ... import __version__
 from ...messages.client import (
     VERSION,
     VERSION_PREFIX,
@@ -10,6 +9,7 @@ from ...messages.client import (
 )
 from ...messages.client_codec import encode
 from ...messages.errors import ErrorCode
+from ...version import __version__
 
 VERSION_REQUEST = encode(CountersRequest(0))
 """Every version answers this. No other request has the ID 0."""

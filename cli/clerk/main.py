@@ -11,7 +11,7 @@ from io import TextIOWrapper
 
 import click
 
-from ... import __version__
+from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from . import (
     admin,

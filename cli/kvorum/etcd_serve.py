@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 import click
 
-from ... import __version__
 from ...client.target import operator_target
 from ...cluster.launch.private_node import has_data, private_node
 from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
@@ -23,6 +22,7 @@ from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...net.addresses import bind
 from ...platforms import exit_with_parent
+from ...version import __version__
 from ..commands import Command
 from ..output import ExitCode, report, warn
 from .etcd import NAMES, load_tls, prepare_gateway_process

@@ -15,13 +15,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from ... import __version__
 from ...client import Status
 from ...config import Config, ConfigError, is_loopback, raft_config, split_endpoint
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
+from ...version import __version__
 from .survey import NodeFacts, Survey
 
 GIB = 2**30

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from ... import __version__
 from ...client import (
     AsyncClerk,
     ErrorCode,
@@ -26,6 +25,7 @@ from ...client.steps import Steps
 from ...config import NodeAddress
 from ...kv.clerk.op.admin import list_regions
 from ...kv.clerk.op.results import CatalogPage
+from ...version import __version__
 from .model.cluster import LEADER, SLOW_US_MAX, ClusterModel
 from .model.history import history
 from .model.regions import RegionMap

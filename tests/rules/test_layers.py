@@ -26,6 +26,7 @@ MAY_IMPORT = {
     "raftstore": {"messages", "raft"},
     "kv": {"messages"},
     "platforms": set(),
+    "version": set(),
     "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},
     "net": {"messages", "kv", "storage", "config", "platforms"},
@@ -120,7 +121,7 @@ class Import(NamedTuple):
 
 @pytest.mark.parametrize("package", MAY_IMPORT)
 def test_imports_point_down(package):
-    allowed = MAY_IMPORT[package] | {package, None, "__version__"}
+    allowed = MAY_IMPORT[package] | {package, None, "version"}
     upward = [each for each in imports(package) if each.package not in allowed]
     assert upward == []
 
