@@ -403,7 +403,8 @@ class AdminService:
             else:
                 kind = "joining" if desired.votes else "learner"
             name, client, peer, _ = desired or INITIAL_MEMBER
-            name = name or (self._info.names.get(node, "") if node in in_raft else "")
+            if node in in_raft and not peer:  # a node that was added registers its own name
+                name = name or self._info.names.get(node, "")
             client = _valid_endpoint(client) or self._endpoints.get(node, "")
             listed.append(ListedMember(node, kind, name, client, peer))
         return tuple(listed)

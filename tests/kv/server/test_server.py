@@ -636,6 +636,16 @@ def test_the_member_list_combines_desired_and_actual_membership(node):
     )
 
 
+def test_the_config_does_not_name_a_member_that_has_yet_to_register():
+    """Its gateway would take the name as registered, and the other nodes would never learn it."""
+    node = Node(info=NODE_INFO._replace(names={1: "node1", 2: "node2"}))
+    messages_for_raft(node, set_member(2, "", "", "two:12"))
+
+    ((_, response),) = node.send(b"clerk", MembersRequest(7))
+
+    assert [member.name for member in response.members] == ["node1", "", ""]
+
+
 def test_a_removed_node_reports_that_in_its_status(node):
     session = node.session()
     operation = encode_operation(remove_member(1).command)
