@@ -64,6 +64,7 @@ NOT_ENOUGH_STARTED = _error(
     StatusCode.FAILED_PRECONDITION,
     "re-configuration failed due to not enough started members",
 )
+UNHEALTHY = _error(StatusCode.UNAVAILABLE, "unhealthy cluster")
 MEMBER_NOT_LEARNER = _error(StatusCode.FAILED_PRECONDITION, "can only promote a learner member")
 LEARNER_NOT_READY = _error(
     StatusCode.FAILED_PRECONDITION,
@@ -115,6 +116,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.INVALID_CREDENTIALS: INVALID_TOKEN,
     ErrorCode.INVALID_KEY: INVALID_TOKEN,
     ErrorCode.MEMBER_EXISTS: MEMBER_EXISTS,
+    ErrorCode.QUORUM_AT_RISK: UNHEALTHY,
     ErrorCode.IMPORTING: IMPORTING,
     # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
     **{

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from kvorum import AsyncClerk, op
-from kvorum.client import Credentials
+from kvorum.client import Credentials, ErrorCode
+from kvorum.client.errors import make_error
 from kvorum.gateways.etcd import spool
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
 from kvorum.gateways.etcd.composite import parsed
@@ -17,16 +18,24 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.healthpb_pb2 import HealthCheckRequest, HealthCheckResponse
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.services.callers import Callers
+from kvorum.gateways.etcd.services.errors import to_etcd_error
 from kvorum.gateways.etcd.services.lease import Renewal, RenewalBatcher
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.gateways.http import HttpRequest
 from kvorum.kv.clerk.op.requests import renew_leases
+from kvorum.kv.clerk.outcomes import rejected
+from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import STALE
 from tests.gateways.etcd import test_txn
 from tests.gateways.etcd.in_process import Gateway, run
 from tests.gateways.etcd.test_snapshot import read_buckets
 from tests.gateways.etcd.transport.test_json_api import fetch
+
+
+def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
+    error = to_etcd_error(make_error(rejected(ErrorCode.QUORUM_AT_RISK, 1), None, SizeLimits()))
+    assert (error.code, error.message) == (StatusCode.UNAVAILABLE, "etcdserver: unhealthy cluster")
 
 
 def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(monkeypatch):
