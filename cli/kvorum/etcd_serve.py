@@ -5,7 +5,8 @@ import re
 import socket
 import ssl
 import tempfile
-from contextlib import ExitStack, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
@@ -13,8 +14,15 @@ from urllib.parse import urlsplit
 import click
 
 from ...client.target import operator_target
-from ...cluster.launch.private_node import has_data, private_node
-from ...config import BYTES_MAX, ConfigError, EtcdSettings, LimitSettings, join_endpoint
+from ...cluster.launch.private_node import ChildNode, has_data, private_node
+from ...config import (
+    BYTES_MAX,
+    ConfigError,
+    EtcdSettings,
+    LimitSettings,
+    NodeAddress,
+    join_endpoint,
+)
 from ...gateways.etcd.version import SERVER_VERSION
 from ...host.logging import EventLog
 from ...host.systemd import Notifier
@@ -88,6 +96,10 @@ class Options(NamedTuple):
     watch_progress_notify_interval: str
     log_level: str
     log_format: str
+
+    @property
+    def directory(self) -> Path:
+        return self.data_dir or Path(f"{self.name}.etcd")
 
 
 class EtcdCommand(Command):
@@ -198,14 +210,26 @@ def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed
     """
     if supervisor:
         exit_with_parent(supervisor)
+    options = Options(**flags)
+    _check_membership(options, options.directory)
+    serve_member(options, private_node)
+
+
+def serve_member(
+    options: Options,
+    start_node: Callable[[Path, dict[str, object]], AbstractContextManager[ChildNode]],
+    client_url: Callable[[NodeAddress], str] = lambda _: "",
+) -> None:
+    """Be the gateway of the node that `start_node` runs, given --data-dir and the node's settings.
+
+    `client_url` returns the URL to list for a member, if the node has peers.
+    """
     prepare_gateway_process()
     from ...gateways.etcd import gateway  # noqa: PLC0415 - needs the extra
     from ...gateways.etcd.services.cluster import SoleMember  # noqa: PLC0415
     from ...gateways.etcd.services.watch import PROGRESS_S  # noqa: PLC0415
 
-    options, notifier = Options(**flags), Notifier.from_environment()
-    directory = options.data_dir or Path(f"{options.name}.etcd")
-    _check_membership(options, directory)
+    notifier = Notifier.from_environment()
     settings, token_lifetime = _node_settings(options), _token_lifetime(options)
     style = "json" if options.log_format == "json" else "human"
     log = EventLog(options.name, LOG_LEVELS[options.log_level], style)
@@ -214,17 +238,17 @@ def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed
     )
     with ExitStack() as stack:
         listeners, urls = _listen(options, stack, log)
-        config, exited = stack.enter_context(private_node(directory, settings))
+        config, node, exited = stack.enter_context(start_node(options.directory, settings))
         advertised = [str(url) for url in options.advertise_client_urls if url.port] or urls
         peers = options.initial_advertise_peer_urls or options.listen_peer_urls
         cluster = gateway.ServedCluster(
             config.nodes,
-            config.etcd_url,
-            config.nodes[0].node_id,
+            client_url,
+            node.node_id,
             config.data_directory,
             config.etcd.txn_ops_max,
             max(progress_s or PROGRESS_S, 0.1),  # etcd has the same minimum
-            SoleMember(options.name, peers.split(","), advertised),
+            None if node.peer_port else SoleMember(options.name, peers.split(","), advertised),
             token_lifetime,
             log.event,
         )

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import yaml
 
 from ...client.status import StatusPoller
-from ...config import CONFIG_FILE, PREFIX, Config, ConfigError, load
+from ...config import CONFIG_FILE, PREFIX, Config, ConfigError, NodeAddress, load
 from ...host.first_start import is_first_start
 from ...net.curve import configured_encryption
 from ...net.keys import FILE as KEY_FILE
@@ -34,10 +34,11 @@ SUBDIRECTORY = "kvorum"
 POLL_INTERVAL_S = 0.05
 
 
-class PrivateNode(NamedTuple):
-    """A running node's config, and a socket that becomes readable when the node exits."""
+class ChildNode(NamedTuple):
+    """A running node, and a socket that becomes readable when it exits."""
 
     config: Config
+    address: NodeAddress
     exited: socket.socket
 
 
@@ -47,7 +48,7 @@ def has_data(directory: Path) -> bool:
 
 
 @contextmanager
-def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[PrivateNode]:
+def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[ChildNode]:
     """Run a one-node cluster in a child process, and enter the `with` body once it has a leader.
 
     Args:
@@ -60,22 +61,27 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Pr
     """
     data = _claim(directory.absolute())
     config = _write_config(data, settings)
+    ClusterHandle(config, Selector()).ensure_key()
+    is_new = is_first_start(data)
+    if not is_new and not has_data(directory):
+        raise ConfigError(f"{data} has lost its node's data: restore it, or delete the directory")
+    with child_node(config, config.nodes[0], bootstrap=is_new) as node:
+        yield node
+
+
+@contextmanager
+def child_node(config: Config, address: NodeAddress, *, bootstrap: bool) -> Iterator[ChildNode]:
+    """Run a node from the config file in its data directory, and wait until it knows a leader."""
     with ExitStack() as stack:
-        ClusterHandle(config, Selector()).ensure_key()
-        is_new = is_first_start(data)
-        if not is_new and not has_data(directory):
-            raise ConfigError(
-                f"{data} has lost its node's data: restore it, or delete the directory"
-            )
         exited, held_by_node = socket.socketpair()
         stack.enter_context(exited)
         with held_by_node:
-            process = _spawn(data, held_by_node)
+            process = _spawn(config.data_directory, address.name, held_by_node)
         stack.callback(_stop, process)
-        if is_new:
+        if bootstrap:
             bootstrap_new_nodes(config, float("inf"), lambda: process.poll() is None)
-        _wait_for_leader(config, process)
-        yield PrivateNode(config, exited)
+        _wait_for_leader(config, address, process)
+        yield ChildNode(config, address, exited)
     if process.returncode:
         raise _failure(process)
 
@@ -111,8 +117,8 @@ def _write_config(data: Path, settings: Mapping[str, object]) -> Config:
     return load(file, environment={})
 
 
-def _spawn(data: Path, inherited: socket.socket) -> subprocess.Popen[bytes]:
-    command = [sys.executable, str(LAUNCHER), "node", "run", "node1"]
+def _spawn(data: Path, name: str, inherited: socket.socket) -> subprocess.Popen[bytes]:
+    command = [sys.executable, str(LAUNCHER), "node", "run", name]
     command += ["--config", str(data / CONFIG_FILE), "--supervisor", str(os.getpid())]
     return subprocess.Popen(  # noqa: S603 - our own command
         command,
@@ -123,8 +129,8 @@ def _spawn(data: Path, inherited: socket.socket) -> subprocess.Popen[bytes]:
     )
 
 
-def _wait_for_leader(config: Config, process: subprocess.Popen[bytes]) -> None:
-    endpoints = {node.name: node.client for node in config.nodes}
+def _wait_for_leader(config: Config, node: NodeAddress, process: subprocess.Popen[bytes]) -> None:
+    endpoints = {node.name: node.client}
     with closing(StatusPoller(endpoints, POLL_INTERVAL_S, configured_encryption(config))) as poller:
         while not any(report.status.leader for report in poller.reports().values()):
             if process.poll() is not None:
