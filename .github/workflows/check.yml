@@ -32,6 +32,8 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends etcd-server etcd-client prometheus redis-server
           sudo systemctl stop etcd prometheus redis-server
+      - name: Build etcd 3.7, with which the gateway is compared
+        run: make etcd-reference
       - name: Run make check
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
