@@ -32,7 +32,7 @@ help:
 	@echo 'make check     Run test, lint, docs and coverage, then the slow tests (what CI runs)'
 	@echo 'make wheel     Build a wheel into build/wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
-	@echo 'make compat    Run the tests of Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
+	@echo 'make compat    Run the tests of etcd, Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
 
 env: $(TOOLS)
@@ -106,6 +106,9 @@ $(TOOZ)/.installed: tests/compat/requirements.txt
 # With SUITE=TEXT, runs only the suites that have TEXT in their name.
 compat: etcd-reference env $(TOOZ)/.installed
 	go test -C tests/compat/kubernetes -c -vet=off -o '$(CURDIR)/build/compat/kubernetes.test'
+	go test -C tests/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-robustness.test'
+	go test -C tests/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-common.test' \
+		-tags=e2e go.etcd.io/etcd/tests/v3/common
 	@$(BIN)/python -m tests.compat $(SUITE)
 
 clean:

@@ -10,10 +10,18 @@ from pathlib import Path
 from rich.console import Console
 
 from tests.compat.report import Comparison, Outcome, Run, table
-from tests.compat.suites import BUILD, Kubernetes, Tooz, omitted_kubernetes_tests
+from tests.compat.suites import (
+    BUILD,
+    EtcdCommon,
+    EtcdRobustness,
+    Kubernetes,
+    Tooz,
+    excused_tests,
+    omitted_kubernetes_tests,
+)
 from tests.etcd.servers import REFERENCE
 
-Suite = Kubernetes | Tooz
+Suite = Kubernetes | Tooz | EtcdCommon | EtcdRobustness
 
 LOGS = BUILD / "logs"
 STORES = {"etcd": REFERENCE / "etcd", "kvorum": Path(sys.executable).with_name("kvorum-etcd")}
@@ -24,39 +32,46 @@ SUITES: list[Suite] = [
     Kubernetes(cached=True, streamed=True),
     Tooz(),
 ]
+EXCLUSIVE_SUITES: list[Suite] = [EtcdCommon(), EtcdRobustness()]
+"""These use fixed ports and have short deadlines, so nothing runs next to them."""
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.compat", description=__doc__)
     parser.add_argument("only", nargs="?", default="", help="run the suites with this in the name")
     only = parser.parse_args().only
+    names = [suite.name for suite in SUITES + EXCLUSIVE_SUITES]
+    if not any(only in name for name in names):
+        parser.error(f"{only!r} matches none of {', '.join(names)}")
     suites = [suite for suite in SUITES if only in suite.name]
-    if not suites:
-        parser.error(f"{only!r} matches none of {', '.join(suite.name for suite in SUITES)}")
-    if omitted := omitted_kubernetes_tests():
+    if suites and (omitted := omitted_kubernetes_tests()):
         sys.exit(f"add to tests/compat/kubernetes/storage_test.go: {', '.join(sorted(omitted))}")
 
     shutil.rmtree(LOGS, ignore_errors=True)
-    print(f"This takes a few minutes. The logs are in {LOGS}.", flush=True)
-    with ThreadPoolExecutor(len(suites)) as pool:  # the tests mostly wait
+    print(f"All suites together take about an hour. The logs are in {LOGS}.", flush=True)
+    with ThreadPoolExecutor(len(SUITES)) as pool:  # the tests mostly wait
         comparisons = list(pool.map(compare, suites))
+    comparisons += [compare(suite) for suite in EXCLUSIVE_SUITES if only in suite.name]
     Console(width=100).print(table(comparisons))
     for comparison in comparisons:
         for name in comparison.etcd.tests(Outcome.FAILED):
             print(f"{comparison.suite}: {name} failed on etcd, so it was not compared")
+    if only in EtcdRobustness.name:
+        print(f"{EtcdRobustness.name}: the checks that need etcd's write-ahead log were left out")
     problems = [f"{each.suite}: {problem}" for each in comparisons for problem in each.problems()]
-    print("\n".join(problems) or "Every test that passed on etcd passed on Kvorum.")
+    print("\n".join(problems) or "Every test that passed on etcd passed on Kvorum, or is excused.")
     return int(bool(problems))
 
 
 def compare(suite: Suite) -> Comparison:
-    return Comparison(suite.name, run(suite, "etcd"), run(suite, "kvorum"))
+    excuses = excused_tests() if isinstance(suite, EtcdCommon) else ()
+    return Comparison(suite.name, run(suite, "etcd"), run(suite, "kvorum"), excuses)
 
 
 def run(suite: Suite, store: str) -> Run:
     try:
         return suite.run(STORES[store], LOGS / store / suite.name)
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except (OSError, subprocess.SubprocessError) as error:
         return Run({}, str(error))
 
 

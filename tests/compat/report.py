@@ -1,7 +1,7 @@
 """Compares the outcomes of the same tests on etcd and on Kvorum."""
 
-from collections import Counter
 from enum import StrEnum
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from rich import box
@@ -21,10 +21,12 @@ class Run(NamedTuple):
     error: str = ""  # why the outcomes are incomplete or prove nothing
 
     def tests(self, outcome: Outcome) -> list[str]:
-        return [name for name, actual in self.outcomes.items() if actual == outcome]
+        """Return the tests with this outcome, except those that only repeat a subtest's."""
+        names = [name for name, actual in self.outcomes.items() if actual == outcome]
+        return [name for name in names if not any(each.startswith(f"{name}/") for each in names)]
 
     def summary(self) -> str:
-        counts = Counter(self.outcomes.values())
+        counts = {each: len(self.tests(each)) for each in Outcome}
         return ", ".join(f"{counts[each]} {each}" for each in Outcome if counts[each]) or "none ran"
 
 
@@ -32,6 +34,7 @@ class Comparison(NamedTuple):
     suite: str
     etcd: Run
     kvorum: Run
+    excuses: tuple[str, ...] = ()  # patterns of the tests that cannot pass on Kvorum
 
     def problems(self) -> list[str]:
         """Return the reasons why this suite does not show that Kvorum can replace etcd."""
@@ -41,15 +44,27 @@ class Comparison(NamedTuple):
         expected = self.etcd.tests(Outcome.PASSED)
         if not expected:
             return ["no test passed on etcd"]
+        failed = self.kvorum.tests(Outcome.FAILED)
+        # A test can fail although all its subtests have passed.
+        expected += [name for name in failed if self.etcd.outcomes.get(name) == Outcome.PASSED]
         return [
             f"{name} passed on etcd, but not on Kvorum"
-            for name in expected
-            if self.kvorum.outcomes.get(name) != Outcome.PASSED
+            for name in dict.fromkeys(expected)
+            if self.kvorum.outcomes.get(name) != Outcome.PASSED and name not in self.excused()
+        ] + [
+            f"docs/etcd.md excuses {pattern}, but no such test failed on Kvorum"
+            for pattern in self.excuses
+            if not any(fnmatchcase(name, pattern) for name in failed)
         ]
+
+    def excused(self) -> list[str]:
+        failed = self.kvorum.tests(Outcome.FAILED)
+        return [name for name in failed if any(fnmatchcase(name, each) for each in self.excuses)]
 
 
 def table(comparisons: list[Comparison]) -> Table:
-    result = Table("Suite", "etcd", "Kvorum", box=box.MARKDOWN)
-    for suite, etcd, kvorum in comparisons:
-        result.add_row(suite, etcd.summary(), kvorum.summary())
+    result = Table("Suite", "etcd", "Kvorum", "Excused", box=box.MARKDOWN)
+    for each in comparisons:
+        excused = str(len(each.excused()) or "")
+        result.add_row(each.suite, each.etcd.summary(), each.kvorum.summary(), excused)
     return result

@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
@@ -14,8 +15,9 @@ from xml.etree import ElementTree as ET
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests import ROOT
+from tests.compat import adapter
 from tests.compat.report import Outcome, Run
-from tests.etcd.servers import running_etcd
+from tests.etcd.servers import REFERENCE, running_etcd
 
 BUILD = ROOT / "build" / "compat"
 HARNESS = ROOT / "tests" / "compat" / "kubernetes"
@@ -73,6 +75,66 @@ class Tooz:
         return parse_junit(report.read_text())
 
 
+class EtcdCommon:
+    """etcd's black-box tests, which start clusters of one and three members and call etcdctl."""
+
+    name = "etcd-common"
+
+    def run(self, program: Path, directory: Path) -> Run:
+        command = ["go", "list", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3/common"]
+        package = subprocess.check_output(command, cwd=HARNESS.with_name("etcd"), text=True)
+        # The tests find their certificates relative to their package.
+        return run_on_clusters(self.name, program, directory, Path(package.strip()))
+
+
+class EtcdRobustness:
+    """The traffic and the model of etcd's robustness tests, while members are killed and paused."""
+
+    name = "etcd-robustness"
+
+    def run(self, program: Path, directory: Path) -> Run:
+        run = run_on_clusters(self.name, program, directory, directory, f"-report-dir={directory}")
+        # The traffic is random, so a failure on one store does not excuse one on the other.
+        failed = ", ".join(run.tests(Outcome.FAILED))
+        return run._replace(error=run.error or (failed and f"{failed} failed"))
+
+
+def run_on_clusters(suite: str, program: Path, directory: Path, cwd: Path, *flags: str) -> Run:
+    """Run tests that start their own members, each in a process, so that a panic ends only one."""
+    tools = directory / "bin"
+    tools.mkdir(parents=True)
+    for tool in ("etcdctl", "etcdutl"):
+        (tools / tool).symlink_to(REFERENCE / tool)
+    if program.parent == REFERENCE:
+        (tools / "etcd").symlink_to(program)
+    else:
+        adapter.install(tools / "etcd")
+    command = [str(BUILD / f"{suite}.test"), f"-bin-dir={tools}", *flags]
+    listed = subprocess.check_output([*command, "-test.list=."], text=True)
+    outcomes: dict[str, Outcome] = {}
+    for test in re.findall(r"^Test\w+$", listed, re.MULTILINE):
+        log = directory / f"{test}.log"
+        with log.open("w") as output, tempfile.TemporaryDirectory() as temporary:
+            # The members exit with the test, because it holds their terminals.
+            code = subprocess.call(
+                [*command, "-test.v", f"-test.run=^{test}$", f"-test.timeout={TIMEOUT_S}s"],
+                cwd=cwd,
+                env=os.environ | {"TMPDIR": temporary},
+                stdout=output,
+                stderr=output,
+            )
+        outcomes |= parse_go(log.read_text(errors="replace"), subtests=True).outcomes
+        if code:
+            outcomes[test] = Outcome.FAILED
+    return Run(outcomes)
+
+
+def excused_tests() -> tuple[str, ...]:
+    """Return the patterns in the first column of the table of excused tests in docs/etcd.md."""
+    table = (ROOT / "docs" / "etcd.md").read_text().partition("| Excused test |")[2]
+    return tuple(re.findall(r"^\| `(\S+)` \|", table.partition("\n\n")[0], re.MULTILINE))
+
+
 @contextmanager
 def new_server(program: Path, directory: Path, *flags: str) -> Iterator[str]:
     """Run a server and yield its endpoint. Only its log remains in `directory`."""
@@ -96,8 +158,9 @@ def run_logged(command: list[str], directory: Path, **variables: str) -> int:
         )
 
 
-def parse_go(output: str) -> Run:
-    results = re.findall(r"^--- (PASS|FAIL|SKIP): (\w+) ", output, re.MULTILINE)
+def parse_go(output: str, *, subtests: bool = False) -> Run:
+    indent = " *" if subtests else ""
+    results = re.findall(rf"^{indent}--- (PASS|FAIL|SKIP): (\S+) ", output, re.MULTILINE)
     has_finished = re.search(r"^(PASS|FAIL)$", output, re.MULTILINE)
     outcomes = {name: GO_OUTCOMES[word] for word, name in results}
     return Run(outcomes, "" if has_finished else "the tests did not finish")

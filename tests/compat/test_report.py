@@ -27,6 +27,30 @@ def test_kvorum_must_pass_what_a_complete_run_passes_on_etcd(etcd, kvorum, probl
     assert Comparison("suite", parse_go(etcd), parse_go(kvorum)).problems() == problems
 
 
+def go_run(parent, first, second):
+    results = {"TestA": parent, "TestA/one": first, "TestA/two": second}
+    lines = [f"{'    ' * name.count('/')}--- {word}: {name} (0s)" for name, word in results.items()]
+    return parse_go("\n".join([*lines, parent]), subtests=True)
+
+
+@pytest.mark.parametrize(
+    ("kvorum", "excuses", "problems"),
+    [
+        ("FAIL FAIL PASS", ("TestA/o*",), []),
+        ("FAIL FAIL FAIL", ("TestA/o*",), ["TestA/two passed on etcd, but not on Kvorum"]),
+        ("FAIL PASS PASS", (), DIFFERS),
+        (
+            "PASS PASS PASS",
+            ("Test*",),
+            ["docs/etcd.md excuses Test*, but no such test failed on Kvorum"],
+        ),
+    ],
+)
+def test_an_excuse_covers_only_its_subtests_and_must_be_needed(kvorum, excuses, problems):
+    runs = go_run("PASS", "PASS", "PASS"), go_run(*kvorum.split())
+    assert Comparison("suite", *runs, excuses).problems() == problems
+
+
 def test_errors_and_skips_in_a_junit_report_do_not_count_as_passes():
     tags = ("system-out", "failure", "error", "skipped")
     cases = "".join(f'<testcase classname="T" name="{tag}"><{tag}/></testcase>' for tag in tags)
