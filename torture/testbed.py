@@ -16,11 +16,12 @@ from ..client import AsyncClerk, Credentials, KvorumError, Target
 from ..client.status import leadership
 from ..client.target import operator_target
 from ..cluster.launch.bootstrap import bootstrap_new_nodes
-from ..cluster.local.child import Child, ChildState, RestartPolicy
+from ..cluster.local.child import Child, RestartPolicy
 from ..cluster.local.handle import ClusterHandle, Selector
 from ..cluster.local.logs import last_reason, log_path
 from ..cluster.testing import LAUNCHER, PORT_OFFSETS, reserve_ports
 from ..config import local_nodes
+from ..host.processes import ChildState
 from .history import Leader, Recorder, Settings
 
 SHARDED_SPACE = "sharded"

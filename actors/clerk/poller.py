@@ -242,8 +242,6 @@ def poll_once(
     timeout_s: float,
     encryption: Encryption = WITHOUT_KEY,
     incompatible: dict[str, str] | None = None,
-    *,
-    with_counters: bool = False,
 ) -> dict[str, NodeReport]:
     """Request each node's status once, and return a dict from node name to response.
 
@@ -251,7 +249,7 @@ def poll_once(
     version, which are added to `incompatible`; see `StatusPoller.incompatibilities`.
     """
     interval_s = timeout_s / 4
-    poller = StatusPoller(endpoints, interval_s, encryption, with_counters=with_counters)
+    poller = StatusPoller(endpoints, interval_s, encryption)
     deadline = time.monotonic() + timeout_s
     try:
         while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:

@@ -6,23 +6,26 @@ import signal
 import sys
 import time
 from collections import deque
+from contextlib import nullcontext
+from typing import NoReturn
 
 import click
 
+from ...client.monitor import ClusterMonitor
 from ...cluster.admin import deployment, operations
 from ...cluster.embedded.steward import Steward
 from ...cluster.launch import detach
 from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.local import data_directory
-from ...cluster.local.child import REFUSED_CODE, ChildState
+from ...cluster.local.child import REFUSED_CODE
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...cluster.local.logs import LogTail, log_path, merge_tails
-from ...cluster.status.members import MembersPoller
+from ...cluster.status.members import LocalMonitor
 from ...cluster.status.regions import RegionReader
-from ...cluster.status.view import StatusReader
 from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
 from ...host.audit import AuditReader, audit_files
 from ...host.logging import format_audit
+from ...host.processes import ChildState
 from ...host.systemd import Notifier
 from ...platforms import make_directory
 from ..commands import Command
@@ -31,7 +34,7 @@ from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
 from . import screen
 from .actions import select_local
-from .connection import region_reader, status_reader
+from .connection import cluster_monitor, region_reader
 from .selection import (
     cluster_options,
     node_argument,
@@ -142,27 +145,27 @@ def down(selector: Selector) -> None:
 @connection_options
 def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) -> None:
     """Show cluster status."""
-    reader = status_reader(selector, connection)
-    with region_reader(selector, connection) as regions:
+    is_live = watch and sys.stdout.isatty() and not wants_json()
+    with (
+        cluster_monitor(selector, connection, with_counters=is_live) as monitor,
+        region_reader(selector, connection) as reader,
+    ):
         if watch:
-            _watch(reader, regions)
-            return
-        view = reader.read()
-        view = view._replace(regions=regions.read_steady(view.snapshot))
+            _watch(monitor, reader, is_live=is_live)
+        view = monitor.read()
+        regions = reader.read_steady(view)
     if wants_json():
-        print_json(screen.status_object(view))
-    elif any(node.state or node.response or node.incompatibility for node in view.nodes):
-        screen.console().print(screen.overview(view), *screen.lags(view), sep="\n", highlight=False)
+        print_json(screen.status_object(view, regions))
+    elif any(node.state or node.report or node.incompatibility for node in view.nodes):
+        screen.console().print(
+            screen.overview(view, regions), *screen.lags(view), sep="\n", highlight=False
+        )
     else:
-        endpoints = ", ".join(node.address.client for node in view.nodes)
+        endpoints = ", ".join(node.endpoint for node in view.nodes)
         is_local = all(is_loopback(node.address.host) for node in view.nodes)
         advice = "start them with `kvorum up`" if is_local else "start them, or check the firewall"
         raise OperationError(f"no node responded at {endpoints}: {advice}")
-    if (
-        not view.leadership.leader
-        or view.is_importing
-        or (view.regions and view.regions.leaderless)
-    ):
+    if not view.leader or view.is_importing or regions.leaderless:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 
@@ -273,9 +276,9 @@ def _prepare(selector: Selector) -> ClusterHandle:
     make_directory(cluster.data)
     cluster.ensure_key()
     if not cluster.local_nodes:
-        with MembersPoller(cluster) as poller:
-            poller.poll_all()  # a node may have been added since a supervisor last ran here
-            poller.save()
+        with LocalMonitor(cluster) as monitor:
+            monitor.read()  # a node may have been added since a supervisor last ran here
+            monitor.save()
         cluster = select_to_start(selector)
     if not cluster.local_nodes:
         raise ConfigError(
@@ -365,19 +368,16 @@ def _page_url(cluster: ClusterHandle) -> str:
     return next((f"http://{address}/" for address in addresses), "")
 
 
-def _watch(reader: StatusReader, regions: RegionReader) -> None:
-    is_live = sys.stdout.isatty() and not wants_json()
-    views = (
-        view._replace(regions=regions.read(view.snapshot))
-        for view in reader.watch(WATCH_INTERVAL_S, with_counters=is_live)
-    )
-    if is_live:
-        with screen.LiveScreen("Press Ctrl-C to exit.", "") as live:
-            for view in views:
-                live.on_view(view)
-        return
-    for view in views:
-        if wants_json():
-            print_json(screen.status_object(view))
-        else:
-            screen.console().print(screen.overview(view))
+def _watch(monitor: ClusterMonitor, reader: RegionReader, *, is_live: bool) -> NoReturn:
+    monitor.poller.interval_s = WATCH_INTERVAL_S
+    with screen.LiveScreen("Press Ctrl-C to exit.", "") if is_live else nullcontext() as live:
+        while True:
+            deque(monitor.poll_for(WATCH_INTERVAL_S), maxlen=0)
+            view = monitor.read(timeout_s=0)
+            regions = reader.read(view)
+            if live:
+                live.on_view(view, regions)
+            elif wants_json():
+                print_json(screen.status_object(view, regions))
+            else:
+                screen.console().print(screen.overview(view, regions))

@@ -6,10 +6,11 @@ import click
 from click.core import ParameterSource
 
 from ...client import Target
+from ...client.monitor import ClusterMonitor, identify, monitor_of
 from ...client.target import operator_target
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.local.handle import ClusterHandle, OperationError, Selector
+from ...cluster.status.members import LocalMonitor, check_identity
 from ...cluster.status.regions import RegionReader
-from ...cluster.status.view import StatusReader, check_identity
 from ..options import ConnectionOptions
 from .selection import select_existing
 
@@ -49,9 +50,18 @@ def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionRe
     return RegionReader(partial(client_target, selector, connection))
 
 
-def status_reader(selector: Selector, connection: ConnectionOptions) -> StatusReader:
-    """Return a reader for the cluster's status. Reading the status needs no login."""
-    if effective(connection).endpoints:
-        target = client_target(selector, connection._replace(user=None))
-        return StatusReader.for_endpoints(target.endpoints, target.encryption)
-    return StatusReader.for_cluster(ClusterHandle.select(selector))
+def cluster_monitor(
+    selector: Selector, connection: ConnectionOptions, *, with_counters: bool = False
+) -> ClusterMonitor:
+    """Return a monitor of the cluster's status, which needs no login.
+
+    Raises `OperationError` if the user gave endpoints, and none of them responds.
+    """
+    if not effective(connection).endpoints:
+        return LocalMonitor(ClusterHandle.select(selector), with_counters=with_counters)
+    target = client_target(selector, connection._replace(user=None))
+    nodes = identify(target.endpoints, target.encryption)
+    if not any(node.report for node in nodes):
+        versions = "; ".join(node.incompatibility for node in nodes if node.incompatibility)
+        raise OperationError(versions or f"no node responded at {', '.join(target.endpoints)}")
+    return monitor_of(nodes, target.encryption, with_counters=with_counters)

@@ -5,18 +5,18 @@ from typing import NamedTuple
 
 import click
 
+from ...client.monitor import NON_MEMBER, ClusterStatus
 from ...client.target import operator_target
 from ...cluster.admin.changes import ChangeResult, MemberChanges, change_members
 from ...cluster.admin.operations import check_directory
 from ...cluster.local.handle import OperationError, Selector
-from ...cluster.status.view import NON_MEMBER, ClusterView
 from ...config import ConfigError
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options
 from ..output import format_table, report
 from ..progress import status_bar
 from .actions import CatchUpDisplay
-from .connection import effective, status_reader
+from .connection import cluster_monitor, effective
 from .selection import cluster_options, node_argument, report_node, select_existing
 
 force_option = click.option(
@@ -46,7 +46,8 @@ def member() -> None:
 @connection_options
 def list_members(selector: Selector, connection: ConnectionOptions) -> None:
     """List the members, with their roles and lag."""
-    view = status_reader(selector, connection).read()
+    with cluster_monitor(selector, connection) as monitor:
+        view = monitor.read()
     if not view.listed:
         raise OperationError(view.silence)
     rows = _rows(view)
@@ -183,7 +184,7 @@ def _change(
     report_node(result.message, result.node, done=result.done)
 
 
-def _rows(view: ClusterView) -> list[MemberRow]:
+def _rows(view: ClusterStatus) -> list[MemberRow]:
     rows = {
         listed.node: MemberRow(
             listed.name or str(listed.node),
@@ -194,20 +195,18 @@ def _rows(view: ClusterView) -> list[MemberRow]:
             client=listed.client,
             note="address unknown",
         )
-        for listed in view.listed
+        for listed in view.listed.values()
     }
-    draining = view.snapshot.draining
+    draining = view.draining
     for node in view.nodes:
-        name, node_id, role = node.address.name, node.address.node_id, view.membership(node)
-        note = "" if node.response else "not responding"
+        name, node_id, role = node.name, node.id, view.kind(node.id)
+        note = "" if node.report else "not responding"
         if node_id in draining:
             note = ", ".join(filter(None, ["draining", note]))
         if role == NON_MEMBER:
             note = f"run `kvorum member add {name}` to add it"
         elif name == view.leadership.leader:
             role = "leader"
-        alive = node.response is not None
-        rows[node_id] = MemberRow(
-            name, node_id, role, alive, view.lag(node), node.address.client, note
-        )
+        alive = node.report is not None
+        rows[node_id] = MemberRow(name, node_id, role, alive, view.lag(node), node.endpoint, note)
     return [row for _, row in sorted(rows.items()) if row.role != "removed"]

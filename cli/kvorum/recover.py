@@ -11,8 +11,8 @@ from ...cluster.local.data_directory import check_recovery_target
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.recovery.rebuild import recover_cluster
 from ...cluster.recovery.salvage import RegionPlan
+from ...cluster.status.members import query_nodes
 from ...cluster.status.regions import show_range
-from ...cluster.status.view import query_nodes
 from ...config import ConfigError
 from ...messages.regions import RegionState
 from ...net.keys import FILE, client_port_keys, read_key

@@ -4,12 +4,13 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import cache, partial, wraps
+from functools import wraps
 from typing import Any, NamedTuple
 
 import click
 
-from ...client import Clerk, Target
+from ...client import Clerk
+from ...client.monitor import ClusterMonitor
 from ...client.region_admin import REGION_TIMEOUT_S
 from ...client.regions import PeerInfo, RegionInfo, survivors
 from ...cluster.local.handle import OperationError, Selector
@@ -28,9 +29,7 @@ from ...cluster.status.regions import (
     RegionReader,
     has_lost_quorum,
     show_key,
-    with_all_statuses,
 )
-from ...cluster.status.view import StatusReader
 from ...config import ConfigError, seconds
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field
@@ -38,7 +37,7 @@ from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_table, report, warn
 from ..progress import spinner
-from .connection import client_target, status_reader
+from .connection import client_target, cluster_monitor
 from .selection import cluster_options, node_argument
 
 KEY_COLUMNS_MAX = 24
@@ -67,16 +66,16 @@ class Regions(NamedTuple):
     """
 
     clerk: Clerk
-    status: StatusReader
+    status: ClusterMonitor
     reader: RegionReader
 
     def read(self) -> RegionMap:
         """Return the current regions, or raise `OperationError` if they cannot be read."""
-        view = self.status.read()
-        members = view.snapshot
+        self.status.discard_responses()
+        members = self.status.read()
         if not members.listed:
-            raise OperationError(view.silence)
-        regions = self.reader.read_steady(with_all_statuses(self.clerk, members))
+            raise OperationError(members.silence)
+        regions = self.reader.read_steady(members)
         if regions.error:
             raise OperationError(regions.error)
         return regions
@@ -105,9 +104,13 @@ def with_regions(command: Callable[..., None]) -> Callable[..., None]:
     @connection_options
     @wraps(command)
     def wrapper(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
-        target: Callable[[], Target] = cache(partial(client_target, selector, connection))
-        with Clerk(target()) as clerk, RegionReader(target) as reader:
-            command(Regions(clerk, status_reader(selector, connection), reader), **kwargs)
+        target = client_target(selector, connection)
+        with (
+            Clerk(target) as clerk,
+            cluster_monitor(selector, connection) as monitor,
+            RegionReader(lambda: target) as reader,
+        ):
+            command(Regions(clerk, monitor, reader), **kwargs)
 
     return wrapper
 

@@ -16,10 +16,11 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
+from ...client.monitor import NON_MEMBER, ClusterStatus, NodeStatus
 from ...client.status import status_fields
-from ...cluster.local.child import ChildState
-from ...cluster.status.view import ClusterView, NodeView
+from ...cluster.status.regions import RegionMap
 from ...host.logging import stamp
+from ...host.processes import ChildState
 from ...messages.errors import ErrorCode
 from . import region_status
 from .trends import Trends, samples_by_node
@@ -84,7 +85,7 @@ class EventPrinter:
         with suppress(OSError):  # a full disk must not stop the nodes
             print(line, flush=True)
 
-    def on_view(self, view: ClusterView) -> None:
+    def on_view(self, view: ClusterStatus) -> None:
         """Ignore updates of the cluster's status, since this printer shows only events."""
 
 
@@ -100,7 +101,7 @@ class LiveScreen:
         self._events: deque[str] = deque(maxlen=EVENTS_MAX)
         self._footer = footer
         self._final_footer = final_footer
-        self._view: ClusterView | None = None
+        self._shown: tuple[ClusterStatus, RegionMap | None] | None = None
         self._next_frame = 0.0
 
     def __enter__(self) -> Self:
@@ -108,32 +109,31 @@ class LiveScreen:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._view:
-            self._live.update(self._frame(self._view, self._final_footer))
+        if self._shown:
+            self._live.update(self._frame(*self._shown, self._final_footer))
         self._live.stop()
 
     def on_event(self, event: str) -> None:
         self._events.append(f"{datetime.now(UTC):%H:%M:%S} {event}")
         self._next_frame = 0.0
 
-    def on_view(self, view: ClusterView) -> None:
-        self._view = view
+    def on_view(self, view: ClusterStatus, regions: RegionMap | None = None) -> None:
+        self._shown = view, regions
         now = time.monotonic()
-        samples = samples_by_node(
-            {node.address.node_id: node.response for node in view.nodes if node.response}
-        )
-        self._trends.add(
-            {node.address.name: samples.get(node.address.node_id, {}) for node in view.nodes}, now
-        )
+        samples = samples_by_node({node.id: node.report for node in view.nodes if node.report})
+        self._trends.add({node.name: samples.get(node.id, {}) for node in view.nodes}, now)
         if now >= self._next_frame:
             self._next_frame = now + FRAME_INTERVAL_S
-            self._live.update(self._frame(view, self._footer), refresh=True)
+            self._live.update(self._frame(view, regions, self._footer), refresh=True)
 
-    def _frame(self, view: ClusterView, footer: str) -> RenderableType:
+    def _frame(self, view: ClusterStatus, regions: RegionMap | None, footer: str) -> RenderableType:
         """Lay out the tables, as many recent events as fit, and the footer."""
         terminal = self._live.console
-        trends = self._trends.table([node.address.name for node in view.nodes], terminal.width)
-        top, bottom = Group(overview(view), Padding(trends, (0, 0, 1, 1))), Text(footer, "dim")
+        trends = self._trends.table([node.name for node in view.nodes], terminal.width)
+        top, bottom = (
+            Group(overview(view, regions), Padding(trends, (0, 0, 1, 1))),
+            Text(footer, "dim"),
+        )
         # Two more lines are needed for the gap above the footer and for the cursor.
         free_lines = terminal.height - len(terminal.render_lines(Group(top, bottom))) - 2
         events: list[Text] = []
@@ -147,53 +147,78 @@ class LiveScreen:
         return Group(top, *events, *gap, bottom)
 
 
-def overview(view: ClusterView) -> RenderableType:
+def overview(view: ClusterStatus, regions: RegionMap | None = None) -> RenderableType:
     """Render the headline, the table of nodes, and warnings about nodes that need attention."""
     names_by_reason: dict[str, list[str]] = {}
     for node in view.nodes:
-        if node.response and node.response.status.reason:
-            names_by_reason.setdefault(node.response.status.reason, []).append(node.address.name)
+        if node.report and node.report.status.reason:
+            names_by_reason.setdefault(node.report.status.reason, []).append(node.name)
     waiting = [f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
     failures = [
-        f"{node.address.name} refused to start: {node.startup_error}"
+        f"{node.name} refused to start: {node.startup_error}"
         for node in view.nodes
         if node.startup_error
     ]
     failures += [node.incompatibility for node in view.nodes if node.incompatibility]
     slow = [
-        f"{node.address.name} has slowed down: {node.response.status.slowness}"
+        f"{node.name} has slowed down: {node.report.status.slowness}"
         for node in view.nodes
-        if node.response and node.response.status.slowness
+        if node.report and node.report.status.slowness
     ]
-    lines = (*waiting, *failures, *slow, *view.config_differences())
+    lines = (*waiting, *failures, *slow, *config_differences(view))
     warnings = [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
-    if view.regions:
-        warnings += region_status.warnings(view.regions)
-    return Group(headline(view), table(view), *warnings)
+    if regions:
+        warnings += region_status.warnings(regions)
+    return Group(headline(view, regions), table(view, regions), *warnings)
 
 
-def lags(view: ClusterView) -> Iterator[str]:
+def config_differences(view: ClusterStatus) -> Iterator[str]:
+    """Yield a message for each difference between the actual membership and the config file.
+
+    Each message tells the operator how to resolve the difference.
+    """
+    if not view.configured:
+        return
+    for node in view.nodes:
+        name, membership = node.name, view.kind(node.id)
+        if membership == "removed":
+            yield f"{name} was removed from the cluster: delete it from the config file"
+        elif membership == NON_MEMBER and not (node.report and node.report.status.reason):
+            yield f"{name} is configured but not a member: run `kvorum member add {name}`"
+    configured = {address.node_id: address for address in view.configured}
+    for member in view.listed.values():
+        if member.kind == "removed":
+            continue
+        if member.node not in configured:
+            name = member.name or f"node {member.node}"
+            where = f" at {member.client}" if member.client else ""
+            yield f"{name}{where} is a member but is not configured: add it to the config file"
+        elif member.client not in {"", configured[member.node].client}:
+            yield f"{member.name} has moved to {member.client}: update the config file"
+
+
+def lags(view: ClusterStatus) -> Iterator[str]:
     """Yield a warning for each member that has not yet applied all committed entries."""
     for node in view.members:
         if lag := view.lag(node):
-            yield f"{node.address.name} is {lag:,} {'entry' if lag == 1 else 'entries'} behind"
+            yield f"{node.name} is {lag:,} {'entry' if lag == 1 else 'entries'} behind"
 
 
-def headline(view: ClusterView) -> Text:
+def headline(view: ClusterStatus, regions: RegionMap | None = None) -> Text:
     """Render the cluster's name, its leader, and how many members are up."""
     if all(node.state is ChildState.STOPPED for node in view.nodes):
-        return Text.assemble((view.cluster, "bold"), "   ", "stopped")
+        return Text.assemble((view.name, "bold"), "   ", "stopped")
     leader, term = view.leadership
     state = (f"leader {leader}, term {term}", "green") if leader else ("no leader", "yellow")
-    up = sum(1 for node in view.members if node.response)
+    up = sum(1 for node in view.members if node.report)
     count = f"{up} of {len(view.members)} nodes up"
-    parts = [Text.assemble((view.cluster, "bold"), "   ", state, "   ", count)]
-    if view.regions and view.regions.regions:
-        parts.append(region_status.summary(view.regions))
+    parts = [Text.assemble((view.name, "bold"), "   ", state, "   ", count)]
+    if regions and regions.regions:
+        parts.append(region_status.summary(regions))
     elif summary := region_status.summary_from_counters(
-        node.response for node in view.members if node.response
+        node.report for node in view.members if node.report
     ):
         parts.append(summary)
     return Text("   ").join(parts)
@@ -213,50 +238,52 @@ class FirstThatFits:
         yield table
 
 
-def table(view: ClusterView) -> RenderableType:
+def table(view: ClusterStatus, regions: RegionMap | None = None) -> RenderableType:
     """Render one row per node, with as many columns as fit."""
     columns: tuple[str, ...] = OPTIONAL_COLUMNS
-    if view.regions and view.regions.regions:
+    if regions and regions.regions:
         columns = (*region_status.COLUMNS, *columns)
-    return FirstThatFits(*(_table(view, columns[:count]) for count in range(len(columns), 0, -1)))
+    return FirstThatFits(
+        *(_table(view, regions, columns[:count]) for count in range(len(columns), 0, -1))
+    )
 
 
-def status_object(view: ClusterView) -> dict[str, object]:
+def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
     """Build the output of `kvorum status --json`. Unknown values are None."""
     leader, term = view.leadership
-    nodes = [_node_object(node, view.membership(node)) for node in view.nodes]
-    status: dict[str, object] = {"cluster": view.cluster, "leader": leader, "term": term}
+    nodes = [_node_object(node, view.kind(node.id)) for node in view.nodes]
+    status: dict[str, object] = {"cluster": view.name, "leader": leader, "term": term}
     status["nodes"] = nodes
     if view.is_importing:
         status["importing"] = True
-    if not (view.regions and view.regions.members.has_regions):
+    if not view.has_regions:
         return status
     for node, fields in zip(view.nodes, nodes, strict=True):
-        fields.update(region_status.node_fields(view.regions, node.address.node_id))
-    return status | {"regions": region_status.summary_fields(view.regions)}
+        fields.update(region_status.node_fields(regions, node.id))
+    return status | {"regions": region_status.summary_fields(regions)}
 
 
-def _table(view: ClusterView, columns: Sequence[str]) -> Table:
+def _table(view: ClusterStatus, regions: RegionMap | None, columns: Sequence[str]) -> Table:
     grid = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), header_style="dim", border_style="dim")
     for column in ("node", "role"):
         grid.add_column(column, no_wrap=True)
     for column in columns:
         grid.add_column(column, no_wrap=True, justify="left" if column == "client" else "right")
     for node in view.nodes:
-        role, cells = _role(node, view.membership(node)), _cells(node)
-        if view.regions and view.regions.regions:
-            cells |= region_status.node_cells(view.regions, node.address.node_id)
-        name = Text(node.address.name, role.style if node.response else "default")
+        role, cells = _role(node, view.kind(node.id)), _cells(node)
+        if regions and regions.regions:
+            cells |= region_status.node_cells(regions, node.id)
+        name = Text(node.name, role.style if node.report else "default")
         grid.add_row(name, role, *(cells.get(column, "") for column in columns))
     return grid
 
 
-def _role(node: NodeView, membership: str) -> Text:
+def _role(node: NodeStatus, membership: str) -> Text:
     """Render the node's Raft role, or the state of its process if it is not responding."""
     if node.state is ChildState.PARTITIONED:
         return Text(node.state.value, "yellow")
-    if node.response:
-        role = node.response.status.role
+    if node.report:
+        role = node.report.status.role
         if membership not in {"", "voter"} and role in {"follower", "pre-candidate"}:
             return Text(membership, "yellow")
         return Text(role, ROLE_STYLES.get(role, "default"))
@@ -267,13 +294,13 @@ def _role(node: NodeView, membership: str) -> Text:
     return Text(node.state.value if node.state else "unreachable", STATE_STYLES[node.state])
 
 
-def _cells(node: NodeView) -> dict[str, str | Text]:
+def _cells(node: NodeStatus) -> dict[str, str | Text]:
     cells: dict[str, str | Text] = {
         "pid": str(node.pid or ""),
-        "client": Text(node.address.client, "dim"),
+        "client": Text(node.endpoint, "dim"),
     }
-    if node.response:
-        status = node.response.status
+    if node.report:
+        status = node.report.status
         cells["term"] = str(status.term)
         cells["commit"] = str(status.commit_index)
         cells["applied"] = str(status.applied_index)
@@ -284,12 +311,12 @@ def _event_style(event: str) -> str:
     return next((style for phrase, style in EVENT_STYLES.items() if phrase in event), "default")
 
 
-def _node_object(node: NodeView, membership: str) -> dict[str, object]:
+def _node_object(node: NodeStatus, membership: str) -> dict[str, object]:
     address = node.address
-    status = status_fields(node.response.status if node.response else None) | {"pid": node.pid}
+    status = status_fields(node.report.status if node.report else None) | {"pid": node.pid}
     status["reason"] = status["reason"] or node.startup_error or node.incompatibility or None
-    if node.response and node.response.status.slowness:
-        status["slowness"] = node.response.status.slowness
+    if node.report and node.report.status.slowness:
+        status["slowness"] = node.report.status.slowness
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}
     peer = address.peer if address.peer_port else None
     return identity | status | {"client": address.client, "peer": peer}

@@ -15,6 +15,7 @@ from typing import NamedTuple, Protocol
 from ...client import Target, op
 from ...client.clerk import Clerk
 from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
+from ...client.monitor import ClusterStatus
 from ...client.regions import RegionInfo
 from ...client.target import operator_target
 from ...config import (
@@ -35,7 +36,7 @@ from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import GRACE_S, CatchUpProgress, MembersPoller, MembersSnapshot
+from ..status.members import GRACE_S, CatchUpProgress, LocalMonitor
 from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
 from . import safety
 from .operations import apply_action
@@ -114,11 +115,11 @@ def change_members(
     """
     operator = operator_target(cluster.config)  # another login might see only some of the regions
     with (
-        MembersPoller(cluster) as poller,
+        LocalMonitor(cluster) as monitor,
         RegionReader(lambda: operator if operator.credentials else target) as regions,
     ):
         try:
-            yield MemberChanges(cluster, target, poller, regions, listener, force=force)
+            yield MemberChanges(cluster, target, monitor, regions, listener, force=force)
         except Unavailable:
             raise OperationError(
                 "cannot change the membership without a leader, even with --force: start a"
@@ -137,7 +138,7 @@ class MemberChanges:
         self,
         cluster: ClusterHandle,
         target: Target,
-        poller: MembersPoller,
+        monitor: LocalMonitor,
         regions: RegionReader,
         listener: ChangeListener,
         *,
@@ -145,14 +146,14 @@ class MemberChanges:
     ) -> None:
         self._cluster = cluster
         self._target = target
-        self._poller = poller
+        self._monitor = monitor
         self._regions = regions
         self._listener = listener
         self._force = force
         self._obstacle = ""  # why the joining node cannot catch up
-        self._snapshot = poller.poll_all()
+        self._snapshot = monitor.read()
         if not self._snapshot.listed:
-            raise ConfigError(poller.silence)
+            raise ConfigError(self._snapshot.silence)
 
     def add(self, name: str, *, learner: bool = False) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
@@ -173,12 +174,12 @@ class MemberChanges:
     def remove(self, name: str) -> ChangeResult:
         """Remove a member, given by name or ID, once its regions have moved to other nodes."""
         node_id = self._node_id(name)
-        node = self._snapshot.nodes.get(node_id)
+        node = self._snapshot.addresses.get(node_id)
         self._submit(remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
         if obstacle := self._wait_for_regions(name, lambda regions: regions.hosted_by(node_id)):
             message = f"{name} will be removed once it has no regions, but {obstacle}"
             return ChangeResult(message, node, done=False)
-        for snapshot in self._poller.poll_for(REMOVAL_TIMEOUT_S):
+        for snapshot in self._monitor.poll_for(REMOVAL_TIMEOUT_S):
             # Also wait for the supervisor to release the node, so that its data can be deleted.
             if not (snapshot.is_member(node_id) or (node and node.name in self._cluster.reports())):
                 self._snapshot = snapshot
@@ -235,7 +236,7 @@ class MemberChanges:
         if not has_supervisor(cluster.data):
             return ChangeResult(f"start {name} to resync it{note}", node, done=False)
         apply_action(cluster, "start", name)
-        self._poller.discard_responses()
+        self._monitor.discard_responses()
         result = self._make_learner(node) if kind == "learner" else self._make_voter(node)
         if was_interrupted:  # it may have rejoined just before its outage was reserved
             self._release(node)
@@ -257,9 +258,9 @@ class MemberChanges:
         self._check_regions(safety.region_stop_risk, node)
         self._register(node, voter=self._snapshot.kind(node.node_id) != "learner", risk=_MOVE_RISK)
 
-        def has_moved(snapshot: MembersSnapshot) -> bool:
+        def has_moved(snapshot: ClusterStatus) -> bool:
             is_active = bool(snapshot.leader) and node.node_id in snapshot.active
-            return snapshot.nodes[node.node_id] == node and is_active
+            return snapshot.addresses[node.node_id] == node and is_active
 
         if self._wait(node, has_moved):
             self._release(node)
@@ -277,7 +278,7 @@ class MemberChanges:
             raise ConfigError(f"{name} cannot become the leader: it is not responding")
         with self._clerk() as clerk:
             clerk.admin.transfer_leadership(node.node_id)
-        for snapshot in self._poller.poll_for(TRANSFER_TIMEOUT_S):
+        for snapshot in self._monitor.poll_for(TRANSFER_TIMEOUT_S):
             if snapshot.leader == node.node_id:
                 return ChangeResult(f"{name} is the leader", node)
         return ChangeResult(
@@ -287,7 +288,7 @@ class MemberChanges:
     def _make_learner(self, node: NodeAddress) -> ChangeResult:
         self._register(node, voter=False)
 
-        def has_caught_up(snapshot: MembersSnapshot) -> bool:
+        def has_caught_up(snapshot: ClusterStatus) -> bool:
             status = snapshot.statuses.get(node.node_id)
             if not (status and status.leader and status.applied_index):
                 return False
@@ -302,7 +303,7 @@ class MemberChanges:
         if node.node_id not in self._snapshot.voters - self._snapshot.draining:
             self._register(node, voter=True)
 
-        def is_voting(snapshot: MembersSnapshot) -> bool:
+        def is_voting(snapshot: ClusterStatus) -> bool:
             # A node that lost its disk is still listed as a voter, so check that it is active.
             return bool(snapshot.leader) and node.node_id in snapshot.voters & snapshot.active
 
@@ -329,8 +330,7 @@ class MemberChanges:
         """
         snapshot = self._snapshot
         expires_at = math.inf if self._force else time.monotonic() + OUTAGE_MS / 1000
-        has_regions = any(status.regions for status in snapshot.statuses.values())
-        may_vote = node.node_id in snapshot.voters or has_regions
+        may_vote = node.node_id in snapshot.voters or snapshot.has_regions
         is_reserved = snapshot.leader or (may_vote and not self._force)
         if is_reserved:
             request = set_outage(node.node_id, active=True, force=self._force)
@@ -365,7 +365,7 @@ class MemberChanges:
                         raise ConfigError(message) from None
                 else:
                     return
-                *_, self._snapshot = self._poller.poll_for(RETRY_S)
+                *_, self._snapshot = self._monitor.poll_for(RETRY_S)
 
     def _clerk(self, excluding: int = 0) -> Clerk:
         """Create a client that connects to the nodes that are responding.
@@ -374,20 +374,22 @@ class MemberChanges:
         """
         responding = self._snapshot.statuses.keys()
         node_ids = responding - {excluding} or responding
-        endpoints = [self._snapshot.nodes[node_id].client for node_id in node_ids]
+        endpoints = [self._snapshot.endpoint(node_id) for node_id in node_ids]
         return Clerk(self._target._replace(endpoints=endpoints))
 
-    def _wait(self, node: NodeAddress, condition: Callable[[MembersSnapshot], bool]) -> bool:
+    def _wait(self, node: NodeAddress, condition: Callable[[ClusterStatus], bool]) -> bool:
         snapshot = self._snapshot
         is_supervised = self._cluster.runs(node) and has_supervisor(self._cluster.data)
-        is_running = snapshot.nodes.get(node.node_id) == node and node.node_id in snapshot.statuses
+        is_running = (
+            snapshot.addresses.get(node.node_id) == node and node.node_id in snapshot.statuses
+        )
         if not is_supervised and not is_running:
             self._listener.on_notice(
                 f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
                 " and make sure that it runs nowhere else"
             )
-        is_done = self._poller.wait_for(node, condition, self._on_progress)
-        self._snapshot = self._poller.poll()
+        is_done = self._monitor.wait_for(node, condition, self._on_progress)
+        self._snapshot = self._monitor.poll()
         return is_done
 
     def _on_progress(self, progress: CatchUpProgress) -> None:
@@ -407,29 +409,29 @@ class MemberChanges:
     def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
         """Refuse early, to name all regions at risk. The cluster's own check names only one."""
 
-        def check(snapshot: MembersSnapshot) -> str:
+        def check(snapshot: ClusterStatus) -> str:
             return risk(self._regions.read(snapshot), node.node_id, node.name)
 
-        if not self._force and (description := self._poller.persistent(check)):
+        if not self._force and (description := self._monitor.persistent(check)):
             raise ConfigError(description)
 
     def _wait_for_regions(
         self, name: str, find_pending: Callable[[RegionMap], list[RegionInfo]]
     ) -> str:
-        maps = poll_regions(self._poller, self._regions)
+        maps = poll_regions(self._monitor, self._regions)
         return wait_for_regions(maps, name, find_pending, self._listener.on_regions)
 
     def _is_down(self, node_id: int) -> bool:
         return bool(
-            self._poller.persistent(lambda latest: "" if node_id in latest.statuses else "down")
+            self._monitor.persistent(lambda latest: "" if node_id in latest.statuses else "down")
         )
 
     def _members(self) -> list[NodeAddress]:
         snapshot = self._snapshot
-        return [node for node in snapshot.nodes.values() if snapshot.is_member(node.node_id)]
+        return [node for node in snapshot.addresses.values() if snapshot.is_member(node.node_id)]
 
     def _find(self, name: str) -> NodeAddress | None:
-        return next((node for node in self._snapshot.nodes.values() if node.name == name), None)
+        return next((node for node in self._snapshot.addresses.values() if node.name == name), None)
 
     def _node(self, name: str) -> NodeAddress:
         if node := self._find(name):
@@ -467,7 +469,7 @@ class MemberChanges:
 
     def _allocate_node(self, name: str) -> NodeAddress:
         """Choose an unused ID and the next free ports on this machine."""
-        config, nodes = self._cluster.config, self._snapshot.nodes
+        config, nodes = self._cluster.config, self._snapshot.addresses
         if private := [node for node in nodes.values() if not node.client_port]:
             raise ConfigError(
                 f"other nodes cannot reach {private[0].name}, which has no address: pass `address`"

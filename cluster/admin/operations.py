@@ -7,21 +7,21 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
+from ...client.monitor import READ_TIMEOUT_S, ClusterStatus
 from ...client.regions import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
+from ...host.processes import ChildState
 from ...messages.client import Status
 from ...net.curve import NoPublicKey
 from ...net.keys import read_cluster_id
 from ...platforms import command_line
 from ..embedded import startup
 from ..local import data_directory
-from ..local.child import ChildState
 from ..local.control import Report
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import CatchUpProgress, MembersPoller, MembersSnapshot
+from ..status.members import CatchUpProgress, LocalMonitor, query_nodes
 from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
-from ..status.view import STATUS_TIMEOUT_S, query_nodes, query_running_nodes
 from . import safety
 
 ACTION_TIMEOUT_S = 30.0
@@ -102,7 +102,8 @@ def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> Chil
     Raises:
         ConfigError: A region would lose its quorum.
     """
-    has_regions = any(each.status.regions for each in query_running_nodes(cluster).values())
+    with LocalMonitor(cluster) as monitor:
+        has_regions = monitor.read().has_regions
     if not (has_regions and data_directory.has_supervisor(cluster.data)):
         return apply_action(cluster, action, name)
     # Without the lock, two commands could each count on the node that the other is about to stop.
@@ -113,9 +114,9 @@ def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> Chil
 
 def _check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
     node_id = cluster.config.node(name).node_id
-    with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
-        poller.poll_all()
-        if risk := poller.persistent(
+    with LocalMonitor(cluster) as monitor, _region_reader(cluster) as regions:
+        monitor.read()
+        if risk := monitor.persistent(
             lambda snapshot: safety.region_stop_risk(regions.read(snapshot), node_id, name)
         ):
             raise ConfigError(risk)
@@ -143,15 +144,15 @@ def rolling_restart(
         apply = apply_checked_action if name in checked else apply_action
         apply(cluster, "restart", name)
         node = cluster.config.node(name)
-        with MembersPoller(cluster) as poller, _region_reader(cluster) as regions:
-            has_caught_up = partial(_has_applied, node.node_id, poller.poll_all().commit_index)
-            if not poller.wait_for(node, has_caught_up, on_progress):
+        with LocalMonitor(cluster) as monitor, _region_reader(cluster) as regions:
+            has_caught_up = partial(_has_applied, node.node_id, monitor.read().commit_index)
+            if not monitor.wait_for(node, has_caught_up, on_progress):
                 raise OperationError(
                     f"{name} is not catching up, so the remaining nodes were not restarted:"
                     f" see `kvorum logs {name}`"
                 )
-            lagging = partial(_lagging, node.node_id, regions.read(poller.poll()))
-            maps = poll_regions(poller, regions)
+            lagging = partial(_lagging, node.node_id, regions.read(monitor.poll()))
+            maps = poll_regions(monitor, regions)
             if obstacle := wait_for_regions(maps, name, lagging, on_regions):
                 raise OperationError(f"the rolling restart stopped after {name}: {obstacle}")
         yield name
@@ -229,7 +230,7 @@ def check_stopped(cluster: ClusterHandle) -> None:
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"the cluster in {cluster.data} is running: stop it with `kvorum down`")
     with suppress(NoPublicKey):  # cluster.key is missing, so no node can be running
-        if running := query_nodes(cluster, STATUS_TIMEOUT_S / 2):
+        if running := query_nodes(cluster, READ_TIMEOUT_S / 2):
             raise ConfigError(f"these nodes are still running: {', '.join(running)}; stop them")
 
 
@@ -252,22 +253,21 @@ def _restart_order(cluster: ClusterHandle, *, force: bool) -> tuple[list[str], s
     if cluster.embedded_node and not data_directory.has_supervisor(cluster.data):
         return [cluster.embedded_node], set()
     names = list(cluster.request("report"))
-    with MembersPoller(cluster) as poller:
-        snapshot = poller.poll_all()
+    with LocalMonitor(cluster) as monitor:
+        snapshot = monitor.read()
         # With one or two voters, restarting one loses the quorum, so its check could never pass.
         exempt = snapshot.voters if len(snapshot.voters) < 3 else ()
         checked = {
             node.name: node_id
-            for node_id, node in snapshot.nodes.items()
+            for node_id, node in snapshot.addresses.items()
             if node.name in names and node_id not in exempt and not force
         }
         for name, node_id in checked.items():
-            if risk := poller.persistent(partial(safety.restart_risk, node_id=node_id, name=name)):
+            if risk := monitor.persistent(partial(safety.restart_risk, node_id=node_id, name=name)):
                 raise ConfigError(risk)
     for name in checked if snapshot.has_regions else ():
         _check_regions_can_spare(cluster, name)
-    leader = snapshot.nodes[snapshot.leader].name if snapshot.leader else ""
-    return sorted(names, key=lambda name: name == leader), set(checked)
+    return sorted(names, key=lambda name: name == snapshot.leadership.leader), set(checked)
 
 
 def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[RegionInfo]:
@@ -291,6 +291,6 @@ def _lagging(node_id: int, earlier: RegionMap, regions: RegionMap) -> list[Regio
     ]
 
 
-def _has_applied(node_id: int, index: int, snapshot: MembersSnapshot) -> bool:
+def _has_applied(node_id: int, index: int, snapshot: ClusterStatus) -> bool:
     status = snapshot.statuses.get(node_id)
     return bool(status and status.leader and status.applied_index >= index)

@@ -17,7 +17,7 @@ from ...config import ConfigError, NodeAddress
 from ...messages.client import ListedMember, Status
 from ...net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
 from ..local.handle import ClusterHandle
-from ..status.members import GRACE_S, MembersPoller
+from ..status.members import GRACE_S, LocalMonitor
 from . import deployment
 
 FOLLOW_S = 5.0
@@ -53,12 +53,12 @@ def poll_nodes(
     If `key` is given, the nodes that respond get some time to reach it.
     """
     started_at = time.monotonic()
-    with MembersPoller(cluster) as poller:
+    with LocalMonitor(cluster) as monitor:
         while True:
-            snapshot, waited_s = poller.poll(), time.monotonic() - started_at
+            snapshot, waited_s = monitor.poll(), time.monotonic() - started_at
             statuses = {
                 node: snapshot.statuses.get(node_id)
-                for node_id, node in sorted(snapshot.nodes.items())
+                for node_id, node in sorted(snapshot.addresses.items())
                 if snapshot.kind(node_id) != "removed" and (not only or node.name in only)
             }
             are_ready = not key or all(

@@ -4,8 +4,8 @@ Each function returns a description of the risk, or "" if the operation is safe.
 are checked by the cluster itself, in kv/state/members.py.
 """
 
+from ...client.monitor import ClusterStatus
 from ...client.regions import RegionInfo, has_quorum, is_running
-from ..status.members import MembersSnapshot
 from ..status.regions import RegionMap, name_regions
 
 CHANGE_IN_PROGRESS = (
@@ -14,7 +14,7 @@ CHANGE_IN_PROGRESS = (
 )
 
 
-def restart_risk(snapshot: MembersSnapshot, node_id: int, name: str) -> str:
+def restart_risk(snapshot: ClusterStatus, node_id: int, name: str) -> str:
     """Return a warning if restarting this node would lose the quorum, or "" if it is safe."""
     voters = snapshot.voters
     healthy = voters & snapshot.active - {node_id}

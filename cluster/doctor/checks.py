@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
-from ...config import Config, ConfigError, is_loopback, raft_config, split_endpoint
+from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
 from ...net.keys import FILE as KEY_FILE
@@ -101,7 +101,8 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
         detail = "not started yet, and its ports are free" if node.is_local else "not running yet"
         return finding(OK if node.is_local else SKIPPED, detail)
     fix = "Start the node. If it is running, check the firewall and the cluster's public key."
-    return finding(FAILED, f"no response at {node.endpoint or 'an unknown address'}", fix)
+    where = node.endpoint if node.address.host else "an unknown address"
+    return finding(FAILED, f"no response at {where}", fix)
 
 
 def _running_node(survey: Survey, node: NodeFacts, status: Status) -> Finding:
@@ -194,7 +195,6 @@ def _peers(survey: Survey) -> Iterator[Finding]:
 
 
 def _connection(node: NodeFacts, timeout_ms: int, *, is_new: bool) -> Finding:
-    assert node.address is not None
     assert node.connection is not None
     link, peer = f"{THIS_HOST} -> {node.name}", node.address.peer
     if isinstance(node.connection, socket.gaierror):
@@ -339,8 +339,7 @@ def _latest(survey: Survey, counter: str) -> int | None:
 
 def _is_on_network(survey: Survey) -> bool:
     return any(
-        node.counters.get("on_network", not is_loopback(split_endpoint(node.endpoint)[0]))
-        for node in survey.nodes
+        node.counters.get("on_network", not is_loopback(node.address.host)) for node in survey.nodes
     )
 
 

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from ...client import Target
-from ...client.status import NodeReport, is_from, latest_members, leadership, poll_once
+from ...client.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...config import Config, NodeAddress
 from ...host.settings import reported_settings
 from ...net.addresses import is_free, is_local
@@ -25,19 +25,12 @@ LOOKUP_S = 1.0
 
 
 @dataclass
-class NodeFacts:
-    """What is known about one node."""
+class NodeFacts(NodeStatus):
+    """A node's status, and what can be found out about it from this host."""
 
-    name: str
-    endpoint: str
-    id: int = 0  # 0 if unknown
-    address: NodeAddress | None = None  # None if it is not in this host's config
     is_local: bool = False
     has_data: bool = False  # on this host
     is_member: bool = False
-    is_foreign: bool = False  # another cluster or node responded at its address
-    incompatibility: str = ""  # names both versions if they keep its report from being read
-    report: NodeReport | None = None
     counters: Mapping[str, int] = field(default_factory=dict)  # reported, or else found locally
     busy_ports: list[int] = field(default_factory=list)  # in use although the node is not running
     connection: tuple[float, bool] | OSError | None = None  # see `connect_time_ms`
@@ -65,85 +58,64 @@ class Survey:
 
 def survey_remote(target: Target) -> Survey:
     """Survey the cluster at the target's endpoints, using only what its nodes report."""
-    nodes = [NodeFacts(endpoint, endpoint) for endpoint in dict.fromkeys(target.endpoints)]
-    _poll(nodes, target.encryption)
-    ids = [node.report.status.cluster_id for node in nodes if node.report]
-    by_id: dict[object, NodeFacts] = {}  # several endpoints may lead to one node
-    for node in nodes:
-        if node.report and node.report.status.cluster_id != max(ids, key=ids.count):
-            node = NodeFacts(node.endpoint, node.endpoint, is_foreign=True)  # noqa: PLW2901
-        by_id.setdefault(node.id or node.endpoint, node)
-    return _complete(Survey(list(by_id.values())), target.encryption)
+    given = identify(target.endpoints, target.encryption, POLL_S)
+    with monitor_of(given, target.encryption, with_counters=True) as monitor:
+        survey = _survey(monitor.read(POLL_S), target.encryption)
+    found = {node.endpoint for node in survey.nodes}
+    for node in given:
+        endpoint, report = node.endpoint, node.report
+        if report and report.status.cluster_id != monitor.known.cluster_id:
+            survey.nodes.append(
+                NodeFacts(node.address._replace(name=endpoint, node_id=0), is_foreign=True)
+            )
+        elif not report and endpoint not in found:
+            survey.nodes.append(NodeFacts(**vars(node)))
+    return survey
 
 
 def survey_local(cluster: ClusterHandle) -> Survey:
     """Survey this host and the cluster that its config describes. No node needs to be running."""
     config, encryption = cluster.config, configured_encryption(cluster.config)
-    nodes = [NodeFacts(each.name, each.client, each.node_id, each) for each in config.nodes]
-    survey = Survey(nodes, config, all(_can_connect(node, encryption) for node in nodes))
-    lookups = [in_background(partial(is_local, each.host), LOOKUP_S) for each in config.nodes]
-    connections = [
-        in_background(partial(connect_time_ms, each.host, each.peer_port), POLL_S)
+    lookups = {
+        each.name: in_background(partial(is_local, each.host), LOOKUP_S) for each in config.nodes
+    }
+    connections = {
+        each.name: in_background(partial(connect_time_ms, each.host, each.peer_port), POLL_S)
         for each in config.nodes
-    ]
+    }
     directory = next(filter(os.path.exists, (cluster.data, *cluster.data.parents)))
     syncs = in_background(partial(sync_times_ms, directory), 2 * PROBE_S)
-    _poll(nodes, encryption)
-    for node, address, lookup, connection in zip(
-        nodes, config.nodes, lookups, connections, strict=True
-    ):
-        status = node.report and node.report.status
-        if status and not is_from(status, config.cluster, cluster.cluster_id, address):
-            node.name, node.id, node.is_foreign = address.name, address.node_id, True
-            node.report, node.counters = None, {}
-        node.has_data = os.path.exists(cluster.data / node.name / "member")  # noqa: PTH110
-        node.is_local = node.has_data or lookup() is True
-        node.connection = None if node.is_local else connection()
+    start = config.cluster, config.nodes, cluster.known_members()
+    with ClusterMonitor(*start, encryption, with_counters=True) as monitor:
+        survey = _survey(monitor.read(POLL_S), encryption)
+    survey.config, survey.can_connect = config, all(map(monitor.can_connect, config.nodes))
+    for node in survey.nodes:
+        if node.name in lookups:
+            node.has_data = os.path.exists(cluster.data / node.name / "member")  # noqa: PTH110
+            node.is_local = node.has_data or lookups[node.name]() is True
+            node.connection = None if node.is_local else connections[node.name]()
         if node.is_local and not node.counters:
             _inspect_locally(node, config, directory)
-    if any(node.is_local for node in nodes):
+    if any(node.is_local for node in survey.nodes):
         survey.syncs_ms = syncs()
-    return _complete(survey, encryption)
+    return survey
 
 
-def _can_connect(node: NodeFacts, encryption: Encryption) -> bool:
-    return bool(encryption.trusted) or not encryption.covers(node.endpoint)
-
-
-def _poll(nodes: list[NodeFacts], encryption: Encryption) -> None:
-    endpoints = {node.endpoint: node.endpoint for node in nodes if _can_connect(node, encryption)}
-    incompatible: dict[str, str] = {}
-    reports = poll_once(endpoints, POLL_S, encryption, incompatible, with_counters=True)
-    for node in nodes:
-        node.incompatibility = incompatible.get(node.endpoint, "")
-        if report := reports.get(node.endpoint):
-            node.report, node.counters = report, report.counters
-            node.name, node.id = report.status.name, report.status.node
-
-
-def _complete(survey: Survey, encryption: Encryption) -> Survey:
-    """Complete the survey from the membership that its nodes report.
-
-    Add the members that it lacks, drop removed ones, and time the leader's heartbeats.
-    """
-    nodes, discovered = survey.nodes, []
-    for member in latest_members(node.report for node in nodes if node.report)[1]:
-        matches = [node for node in nodes if node.id == member.node] or [
-            node for node in nodes if not node.id and node.endpoint == member.client
-        ]
+def _survey(status: ClusterStatus, encryption: Encryption) -> Survey:
+    """Start a survey of the nodes that have not been removed, and time the leader's heartbeats."""
+    nodes = {each.id: NodeFacts(**vars(each)) for each in status.nodes}
+    for node_id, member in status.listed.items():
         if member.kind == "removed":
-            nodes[:] = [node for node in nodes if node not in matches]
-        elif matches:
-            matches[0].id, matches[0].is_member = member.node, True
-        else:
-            label = member.name or f"node {member.node}"
-            discovered.append(NodeFacts(label, member.client, member.node, is_member=True))
-    _poll([node for node in discovered if node.endpoint], encryption)
-    nodes += discovered
-    nodes.sort(key=lambda node: node.id)
-    name = leadership(node.report.status for node in nodes if node.report).leader
-    survey.leader = next((node for node in nodes if node.report and node.name == name), None)
-    followers = [node.id for node in nodes if node.report and node.is_member and node.name != name]
+            nodes.pop(node_id, None)
+        else:  # the list may lack its address
+            unknown = NodeAddress(member.name or f"node {node_id}", node_id, "", 0, 0)
+            nodes.setdefault(node_id, NodeFacts(unknown)).is_member = True
+    for node in nodes.values():
+        node.counters = node.report.counters if node.report else {}
+    survey = Survey([nodes[node_id] for node_id in sorted(nodes)], leader=nodes.get(status.leader))
+    followers = [
+        node for node in status.statuses.keys() - {status.leader} if status.is_member(node)
+    ]
     if survey.leader and followers:
         leader = Target([survey.leader.endpoint], None, encryption)
         survey.heartbeats_ms = heartbeat_times_ms(leader, followers)
@@ -156,7 +128,6 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
     They are read from the config and the operating system. If the node did not respond at all, this
     also records which of its ports are in use.
     """
-    assert node.address is not None
     counters = dict(reported_settings(config, node.address))
     with suppress(OSError):
         disk = shutil.disk_usage(directory)

@@ -12,7 +12,7 @@ from ...net.addresses import is_local
 from ...net.curve import ALWAYS, Encryption, configured_encryption
 from ...net.keys import ClusterKey, KeySource
 from ..local.handle import ClusterHandle
-from ..status.members import GRACE_S, MembersPoller
+from ..status.members import GRACE_S, LocalMonitor
 from .directory import node_at
 from .errors import ClusterUnreachable, ForeignDirectory, OpenError, WrongKey
 
@@ -113,8 +113,8 @@ def wait_until_joined(cluster: ClusterHandle) -> None:
     """Give a new member some time to catch up, and the learners to be promoted."""
     node = cluster.config.node(cluster.embedded_node)
     down_at = time.monotonic() + GRACE_S  # a member that is silent until then is down
-    with MembersPoller(cluster) as poller:
-        for snapshot in poller.poll_for(JOIN_TIMEOUT_S):
+    with LocalMonitor(cluster) as monitor:
+        for snapshot in monitor.poll_for(JOIN_TIMEOUT_S):
             status, running = snapshot.statuses.get(node.node_id), snapshot.statuses.keys()
             is_settled = len(running) < VOTERS_MIN or running <= snapshot.voters & snapshot.active
             has_heard_all = len(running) >= len(cluster.config.nodes) or time.monotonic() >= down_at

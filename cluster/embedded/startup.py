@@ -12,10 +12,10 @@ import zmq
 
 from ...config import EMBEDDED_CONFIG, PREFIX, NodeAddress
 from ...host.outdated import describe_outdated, is_outdated
+from ...host.processes import ChildState
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..launch.detach import LAUNCHER, start_daemon
-from ..local.child import ChildState
 from ..local.data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
 from ..local.handle import ClusterHandle, NoSupervisorError, Selector
 from ..local.logs import log_path

@@ -7,15 +7,14 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ...client import Clerk, KvorumError
-from ...client.status import latest_members
+from ...client.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config import LAG_MAX
+from ...host.processes import ChildState
 from ...messages.client import ListedMember
 from ..launch.supervisor import Observer
-from ..local.child import ChildState
 from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
 from ..local.handle import ClusterHandle
-from ..status.view import ClusterView
 from .joining import VOTERS_MIN
 from .startup import is_installed
 
@@ -51,7 +50,7 @@ class Steward:
     def on_event(self, event: str) -> None:
         self._log.on_event(event)
 
-    def on_view(self, view: ClusterView) -> None:
+    def on_view(self, view: ClusterStatus) -> None:
         if not is_same_file(self._lock_path, os.fstat(self._lock)):
             # The directory was deleted. A clean stop could touch the files of its successor.
             os._exit(1)
@@ -76,7 +75,7 @@ class Steward:
                 marker.touch()
                 self.on_event("this installation was deleted: waiting for a process with another")
 
-    def _reason_to_stop(self, view: ClusterView) -> str:
+    def _reason_to_stop(self, view: ClusterStatus) -> str:
         if {node.state for node in view.nodes if node.state} == {ChildState.REFUSED}:
             return "the application will try to start the node again"
         opened_at = os.fstat(self._lock).st_mtime_ns
@@ -89,23 +88,21 @@ class Steward:
             return "no process is attached"
         return ""
 
-    def _ready_learner(self, view: ClusterView) -> ListedMember | None:
+    def _ready_learner(self, view: ClusterStatus) -> ListedMember | None:
         """Return this directory's node if it is a learner, and enough members have caught up."""
         name = self._cluster.embedded_node
-        reports = [node.response for node in view.nodes if node.response]
-        applied_index, members = latest_members(reports)
+        statuses = view.statuses.values()
+        behind = max((status.applied_index for status in statuses), default=0) - LAG_MAX
         caught_up = {
-            report.status.name
-            for report in reports
-            if report.status.leader
-            and report.status.applied_index > max(0, applied_index - LAG_MAX)
+            one.name for one in statuses if one.leader and one.applied_index > max(0, behind)
         }
         if name not in caught_up or len(caught_up) < VOTERS_MIN:
             return None
+        members = view.listed.values()
         return next((one for one in members if (one.name, one.kind) == (name, "learner")), None)
 
-    def _promote(self, learner: ListedMember, view: ClusterView) -> None:
-        config = self._cluster.config.with_nodes(one.address for one in view.nodes if one.response)
+    def _promote(self, learner: ListedMember, view: ClusterStatus) -> None:
+        config = self._cluster.config.with_nodes(one.address for one in view.nodes if one.report)
         try:
             with Clerk(operator_target(config), timeout=PROMOTION_INTERVAL_S) as clerk:
                 # An outdated view must not undo a removal or a move.

@@ -5,26 +5,21 @@ import time
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
+from ...client.monitor import ClusterMonitor, ClusterStatus, NodeStatus
 from ...client.status import (
     Leadership,
-    NodeReport,
-    StatusPoller,
-    is_from,
-    latest_members,
-    leadership,
 )
-from ...config import Config, NodeAddress, is_loopback
+from ...config import NodeAddress, is_loopback
 from ...host.first_start import is_first_start
 from ...host.members_file import read_members_file, write_members_file
-from ...messages.client import Status
+from ...host.processes import SERVING_STATES, ChildState
 from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
-from ..local.child import REFUSED_CODE, SERVING_STATES, Child, ChildState, RestartPolicy
+from ..local.child import REFUSED_CODE, Child, RestartPolicy
 from ..local.control import ControlRequest, ControlSocket, Report
 from ..local.handle import ClusterHandle
 from ..local.logs import log_path, rotate_log
-from ..status.view import ClusterView, NodeView
 
 STATUS_INTERVAL_S = 0.2
 LOG_ROTATION_INTERVAL_S = 2.0
@@ -60,7 +55,7 @@ class Observer(Protocol):
     def on_event(self, event: str) -> None:
         """Handle a human-readable event, such as "node1 stopped"."""
 
-    def on_view(self, view: ClusterView) -> None:
+    def on_view(self, view: ClusterStatus) -> None:
         """Handle the cluster's current status. Called several times a second."""
 
 
@@ -106,19 +101,18 @@ class Supervisor:
         self._observer = observer
         self._waiter = waiter
         self._known_members = read_members_file(config.data_directory)
-        self._members_index = 0  # the applied index of the newest member list seen
         self._non_voters: set[int] = set()
         self._children = {node.name: self._new_child(node.name) for node in cluster.local_nodes}
         self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine
         operator = follow_key(config.data_directory).operator()
         self._control = ControlSocket(config.data_directory)
-        self._poller = StatusPoller(
-            _endpoints(config),
-            STATUS_INTERVAL_S,
+        self._monitor = ClusterMonitor(
+            *(config.cluster, config.nodes, self._known_members),
             configured_encryption(config),
             operator,
             with_counters=observer.wants_counters,
         )
+        self._status = self._monitor.status()
         self._leadership = Leadership(None, 0)
         self._waiting_reasons: set[str] = set()
         self._has_started = False
@@ -138,12 +132,12 @@ class Supervisor:
                 for request in self._control.receive(self._status_interval_s() / 2):
                     self._control.respond(request, self._handle(request))
                 self._turn(time.monotonic())
-                self._observer.on_view(self._view())
+                self._observer.on_view(self._status)
         finally:
             for child in self._all_children():
                 child.kill()  # leave no node behind, even after an exception
             self._control.close()
-            self._poller.close()
+            self._monitor.poller.close()
         return self._exit_code
 
     def request_stop(self) -> None:
@@ -166,8 +160,8 @@ class Supervisor:
             self._stop(now)
         for child in self._all_children():
             self._emit(child.turn(now))
-        self._poller.interval_s = self._status_interval_s()
-        self._poller.turn()
+        self._monitor.poller.interval_s = self._status_interval_s()
+        self._status = self._monitor.poll(0, self._processes())
         self._track_leader()
         self._track_waiting_reasons()
         if not self._stops_handled:
@@ -184,7 +178,7 @@ class Supervisor:
     def _status_interval_s(self) -> float:
         if not self._has_started:
             return STARTING_STATUS_INTERVAL_S
-        is_healthy = self._leadership.leader and len(self._statuses()) == len(self._config.nodes)
+        is_healthy = self._leadership.leader and all(node.report for node in self._status.nodes)
         if is_healthy and not (self._observer.wants_counters or self._stops_handled):
             return HEALTHY_STATUS_INTERVAL_S
         return STATUS_INTERVAL_S
@@ -212,18 +206,20 @@ class Supervisor:
             if not child.allows(request.action):
                 return {"error": f"cannot {request.action} {child.name}: it is {child.state.value}"}
             self._emit(ACTIONS[request.action](child, time.monotonic()))
-        reports = {node.name: self._report(node) for node in self._local_nodes()}
+        reports = self._processes()
+        for node in self._monitor.status(reports).nodes:
+            if node.state and node.report:
+                reports[node.name] |= {
+                    "responds": True,
+                    "waiting_reason": node.report.status.reason,
+                }
         return {"error": "", "nodes": reports}
 
     def _track_members(self, now: float) -> None:
         """Start, restart and stop node processes as members are added, moved and removed."""
-        responses = filter(None, map(self._response, self._config.nodes))
-        applied_index, members = latest_members(responses)
-        if applied_index < self._members_index:
-            return  # only lagging nodes responded, and their list may be outdated
-        self._members_index = applied_index
-        self._non_voters = {member.node for member in members if member.kind != "voter"}
-        known = self._known_members.merge(members, self._config.nodes)
+        if listed := self._status.listed:
+            self._non_voters = listed.keys() - self._status.voters
+        known = self._monitor.known
         if known != self._known_members:
             try:
                 write_members_file(self._config.data_directory, known)  # nodes read it on startup
@@ -234,8 +230,9 @@ class Supervisor:
             self._known_members = known
             previous = self._config.nodes
             self._config = self._config.with_nodes(known.nodes(previous))
-            self._poller.set_endpoints(_endpoints(self._config))
+            self._monitor.configure(self._config.nodes)
             self._reconcile_children(set(previous), now)
+            self._status = self._monitor.status(self._processes())
 
     def _reconcile_children(self, previous: set[NodeAddress], now: float) -> None:
         local = {node.name: node for node in self._config.nodes if self._runs(node)}
@@ -251,48 +248,24 @@ class Supervisor:
             has_moved = name in previous_names
             self._emit(child.restart(now) if has_moved else child.start(now))
 
-    def _report(self, node: NodeAddress) -> Report:
-        child, response = self._children[node.name], self._response(node)
+    def _processes(self) -> dict[str, Report]:
         return {
-            "state": child.state.value,
-            "since_ms": child.since_ms,
-            "pid": child.pid,
-            "reason": child.reason,
-            "responds": response is not None,
-            "waiting_reason": response.status.reason if response else "",
+            name: {
+                "state": child.state.value,
+                "since_ms": child.since_ms,
+                "pid": child.pid,
+                "reason": child.reason,
+                "responds": False,
+                "waiting_reason": "",
+            }
+            for name, child in self._children.items()
         }
 
-    def _local_nodes(self) -> list[NodeAddress]:
-        return [node for node in self._config.nodes if node.name in self._children]
-
-    def _view(self) -> ClusterView:
-        nodes = tuple(self._node_view(node) for node in self._config.nodes)
-        return ClusterView(self._config.cluster, self._leadership, nodes)
-
-    def _node_view(self, node: NodeAddress) -> NodeView:
-        child, response = self._children.get(node.name), self._response(node)
-        if child:
-            return NodeView(node, child.state, child.pid, response)
-        return NodeView(node, None, response.status.pid if response else None, response)
-
-    def _response(self, node: NodeAddress) -> NodeReport | None:
-        """Return a node's latest status response.
-
-        Returns None if there is no response, or if the response came from another cluster or from
-        before the node's last restart.
-        """
-        response, child = self._poller.report(node.name), self._children.get(node.name)
-        cluster, cluster_id = self._config.cluster, self._known_members.cluster_id
-        if response is None or not is_from(response.status, cluster, cluster_id, node):
-            return None
-        return response if child is None or child.pid == response.status.pid else None
-
-    def _statuses(self) -> list[Status]:
-        responses = map(self._response, self._config.nodes)
-        return [response.status for response in responses if response]
+    def _local_nodes(self) -> list[NodeStatus]:
+        return [node for node in self._status.nodes if node.state]
 
     def _track_leader(self) -> None:
-        previous, (leader, term) = self._leadership, leadership(self._statuses())
+        previous, (leader, term) = self._leadership, self._status.leadership
         self._leadership = Leadership(leader, max(term, previous.term))
         if self._leadership == previous or self._stops_handled:
             return
@@ -305,7 +278,7 @@ class Supervisor:
 
     def _track_waiting_reasons(self) -> None:
         """Log why nodes cannot form or join the cluster yet. Each reason is logged once."""
-        reasons = {status.reason for status in self._statuses() if status.reason}
+        reasons = {status.reason for status in self._status.statuses.values() if status.reason}
         for reason in sorted(reasons - self._waiting_reasons):
             self._emit(reason)
         self._waiting_reasons = reasons
@@ -316,9 +289,9 @@ class Supervisor:
 
     def _permit_bootstrap(self) -> None:
         """Allow the nodes to form a new cluster, if all are local and this is their first start."""
-        for status in self._statuses() if self._may_bootstrap() else ():
-            if status.role == MemberStage.WAITING:
-                self._poller.permit_bootstrap(status.name)
+        for node in self._status.nodes if self._may_bootstrap() else ():
+            if node.report and node.report.status.role == MemberStage.WAITING:
+                self._monitor.poller.permit_bootstrap(node.endpoint)
 
     def _check_startup(self, now: float) -> None:
         if self._is_serving() and self._stragglers_settled(now):
@@ -351,8 +324,7 @@ class Supervisor:
         """
         self._serving_since = min(self._serving_since, now)
         return now - self._serving_since >= STRAGGLER_WAIT_S or all(
-            child.state not in SERVING_STATES or self._poller.report(name)
-            for name, child in self._children.items()
+            node.report or node.state not in SERVING_STATES for node in self._local_nodes()
         )
 
     def _is_serving(self) -> bool:
@@ -364,23 +336,15 @@ class Supervisor:
         is_one_of_several = len(self._children) == 1 < len(self._config.nodes)
         if is_one_of_several or len(self._children) < self._quorum():
             # An election needs nodes on other machines, so wait only for the local ones.
-            return all(map(self._is_up, self._local_nodes()))
-        leader, term = self._leadership
-        if leader is None:  # nodes that wait for `kvorum bootstrap` must keep running
+            return all(map(_is_up, self._local_nodes()))
+        leader, term = self._status.leader, self._leadership.term
+        if not leader:  # nodes that wait for `kvorum bootstrap` must keep running
             is_waiting = self._is_bootstrapping() and not self._may_bootstrap()
-            return is_waiting and all(map(self._is_up, self._local_nodes()))
-        leader_id = self._config.node(leader).node_id
-        followers = sum(
-            (status.leader, status.term) == (leader_id, term) for status in self._statuses()
-        )
-        return followers >= self._quorum() and self._poller.has_majority(leader)
-
-    def _is_up(self, node: NodeAddress) -> bool:
-        """Return whether a node has joined the cluster, or has reported why it cannot join yet."""
-        response = self._response(node)
-        return response is not None and (
-            response.status.role != MemberStage.WAITING or bool(response.status.reason)
-        )
+            return is_waiting and all(map(_is_up, self._local_nodes()))
+        statuses = self._status.statuses.values()
+        followers = sum((status.leader, status.term) == (leader, term) for status in statuses)
+        endpoint = self._status.endpoint(leader)
+        return followers >= self._quorum() and self._monitor.poller.has_majority(endpoint)
 
     def _fatal_startup_error(self) -> str:
         """Return why the cluster can never start, or "" if it still might."""
@@ -395,14 +359,10 @@ class Supervisor:
 
     def _is_bootstrapping(self) -> bool:
         """Return whether all local nodes are waiting for other nodes to form the cluster with."""
-        responses = [
-            self._response(node)
-            for node in self._local_nodes()
-            if self._children[node.name].state is not ChildState.REFUSED
-        ]
         return all(
-            response and response.status.role == MemberStage.WAITING and response.status.reason
-            for response in responses
+            node.report and node.report.status.role == MemberStage.WAITING and _is_up(node)
+            for node in self._local_nodes()
+            if node.state is not ChildState.REFUSED
         )
 
     def _give_up(self, exit_code: int, reason: str) -> None:
@@ -420,5 +380,7 @@ class Supervisor:
             self._observer.on_event(event)
 
 
-def _endpoints(config: Config) -> dict[str, str]:
-    return {node.name: node.client for node in config.nodes}
+def _is_up(node: NodeStatus) -> bool:
+    """Return whether a node has joined the cluster, or has reported why it cannot join yet."""
+    status = node.report and node.report.status
+    return bool(status and (status.role != MemberStage.WAITING or status.reason))

@@ -5,10 +5,10 @@ import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
 
+from ...host.processes import SERVING_STATES, ChildState
 from ...platforms import child_options
 from .logs import last_reason
 
@@ -21,22 +21,6 @@ STOPPED_CODES = {0, -signal.SIGTERM}
 Death by SIGTERM is included, because a starting node may not have a signal handler yet.
 """
 
-
-class ChildState(Enum):
-    """The state of a node's process, as shown by `kvorum status`."""
-
-    STOPPED = "stopped"  # stays down until it is started explicitly
-    KILLED = "killed"  # stopped with SIGKILL; also stays down until it is started
-    RUNNING = "running"
-    PARTITIONED = "partitioned"  # running, but dropping all traffic to and from its peers
-    PAUSED = "paused"
-    STOPPING = "stopping"
-    WAITING = "waiting"  # crashed, and will be restarted after a delay
-    REFUSED = "refused"  # exited with REFUSED_CODE, and is not restarted automatically
-
-
-SERVING_STATES = {ChildState.RUNNING, ChildState.PARTITIONED}
-"""States in which a node should respond to clients."""
 
 ALLOWED_STATES = {
     "kill": {*SERVING_STATES, ChildState.PAUSED, ChildState.STOPPING},

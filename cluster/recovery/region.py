@@ -13,7 +13,7 @@ from ...client.regions import (
     survives_in_descendants,
     survivors,
 )
-from ..status.regions import RegionMap, client_address, name_regions, show_range
+from ..status.regions import RegionMap, name_regions, show_range
 
 LogEnd = tuple[int, int]
 """The term and the index of a log's last entry. A greater tuple means a more up-to-date log."""
@@ -125,9 +125,7 @@ def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, 
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
     for node in ends:
         with suppress(NotApplied):
-            view = perform(
-                admin, read_raft_view(client_address(regions.members, node), region=region.id)
-            )
+            view = perform(admin, read_raft_view(regions.members.endpoint(node), region=region.id))
             state = dict(view.state)
             # A log that is compacted to its end shows no term, but all of it is committed.
             term = max((row[0] for row in view.terms), default=state.get("term", 0))

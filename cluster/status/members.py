@@ -1,31 +1,23 @@
-"""Polls the nodes for the current membership, and waits for a node to catch up."""
+"""Monitors a cluster whose config is on this machine, and waits for a node to catch up."""
 
 import shutil
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 from ...client import Clerk, NotApplied, Target
+from ...client.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
 from ...client.status import (
     NodeReport,
-    StatusPoller,
-    draining_nodes,
-    is_from,
-    latest_members,
-    leadership,
+    poll_once,
 )
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
-from ...messages.client import ListedMember, Status
-from ...messages.hello import DAMAGED_ROLE, MemberStage
+from ...host.processes import ChildState
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
-from ..local.child import ChildState
 from ..local.handle import ClusterHandle
-
-POLL_INTERVAL_S = 0.1
-FIRST_POLL_TIMEOUT_S = 1.0
 
 GRACE_S = 3.0
 """How long a problem, such as an unresponsive node, must persist before it is reported.
@@ -40,79 +32,6 @@ SNAPSHOT_CHECK_S = 1.0
 COUNTERS_TIMEOUT_S = 0.3
 
 
-class MembersSnapshot(NamedTuple):
-    """The membership and the nodes' statuses at one moment. All mappings are keyed by node ID."""
-
-    nodes: Mapping[int, NodeAddress]  # includes removed nodes
-    listed: Mapping[int, ListedMember]  # according to the most up-to-date node
-    statuses: Mapping[int, Status]  # only of nodes that responded
-
-    @property
-    def voters(self) -> set[int]:
-        """The IDs of the voting members."""
-        return {node for node, member in self.listed.items() if member.kind == "voter"}
-
-    @property
-    def active(self) -> set[int]:
-        """The IDs of the nodes that are responding and taking part in Raft.
-
-        If the cluster has a leader, nodes that know of no leader are left out.
-        """
-        connected = {
-            node for node, status in self.statuses.items() if status.leader or not self.leader
-        }
-        return connected - self.waiting
-
-    @property
-    def waiting(self) -> set[int]:
-        """The IDs of nodes that are running but not yet taking part in Raft, such as new nodes."""
-        return {
-            node
-            for node, status in self.statuses.items()
-            if status.reason or status.role in {MemberStage.WAITING, MemberStage.NEW}
-        }
-
-    @property
-    def damaged(self) -> set[int]:
-        """The IDs of the nodes that stay out of Raft until their damaged data is repaired."""
-        return {node for node, status in self.statuses.items() if status.role == DAMAGED_ROLE}
-
-    @property
-    def leader(self) -> int:
-        """The leader's ID, or 0 if there is no leader."""
-        name, _ = leadership(self.statuses.values())
-        return next((node for node, status in self.statuses.items() if status.name == name), 0)
-
-    @property
-    def has_regions(self) -> bool:
-        """Whether any node reports regions, which means that the cluster has a sharded keyspace."""
-        return any(status.regions for status in self.statuses.values())
-
-    @property
-    def draining(self) -> set[int]:
-        """The IDs of the nodes that are being removed, but still host regions."""
-        return draining_nodes(self.statuses.values())
-
-    @property
-    def stopping(self) -> set[int]:
-        """The IDs of the nodes that an accepted move or rebuild is about to stop."""
-        listed = self.statuses[self.leader].members if self.leader else ()
-        return {node for kind, node in listed if kind == "stopping"}
-
-    @property
-    def commit_index(self) -> int:
-        """The highest commit index that any node reported."""
-        return max((status.commit_index for status in self.statuses.values()), default=0)
-
-    def kind(self, node: int) -> str:
-        """Return "voter", "learner", "joining" or "removed", or "" if the node is not listed."""
-        return self.listed[node].kind if node in self.listed else ""
-
-    def is_member(self, node: int) -> bool:
-        """Return whether the node is a voter, a learner or joining."""
-        return self.kind(node) not in {"", "removed"}
-
-
 class CatchUpProgress(NamedTuple):
     """How far a node has caught up with the leader."""
 
@@ -123,61 +42,23 @@ class CatchUpProgress(NamedTuple):
     obstacle: str = ""  # why it cannot catch up, if known
 
 
-class MembersPoller:
-    """A context manager that polls all members, including those missing from the config file."""
+class LocalMonitor(ClusterMonitor):
+    """Monitors the cluster of a data directory. `read` also asks its supervisor.
 
-    def __init__(self, cluster: ClusterHandle) -> None:
-        self._cluster = cluster
-        self._cluster_id = cluster.cluster_id
-        self._known = cluster.known_members()
-        self._nodes = cluster.config.nodes
-        self._encryption = configured_encryption(cluster.config)
-        self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, self._encryption)
+    Raises:
+        NoPublicKey: A node requires encryption, and the public key is unknown.
+    """
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._poller.close()
-
-    def poll(self) -> MembersSnapshot:
-        """Poll the nodes once, and return the current membership and node statuses."""
-        self._poller.turn(wait_s=POLL_INTERVAL_S)
-        _, listed = latest_members(filter(None, map(self._response, self._nodes)))
-        self._known = self._known.merge(listed, self._nodes)
-        if (nodes := self._known.nodes(self._nodes)) != self._nodes:
-            self._nodes = nodes
-            self._poller.set_endpoints(self._endpoints())
-        responses = {node.node_id: self._response(node) for node in self._nodes}
-        return MembersSnapshot(
-            {node.node_id: node for node in (*self._known.removed, *self._nodes)},
-            {member.node: member for member in listed},
-            {node_id: response.status for node_id, response in responses.items() if response},
+    def __init__(self, cluster: ClusterHandle, *, with_counters: bool = False) -> None:
+        self._cluster, config = cluster, cluster.config
+        encryption, known = configured_encryption(config), cluster.known_members()
+        for node in config.nodes:
+            encryption.check(node.client)
+        super().__init__(
+            config.cluster, config.nodes, known, encryption, with_counters=with_counters
         )
 
-    @property
-    def silence(self) -> str:
-        """The error message for when no node has reported the member list."""
-        return explain_silence(self._poller.incompatibilities().values())
-
-    def poll_for(self, duration_s: float) -> Iterator[MembersSnapshot]:
-        """Yield the current membership and node statuses repeatedly for `duration_s` seconds."""
-        deadline = time.monotonic() + duration_s
-        while time.monotonic() < deadline:
-            yield self.poll()
-
-    def poll_all(self) -> MembersSnapshot:
-        """Poll until every member has responded, and return the membership and node statuses.
-
-        After FIRST_POLL_TIMEOUT_S, returns the statuses of the members that have responded so far.
-        """
-        for snapshot in self.poll_for(FIRST_POLL_TIMEOUT_S):
-            members = set(filter(snapshot.is_member, snapshot.listed))
-            if members and members <= snapshot.statuses.keys():
-                return snapshot
-        return self.poll()
-
-    def persistent(self, problem: Callable[[MembersSnapshot], str]) -> str:
+    def persistent(self, problem: Callable[[ClusterStatus], str]) -> str:
         """Run a check for a few seconds, and report a problem only if it persists throughout.
 
         Args:
@@ -195,7 +76,7 @@ class MembersPoller:
     def wait_for(
         self,
         node: NodeAddress,
-        condition: Callable[[MembersSnapshot], bool],
+        condition: Callable[[ClusterStatus], bool],
         on_progress: Callable[[CatchUpProgress], None],
     ) -> bool:
         """Poll the cluster until `condition` is true, and report a node's catch-up progress.
@@ -226,14 +107,14 @@ class MembersPoller:
             )
         return False
 
-    def discard_responses(self) -> None:
-        """Forget the nodes' cached statuses, which may be outdated after a node has restarted."""
-        self._poller.set_endpoints({})
-        self._poller.set_endpoints(self._endpoints())
-
     def save(self) -> None:
         """Cache the polled membership in members.json, so that later commands find all members."""
-        write_members_file(self._cluster.data, self._known)
+        write_members_file(self._cluster.data, self.known)
+
+    def _processes(self) -> Processes:
+        # The supervisor records the changes that it has followed.
+        self.configure(self._cluster.known_members().nodes(self._configured))
+        return self._cluster.reports()
 
     def _counters(self, node: NodeAddress) -> dict[str, int]:
         with Clerk(Target([node.client], None, self._encryption)) as clerk, suppress(NotApplied):
@@ -241,7 +122,7 @@ class MembersPoller:
         return {}
 
     def _full_disk(
-        self, node: NodeAddress, counters: Mapping[str, int], snapshot: MembersSnapshot
+        self, node: NodeAddress, counters: Mapping[str, int], snapshot: ClusterStatus
     ) -> str:
         """Return a message if the node's or the leader's disk is full, or else ""."""
         data, reserve = self._cluster.data, self._cluster.config.storage.disk_reserve_bytes
@@ -252,7 +133,7 @@ class MembersPoller:
                 directory = data / node.name if (data / node.name).exists() else data
                 if shutil.disk_usage(directory).free < reserve:
                     return f"the disk of {node.name} is full: free space in {directory}"
-        leader = snapshot.nodes.get(snapshot.leader)
+        leader = snapshot.addresses.get(snapshot.leader)
         if leader and self._counters(leader).get("disk_full"):
             return f"the disk of the leader, {leader.name}, is full: delete keys or free space"
         return ""
@@ -262,22 +143,22 @@ class MembersPoller:
         if report and report["state"] == ChildState.REFUSED.value:
             raise ConfigError(f"{node.name} refused to start: {report['reason']}")
 
-    def _endpoints(self) -> dict[str, str]:
-        return {node.name: node.client for node in self._nodes}
 
-    def _response(self, node: NodeAddress) -> NodeReport | None:
-        """Return a node's latest status response.
+def query_nodes(cluster: ClusterHandle, timeout_s: float = READ_TIMEOUT_S) -> dict[str, NodeReport]:
+    """Request every node's status. Return a dict from node name to that node's response.
 
-        Returns None if there is no response, or if a different node or cluster responded on that
-        port.
-        """
-        response, name = self._poller.report(node.name), self._cluster.config.cluster
-        is_ours = response is not None and is_from(response.status, name, self._cluster_id, node)
-        return response if is_ours else None
+    This does not check that the process that responded belongs to this cluster.
+    """
+    endpoints = {node.name: node.client for node in cluster.config.nodes}
+    return poll_once(endpoints, timeout_s, configured_encryption(cluster.config))
 
 
-def explain_silence(incompatibilities: Iterable[str]) -> str:
-    """Return why no node has reported its status: their versions, if those are the cause."""
-    return (
-        "; ".join(filter(None, incompatibilities)) or "no node is responding: see `kvorum status`"
-    )
+def check_identity(cluster: ClusterHandle) -> None:
+    """Raise `ConfigError` if a different cluster is listening on this cluster's ports."""
+    if cluster_id := cluster.cluster_id:
+        for name, response in query_nodes(cluster).items():
+            if response.status.cluster_id != cluster_id:
+                raise ConfigError(
+                    f"{cluster.config.node(name).client} belongs to a different cluster than the"
+                    f" one in {cluster.data}: stop the other cluster, or select it with --data"
+                )

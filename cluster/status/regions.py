@@ -7,13 +7,14 @@ from typing import NamedTuple, Self
 
 from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target
 from ...client.link import perform
+from ...client.monitor import ClusterStatus
 from ...client.nodes import read_peers
 from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
 from ...config import ConfigError
 from ...kv.clerk.op.admin import list_regions
 from ...messages.errors import ErrorCode
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
-from .members import GRACE_S, STALL_TIMEOUT_S, MembersPoller, MembersSnapshot
+from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor
 
 CATALOG_TIMEOUT_S = 2.0
 
@@ -41,7 +42,7 @@ class RegionMap(NamedTuple):
         error: Why the regions are unknown, or "".
     """
 
-    members: MembersSnapshot
+    members: ClusterStatus
     regions: tuple[RegionInfo, ...] = ()
     reporting: frozenset[int] = frozenset()
     is_stale: bool = False
@@ -73,8 +74,8 @@ class RegionMap(NamedTuple):
 
     def name(self, node: int) -> str:
         """Return a node's name, or its ID if no name is known."""
-        nodes, listed, statuses = self.members
-        names = (source[node].name for source in (statuses, nodes, listed) if node in source)
+        sources = self.members.statuses, self.members.addresses, self.members.listed
+        names = (source[node].name for source in sources if node in source)
         return next(filter(None, names), str(node))
 
     def find(self, region: int) -> RegionInfo | None:
@@ -149,13 +150,12 @@ class RegionReader:
         if self._clerk:
             self._clerk.close()
 
-    def read(self, members: MembersSnapshot) -> RegionMap:
+    def read(self, members: ClusterStatus) -> RegionMap:
         """Fetch the cluster's list of regions, and each running node's report on its replicas."""
         if not members.has_regions:
             return RegionMap(members)
         try:
             clerk = self._connect(members)
-            members = with_all_statuses(clerk, members)
             spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
         except (NotApplied, ConfigError) as error:
             needs_login = isinstance(error, PermissionDenied) and error.code not in (
@@ -168,13 +168,13 @@ class RegionReader:
         reports: dict[int, list[PeerReport]] = {}
         for node in members.statuses:
             with suppress(NotApplied):
-                reports[node] = perform(clerk, read_peers(client_address(members, node)))
+                reports[node] = perform(clerk, read_peers(members.endpoint(node)))
         by_peer = {report.peer: report for each in reports.values() for report in each}
         regions = [describe_region(each, spaces[each.space], by_peer) for each in records]
         regions.sort(key=lambda region: (region.space, region.start, region.id))
         return RegionMap(members, tuple(regions), frozenset(reports), is_stale)
 
-    def read_steady(self, members: MembersSnapshot) -> RegionMap:
+    def read_steady(self, members: ClusterStatus) -> RegionMap:
         """Read the regions, retrying briefly while any of them is electing a leader.
 
         Every split and leadership transfer causes a short election, which is not an outage.
@@ -191,11 +191,11 @@ class RegionReader:
                 return regions
             time.sleep(READ_INTERVAL_S)
 
-    def _connect(self, members: MembersSnapshot) -> Clerk:
+    def _connect(self, members: ClusterStatus) -> Clerk:
         # Without a leader, read the catalog from the node with the highest applied index.
         statuses = members.statuses
         node = members.leader or max(statuses, key=lambda each: statuses[each].applied_index)
-        endpoints = [client_address(members, node)]
+        endpoints = [members.endpoint(node)]
         if self._clerk is None or self._target is None or self._target.endpoints != endpoints:
             self.__exit__()
             self._target = (self._target or self._new_target())._replace(endpoints=endpoints)
@@ -203,28 +203,7 @@ class RegionReader:
         return self._clerk
 
 
-def client_address(members: MembersSnapshot, node: int) -> str:
-    """Return the `host:port` on which a member serves clients."""
-    return members.nodes[node].client if node in members.nodes else members.listed[node].client
-
-
-def with_all_statuses(clerk: Clerk, members: MembersSnapshot) -> MembersSnapshot:
-    """Return a copy of `members` with the statuses of nodes that have not been polled yet.
-
-    Those nodes are contacted at the client addresses in the cluster's member list.
-    """
-    unknown = {
-        member.client: node
-        for node, member in members.listed.items()
-        if member.client and members.is_member(node)
-        if node not in members.nodes and node not in members.statuses
-    }
-    found = clerk.admin.statuses(unknown).items()
-    statuses = {unknown[endpoint]: status for endpoint, status in found if status}
-    return members._replace(statuses={**members.statuses, **statuses})
-
-
-def _has_regions_now(clerk: Clerk, members: MembersSnapshot) -> bool:
+def _has_regions_now(clerk: Clerk, members: ClusterStatus) -> bool:
     """Ask the connected node whether the cluster still has any sharded regions.
 
     Call this when listing the regions returned none. True means that the user lacks permission to
@@ -257,11 +236,11 @@ def _read_pages(
             return spaces, records
 
 
-def poll_regions(poller: MembersPoller, reader: RegionReader) -> Iterator[RegionMap]:
+def poll_regions(monitor: LocalMonitor, reader: RegionReader) -> Iterator[RegionMap]:
     """Yield the current regions a few times per second, forever."""
     while True:
-        yield reader.read(poller.poll())
-        for _ in poller.poll_for(READ_INTERVAL_S):
+        yield reader.read(monitor.poll())
+        for _ in monitor.poll_for(READ_INTERVAL_S):
             pass  # keeps the statuses current
 
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import uvloop
 
-from ...client import AsyncClerk, Encryption, Target, poll_once
-from ...config import NodeAddress, split_endpoint
+from ...client import AsyncClerk, Encryption, Target
+from ...client.monitor import identify
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from .services.table import ServedCluster as ServedCluster  # noqa: PLC0414
 from .services.table import serving
@@ -45,15 +45,7 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
     `url` is the gateway's own URL, which etcd clients are given for every member. Nodes that do not
     respond get a placeholder name and ID.
     """
-    responses = poll_once(
-        {endpoint: endpoint for endpoint in endpoints}, DISCOVERY_TIMEOUT_S, encryption
-    )
-    nodes = []
-    for index, endpoint in enumerate(endpoints):
-        host, port = split_endpoint(endpoint)
-        status = responses[endpoint].status if endpoint in responses else None
-        name, node_id = (status.name, status.node) if status else (endpoint, -index)
-        nodes.append(NodeAddress(name, node_id, host, int(port), 0))
+    nodes = (node.address for node in identify(endpoints, encryption, DISCOVERY_TIMEOUT_S))
     return ServedCluster(tuple(nodes), lambda _: url, None)
 
 

@@ -11,6 +11,7 @@ from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
+from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
 
@@ -128,7 +129,7 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     ],
 )
 def test_regions_are_checked_if_there_are_any(counters, expected):
-    leader = NodeFacts("node1", "", counters=counters)
+    leader = NodeFacts(local_nodes(7100, 1)[0], counters=counters)
     findings = checks.diagnose(Survey([leader], leader=leader), 60)
     assert [each.result for each in findings if each.check == "regions"] == expected
 

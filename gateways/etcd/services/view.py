@@ -5,8 +5,9 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from itertools import count
 
-from ....client import Encryption, ListedMember, Status, StatusPoller
-from ....config import NodeAddress, member_address
+from ....client import Encryption, ListedMember, Status
+from ....client.monitor import ClusterMonitor
+from ....config import NodeAddress
 from ..calls import CallFailed, Context
 from ..composite import encode_header
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
@@ -60,7 +61,9 @@ class ClusterView:
         self.own = own
         self.encryption = encryption
         self._on_leader_lost: set[Callable[[CallFailed], None]] = set()
-        self._poller = StatusPoller(self._endpoints(), POLL_INTERVAL_S, encryption)
+        self._monitor = ClusterMonitor("", tuple(nodes), None, encryption)
+        self._monitor.poller.interval_s = POLL_INTERVAL_S
+        self._status = self._monitor.status()
         self._updated = asyncio.Event()  # pulsed after each update
         self._cluster_id = 0
         self._term = 0
@@ -85,7 +88,7 @@ class ClusterView:
             task.cancel()
             with suppress(asyncio.CancelledError):
                 await task
-            self._poller.close()
+            self._monitor.poller.close()
 
     @property
     def leader(self) -> int:
@@ -151,16 +154,16 @@ class ClusterView:
 
     async def refresh(self) -> None:
         """Poll every node now. Call this before relying on the statuses of other nodes."""
-        self._poller.turn()
+        self._turn()
         await asyncio.sleep(POLL_INTERVAL_S)
-        self._poller.turn()
+        self._turn()
 
     def members(self) -> list[ListedMember]:
         """Return the cluster's current members.
 
         Until some node has reported a member list, the nodes being polled are returned as voters.
         """
-        listed = self._listed()
+        listed = self._status.listed.values()
         if not listed:
             return [
                 ListedMember(node.node_id, "voter", node.name, node.client, node.peer)
@@ -171,20 +174,14 @@ class ClusterView:
 
     def free_id(self) -> int:
         """Return a node ID that the cluster has never used."""
-        return max((*self.nodes, *(member.node for member in self._listed()))) + 1
+        return max((*self.nodes, *self._status.listed)) + 1
 
     def record(self, node: int) -> ListedMember | None:
         """Return a node's entry in the cluster's member list, or None if it is not listed.
 
         Unlike `members`, this does not fill in a missing name or address from the config.
         """
-        return next((member for member in self._listed() if member.node == node), None)
-
-    def _listed(self) -> Sequence[ListedMember]:
-        """Return all current and former members, according to the most up-to-date node."""
-        reports = self._poller.reports().values()
-        latest = max(reports, key=lambda report: report.status.applied_index, default=None)
-        return latest.members if latest else ()
+        return self._status.listed.get(node)
 
     def _with_defaults(self, member: ListedMember) -> ListedMember:
         """Fill in a member's missing name or addresses from the config."""
@@ -199,28 +196,22 @@ class ClusterView:
 
     def statuses(self) -> dict[int, Status]:
         """Return a dict from node ID to status, for the nodes that are responding."""
-        return {report.status.node: report.status for report in self._poller.reports().values()}
+        return {node.id: node.report.status for node in self._status.nodes if node.report}
 
-    def _endpoints(self) -> dict[str, str]:
-        return {str(number): node.client for number, node in self.nodes.items()}
-
-    def _discover_nodes(self) -> None:
-        """Start polling the status of nodes that have joined or changed their address."""
-        addresses = map(member_address, self.members())
-        nodes = self.nodes | {node.node_id: node for node in addresses if node}
-        if nodes != self.nodes:
-            self.nodes = nodes
-            self._poller.set_endpoints(self._endpoints())
+    def _turn(self, only: list[str] | None = None) -> None:
+        self._status = self._monitor.poll(0, only=only)
+        known = (node for node in self._status.nodes if node.report or node.address.peer_port)
+        self.nodes |= {node.id: node.address for node in known}
 
     async def _poll(self) -> None:
         for number in count():
             relies_on_own = self._leader and self.own in self.statuses()
             skips_peers = relies_on_own and number % UPDATES_PER_PEER_POLL
-            await self._update([str(self.own)] if skips_peers else None)
+            own = [node.client for node in self.nodes.values() if node.node_id == self.own]
+            await self._update(own if skips_peers else None)
 
     async def _update(self, only: list[str] | None = None) -> None:
-        self._poller.turn(only=only)
-        self._discover_nodes()
+        self._turn(only)
         statuses = self.statuses()
         latest = max(statuses.values(), key=lambda status: status.term, default=None)
         if latest is not None:

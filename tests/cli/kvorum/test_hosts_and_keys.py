@@ -10,7 +10,7 @@ import zmq
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.launch.detach import start_detached
 from kvorum.cluster.local.handle import ClusterHandle, Selector
-from kvorum.cluster.status.members import MembersPoller
+from kvorum.cluster.status.members import LocalMonitor
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
 from kvorum.net.keys import FILE, read_key
@@ -115,7 +115,7 @@ def test_machine_without_a_supervisor_learns_the_members(sandbox, tmp_path):
     shutil.copy(sandbox.data / FILE, tmp_path / "elsewhere")
     there = Selector(data=tmp_path / "elsewhere", config=None, nodes=1, base_port=sandbox.base_port)
 
-    with MembersPoller(ClusterHandle.select(there)) as poller:
+    with LocalMonitor(ClusterHandle.select(there)) as poller:
         next(snapshot for snapshot in poller.poll_for(DEADLINE_S) if snapshot.listed)
         poller.save()
 

@@ -6,11 +6,12 @@ from functools import partial
 
 import pytest
 
-from kvorum.cli.kvorum.screen import headline, status_object
-from kvorum.client.status import Leadership, NodeReport
+from kvorum.cli.kvorum.screen import config_differences, headline, status_object
+from kvorum.client.monitor import ClusterStatus, NodeStatus
+from kvorum.client.status import NodeReport
 from kvorum.cluster.admin import safety
-from kvorum.cluster.status.members import MembersPoller, MembersSnapshot
-from kvorum.cluster.status.view import ClusterView, NodeView
+from kvorum.cluster.status.members import LocalMonitor
+from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv.server.admin import JOINING
@@ -140,22 +141,23 @@ def test_cluster_starts_without_its_learners(sandbox):
 
 def test_status_shows_the_membership_of_raft_not_of_the_config():
     reported = listed(INITIAL[0]), listed(INITIAL[1], "learner"), listed(NODE4)
-    nodes = tuple(
-        NodeView(address, None, 1, NodeReport(status, 0.0, None, reported))
-        for address, status in zip(INITIAL, snapshot(3, 1, 2, 3).statuses.values(), strict=True)
+    view = snapshot(3, 1, 2, 3)._replace(
+        listed={each.node: each for each in reported}, configured=INITIAL
     )
-    view = ClusterView("kvorum", Leadership("node1", 1), nodes)
 
     assert str(headline(view)).endswith("2 of 2 nodes up")
-    kinds = [node["member"] for node in json.loads(json.dumps(status_object(view)))["nodes"]]
+    kinds = [
+        node["member"]
+        for node in json.loads(json.dumps(status_object(view, RegionMap(view))))["nodes"]
+    ]
     assert kinds == ["voter", "learner", "non-member"]
-    assert list(view.config_differences()) == [
+    assert list(config_differences(view)) == [
         "node3 is configured but not a member: run `kvorum member add node3`",
         "node4 at 127.0.0.1:7104 is a member but is not configured: add it to the config file",
     ]
 
 
-def snapshot(voters: int, *responding: int) -> MembersSnapshot:
+def snapshot(voters: int, *responding: int) -> ClusterStatus:
     """Build a cluster of `voters` nodes, of which the given ones respond."""
     nodes = {node.node_id: node for node in local_nodes(7100, voters)}
     kinds = {number: listed(node) for number, node in nodes.items()}
@@ -164,7 +166,13 @@ def snapshot(voters: int, *responding: int) -> MembersSnapshot:
         number: Status(*head, number, f"node{number}", "follower", 1, 1, 9, 9, 9, 0, 0, 1)
         for number in responding
     }
-    return MembersSnapshot(nodes, kinds, statuses)
+    return with_statuses(ClusterStatus("kvorum", (), kinds, nodes), statuses)
+
+
+def with_statuses(cluster: ClusterStatus, statuses: dict[int, Status]) -> ClusterStatus:
+    reports = {number: NodeReport(status, 0.0, None) for number, status in statuses.items()}
+    nodes = (NodeStatus(node, reports.get(number)) for number, node in cluster.addresses.items())
+    return cluster._replace(nodes=tuple(nodes))
 
 
 @pytest.mark.parametrize(
@@ -184,11 +192,11 @@ def test_restart_that_risks_the_quorum_is_rejected(cluster, is_safe):
 
 def test_node_that_responds_late_is_not_considered_down():
 
-    class Late(MembersPoller):
-        def __init__(self, *seen: MembersSnapshot) -> None:
+    class Late(LocalMonitor):
+        def __init__(self, *seen: ClusterStatus) -> None:
             self._seen = seen
 
-        def poll_for(self, _: float) -> Iterator[MembersSnapshot]:
+        def poll_for(self, _: float) -> Iterator[ClusterStatus]:
             yield from self._seen
 
     risk = partial(safety.restart_risk, node_id=1, name="node1")
@@ -206,7 +214,7 @@ def test_voter_that_responds_but_cannot_vote_does_not_count(reported):
         2: cluster.statuses[2]._replace(role="leader"),
         3: cluster.statuses[3]._replace(**reported),
     }
-    cluster = cluster._replace(statuses={**cluster.statuses, **changed})
+    cluster = with_statuses(cluster, {**cluster.statuses, **changed})
 
     assert safety.restart_risk(cluster, 1, "node1")
 
@@ -216,7 +224,7 @@ def test_empty_voter_does_not_count_while_there_is_no_leader(reported):
     """A voter with an empty disk is recognized by its role, even before it reports a reason."""
     cluster = snapshot(3, 1, 2, 3)
     empty = cluster.statuses[3]._replace(**reported)
-    cluster = cluster._replace(statuses={**cluster.statuses, 3: empty})
+    cluster = with_statuses(cluster, {**cluster.statuses, 3: empty})
 
     assert cluster.waiting == {3}
     assert safety.restart_risk(cluster, 1, "node1")

@@ -24,7 +24,7 @@ from kvorum.cluster.recovery.region import (
 )
 from kvorum.cluster.status.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
-from tests.cli.kvorum.test_members import snapshot
+from tests.cli.kvorum.test_members import snapshot, with_statuses
 
 SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
 
@@ -44,7 +44,7 @@ def cluster_with(info: RegionInfo, down=(), draining=()) -> RegionMap:
     members = snapshot(7, *(node for node in range(1, 8) if node not in down))
     listed = tuple(("draining", node) for node in draining)
     statuses = {node: each._replace(members=listed) for node, each in members.statuses.items()}
-    return RegionMap(members._replace(statuses=statuses), (info,), frozenset(statuses))
+    return RegionMap(with_statuses(members, statuses), (info,), frozenset(statuses))
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_partitioned_peer_does_not_count():
     regions = cluster_with(region("voter", "voter", "voter"))
     statuses = dict(regions.members.statuses)
     statuses |= {2: statuses[2]._replace(role="leader"), 3: statuses[3]._replace(leader=0)}
-    regions = regions._replace(members=regions.members._replace(statuses=statuses))
+    regions = regions._replace(members=with_statuses(regions.members, statuses))
 
     assert "region 7" in safety.region_stop_risk(regions, 1, "node1")
 

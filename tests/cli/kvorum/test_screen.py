@@ -4,16 +4,17 @@ import pytest
 from rich.console import Console
 
 from kvorum.cli.kvorum.screen import headline, overview, table
-from kvorum.client.status import Leadership, NodeReport
-from kvorum.cluster.local.child import ChildState
-from kvorum.cluster.status.view import ClusterView, NodeView
+from kvorum.client.monitor import ClusterStatus, NodeStatus
+from kvorum.client.status import NodeReport
 from kvorum.config import local_nodes
+from kvorum.host.processes import ChildState
 from kvorum.messages.client import Status
 
-VIEW = ClusterView(
+VIEW = ClusterStatus(
     "kvorum",
-    Leadership("node1", 3),
-    tuple(NodeView(node, ChildState.KILLED, 4711, None) for node in local_nodes(7100, 3)),
+    tuple(NodeStatus(node, None, ChildState.KILLED, 4711) for node in local_nodes(7100, 3)),
+    {},
+    {},
 )
 
 
@@ -44,10 +45,10 @@ def test_narrow_terminal_drops_columns_instead_of_truncating_cells(width, column
     ],
 )
 def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(counters, ending):
-    def node(index: int, role: str, counters: dict[str, int]) -> NodeView:
+    def node(index: int, role: str, counters: dict[str, int]) -> NodeStatus:
         address = VIEW.nodes[index].address
         status = Status(1, "kvorum", address.node_id, address.name, role, 2, 3, 4, 4, 4, 0, 0, 9)
-        return NodeView(address, ChildState.RUNNING, 9, NodeReport(status, 0, None, (), counters))
+        return NodeStatus(address, NodeReport(status, 0, None, (), counters), ChildState.RUNNING, 9)
 
     nodes = node(0, "follower", {"regions": 3}), node(1, "leader", counters), VIEW.nodes[2]
 
@@ -55,11 +56,11 @@ def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(co
 
 
 def test_nodes_that_wait_for_the_same_reason_share_one_warning():
-    def waiting(node: NodeView) -> NodeView:
+    def waiting(node: NodeStatus) -> NodeStatus:
         address = node.address
         status = Status(1, "kvorum", address.node_id, address.name, "", 0, 0, 0, 0, 0, 0, 0, 0)
         report = NodeReport(status._replace(reason="waiting for node3"), 0, None, (), {})
-        return NodeView(address, ChildState.RUNNING, 9, report)
+        return NodeStatus(address, report, ChildState.RUNNING, 9)
 
     console = Console(width=80)
     with console.capture() as captured:
