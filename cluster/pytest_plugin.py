@@ -7,7 +7,6 @@ import json
 import os
 import select
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from tempfile import TemporaryDirectory
@@ -110,9 +109,9 @@ def kvorum_etcd() -> Iterator[EtcdServer]:
     from ..platforms import check_platform, child_options  # noqa: PLC0415
 
     check_platform()
-    from .launch.detach import LAUNCHER  # noqa: PLC0415
+    from .local.handle import Selector  # noqa: PLC0415
 
-    command = [sys.executable, str(LAUNCHER), "etcd", "serve", "--json", "--log-level=warn"]
+    command = Selector().command("etcd", "serve", "--json", "--log-level=warn")
     command += ["--listen-client-urls=http://127.0.0.1:0", f"--supervisor={os.getpid()}"]
     variables = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
     with (

@@ -3,10 +3,7 @@
 import os
 import random
 import shutil
-import signal
 import socket
-import subprocess
-import sys
 import tempfile
 import time
 import weakref
@@ -19,23 +16,23 @@ from ..client import Target
 from ..client.async_clerk import AsyncClerk
 from ..client.clerk import Clerk
 from ..client.errors import KvorumError, PermissionDenied
-from ..client.status import NodeReport, leadership, poll_once
+from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
-from ..config import PREFIX, ConfigError, load, local_nodes
+from ..config import Config, ConfigError, load
+from ..host.processes import ChildState
 from ..net.addresses import is_free
 from ..net.curve import configured_encryption
-from ..net.keys import make_key, read_cluster_id
-from ..platforms import check_platform, child_options
+from ..net.keys import make_key
+from ..platforms import check_platform
 from .launch.bootstrap import bootstrap_new_nodes
-from .local.child import REFUSED_CODE
-from .local.logs import log_path
+from .local.child import NEVER_RESTART, Child
+from .local.handle import Selector, environment_without_settings
+from .local.logs import last_reason, log_path
 
-LAUNCHER = Path(__file__).parent.parent / "launcher.py"
 PORT_BLOCK = 10
 PORTS = range(20_000, 32_000, PORT_BLOCK)  # below the ephemeral port range
 PORT_OFFSETS = (0, 100, 200, 300)  # the client, peer and web ports, and room for an etcd gateway
 ATTEMPTS_MAX = 10
-EXIT_TIMEOUT_S = 10.0
 
 
 class ClusterFailed(Exception):  # noqa: N818 - a public name
@@ -65,10 +62,7 @@ class Cluster:
             UnsupportedPlatform: This is Windows.
         """
         check_platform()
-        self._count = nodes
-        self._config = config
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        self._paused: set[subprocess.Popen[bytes]] = set()
+        self._processes: dict[str, Child] = {}
         self.directory = Path(tempfile.mkdtemp(prefix="kvorum-"))
         make_key(self.directory)
         # The kernel kills a node when the thread that started it exits, so use a long-lived thread.
@@ -78,7 +72,7 @@ class Cluster:
             self, _cleanup, os.getpid(), self._processes, self._starter, self._ports, self.directory
         )
         try:
-            self._start_all(time.monotonic() + timeout)
+            self._start_all(Selector(config, self.directory, nodes), time.monotonic() + timeout)
         except BaseException:
             self.stop()
             raise
@@ -91,16 +85,12 @@ class Cluster:
     @property
     def endpoints(self) -> list[str]:
         """The `host:port` client address of each node."""
-        return [node.client for node in local_nodes(self._base_port, self._count)]
+        return [node.client for node in self._config.nodes]
 
     @property
     def _target(self) -> Target:
         """The connection settings for a client that does not log in."""
-        try:
-            config = load(self._config, data=self.directory, environment={})
-        except ConfigError as error:
-            raise ClusterFailed(f"the nodes refused to start: {error}") from None
-        return Target(self.endpoints, None, configured_encryption(config))
+        return Target(self.endpoints, None, configured_encryption(self._config))
 
     def clerk(self, timeout: float = TIMEOUT_S) -> Clerk:
         """Create a client whose requests time out after `timeout` seconds.
@@ -116,50 +106,45 @@ class Cluster:
     def leader(self, timeout: float = 10.0) -> str:
         """Wait for a leader and return its name. Raises `ClusterFailed` after `timeout` seconds."""
         deadline = time.monotonic() + timeout
+        endpoints = dict(zip(self.names, self.endpoints, strict=True))
         while time.monotonic() < deadline:
-            leader = leadership(report.status for report in self._reports(0.2)).leader
-            if leader:
+            reports = poll_once(endpoints, 0.2, self._target.encryption).values()
+            if leader := leadership(report.status for report in reports).leader:
                 return leader
         raise ClusterFailed(f"no leader was elected within {timeout:g} s")
 
     def start(self, name: str) -> None:
         """Start a node that was killed or stopped. Does nothing if the node is running."""
-        self._check_name(name)
-        if self._processes[name].poll() is not None:
-            self._spawn(name)
+        if not (node := self._node(name)).is_alive():
+            self._starter.submit(node.start, time.monotonic()).result()
 
     def stop_node(self, name: str) -> int:
         """Stop a node gracefully and return its exit code."""
-        self._signal(name, signal.SIGCONT)
-        self._signal(name, signal.SIGTERM)
-        return self._processes[name].wait(EXIT_TIMEOUT_S)
+        self._node(name).stop(time.monotonic())
+        return self._node(name).wait()
 
     def kill(self, name: str) -> None:
         """Kill a node with SIGKILL."""
-        self._signal(name, signal.SIGKILL)
-        self._processes[name].wait(EXIT_TIMEOUT_S)
+        self._node(name).crash()
+        self._node(name).wait()
 
     def pause(self, name: str) -> None:
         """Freeze a node with SIGSTOP. Raises `ValueError` if it is not running."""
-        self._signal(name, signal.SIGSTOP)
-        process = self._processes[name]
-        if process.poll() is None and process not in self._paused:  # a stop is reported only once
-            _, status = os.waitpid(process.pid, os.WUNTRACED)
-            if not os.WIFSTOPPED(status):
-                process.returncode = os.waitstatus_to_exitcode(status)
-        if process.returncode is not None:
+        node = self._node(name)
+        if node.state is ChildState.RUNNING:
+            node.pause()
+            node.wait_until_paused()
+        if not node.is_alive():
             raise ValueError(f"cannot pause {name}: it is not running")
-        self._paused.add(process)
 
     def resume(self, name: str) -> None:
         """Unfreeze a paused node."""
-        self._signal(name, signal.SIGCONT)
-        self._paused.discard(self._processes[name])
+        if self._node(name).allows("resume"):
+            self._node(name).resume()
 
     def log(self, name: str) -> str:
         """Return everything that a node has logged."""
-        self._check_name(name)
-        return log_path(self.directory, name).read_text(errors="replace")
+        return log_path(self.directory, self._node(name).name).read_text(errors="replace")
 
     def stop(self) -> None:
         """Kill all nodes and delete their data. Safe to call more than once."""
@@ -174,99 +159,60 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _start_all(self, deadline: float) -> None:
+    def _start_all(self, selector: Selector, deadline: float) -> None:
         """Start all nodes on free ports, retrying if another process takes one of them first."""
+        nodes, environment = self._processes, environment_without_settings()
         for _ in range(ATTEMPTS_MAX):
-            self._base_port = reserve_ports(self._count, self._ports)
-            names = [node.name for node in local_nodes(self._base_port, self._count)]
-            for name in names:
-                self._spawn(name)
-            self._bootstrap(deadline)
+            selector = selector._replace(base_port=reserve_ports(selector.nodes or 0, self._ports))
+            self._config = _load(selector)
+            for name in [node.name for node in self._config.nodes]:
+                log = log_path(self.directory, name)
+                nodes[name] = Child.node(selector, name, log, NEVER_RESTART, env=environment)
+                self.start(name)
             if self._wait_until_serving(deadline):
                 return
-            for name in names:
+            if not (exited := [node for node in nodes.values() if not node.is_alive()]):
+                reason = last_reason(log_path(self.directory, "node1")) or "its log is empty"
+                raise ClusterFailed(f"the cluster did not start in time: {reason}")
+            if not any("cannot listen" in node.reason for node in exited):
+                node = exited[0]
+                outcome = "refused to start" if node.state is ChildState.REFUSED else "exited"
+                reason = (node.error or node.reason).removeprefix("kvorum: ")
+                raise ClusterFailed(f"{node.name} {outcome}: {reason}")
+            for name in nodes:
                 self.kill(name)
             self._ports.close()
         raise ClusterFailed("could not find free ports")
 
-    def _bootstrap(self, deadline: float) -> None:
-        with suppress(ConfigError):  # the nodes refuse an invalid config, and say why
-            config = load(self._config, data=self.directory, environment={})
-            bootstrap_new_nodes(
-                config.with_nodes(local_nodes(self._base_port, self._count)),
-                deadline - time.monotonic(),
-                lambda: all(process.poll() is None for process in self._processes.values()),
-            )
-
-    def _reports(self, timeout_s: float) -> list[NodeReport]:
-        """Request the status of every node, ignoring responses from other clusters."""
-        endpoints = dict(zip(self.names, self.endpoints, strict=True))
-        reports = poll_once(endpoints, timeout_s, self._target.encryption).values()
-        cluster_id = read_cluster_id(self.directory)
-        return [report for report in reports if report.status.cluster_id == cluster_id]
-
     def _wait_until_serving(self, deadline: float) -> bool:
-        """Wait until the cluster serves a read. Return False if a node's port was in use."""
+        def is_running() -> bool:
+            return all(node.is_alive() for node in self._processes.values())
+
         with self.clerk(timeout=1.0) as clerk:
-            while True:
-                exited = [name for name, process in self._processes.items() if process.poll()]
-                if any(self._processes[name].poll() == REFUSED_CODE for name in exited):
-                    if all("cannot listen" not in self.log(name) for name in exited):
-                        raise ClusterFailed(
-                            f"{exited[0]} refused to start: {self._last_log_line(exited[0])}"
-                        )
-                    return False
-                if exited:
-                    raise ClusterFailed(f"{exited[0]} exited: {self._last_log_line(exited[0])}")
-                # Check the cluster ID first: another cluster on these ports would also serve reads.
-                if len(self._reports(1.0)) == self._count:
-                    with suppress(KvorumError):
-                        with suppress(PermissionDenied):  # the config has security.initial_admin
-                            clerk.get("ready?")
-                        return True
-                if time.monotonic() >= deadline:
-                    raise ClusterFailed(
-                        f"the cluster did not start in time: {self._last_log_line('node1')}"
-                    )
+            while bootstrap_new_nodes(self._config, deadline - time.monotonic(), is_running):
+                with suppress(KvorumError):
+                    with suppress(PermissionDenied):  # the config has security.initial_admin
+                        clerk.get("ready?")
+                    return True
+        return False
 
-    def _spawn(self, name: str) -> None:
-        command = [sys.executable, str(LAUNCHER), "node", "run", name]
-        command += ["--nodes", str(self._count), "--base-port", str(self._base_port)]
-        command += ["--data", str(self.directory), "--supervisor", str(os.getpid())]
-        command += ["--config", str(self._config)] if self._config else []
-        self._processes[name] = self._starter.submit(
-            _start, command, log_path(self.directory, name)
-        ).result()
-
-    def _signal(self, name: str, number: signal.Signals) -> None:
-        self._check_name(name)
-        self._processes[name].send_signal(number)
-
-    def _check_name(self, name: str) -> None:
+    def _node(self, name: str) -> Child:
         if name not in self._processes:
             raise ValueError(f"unknown node {name}: the nodes are {', '.join(self.names)}")
-
-    def _last_log_line(self, name: str) -> str:
-        lines = self.log(name).strip().splitlines()
-        return lines[-1].removeprefix("kvorum: ") if lines else "its log is empty"
+        return self._processes[name]
 
 
-def _start(command: list[str], log: Path) -> subprocess.Popen[bytes]:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
-    with log.open("ab") as output:
-        return subprocess.Popen(  # noqa: S603 - our own command
-            command,
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            env=environment,
-            **child_options(),
-        )
+def _load(selector: Selector) -> Config:
+    file, data, nodes, base_port, *_ = selector
+    try:
+        return load(file, data=data, nodes=nodes, base_port=base_port, environment={})
+    except ConfigError as error:
+        raise ClusterFailed(f"the nodes refused to start: {error}") from None
 
 
 def _cleanup(
     process: int,
-    processes: dict[str, subprocess.Popen[bytes]],
+    processes: dict[str, Child],
     starter: ThreadPoolExecutor,
     ports: ExitStack,
     directory: Path,
@@ -274,7 +220,7 @@ def _cleanup(
     if process != os.getpid():
         return  # this is a forked child, and the cluster belongs to the parent
     for child in processes.values():
-        child.kill()
+        child.crash()
     for child in processes.values():
         child.wait()
     starter.shutdown()

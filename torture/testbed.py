@@ -4,7 +4,6 @@ import asyncio
 import os
 import secrets
 import signal
-import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -19,7 +18,7 @@ from ..cluster.launch.bootstrap import bootstrap_new_nodes
 from ..cluster.local.child import Child, RestartPolicy
 from ..cluster.local.handle import ClusterHandle, Selector
 from ..cluster.local.logs import last_reason, log_path
-from ..cluster.testing import LAUNCHER, PORT_OFFSETS, reserve_ports
+from ..cluster.testing import PORT_OFFSETS, reserve_ports
 from ..config import local_nodes
 from ..host.processes import ChildState
 from .history import Leader, Recorder, Settings
@@ -165,10 +164,8 @@ class Testbed:
         file.write_text(
             yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft, "security": security})
         )
-        command = [sys.executable, str(LAUNCHER), "node", "run", name, f"--config={file}"]
-        command += [f"--data={self.directory}", f"--nodes={settings.nodes}"]
-        command += [f"--base-port={self._port}", f"--supervisor={os.getpid()}"]
-        return Child(name, command, log_path(self.directory, name), RESTART)
+        selector = Selector(file, self.directory, settings.nodes, self._port)
+        return Child.node(selector, name, log_path(self.directory, name), RESTART)
 
     async def _are_all_voters(self) -> bool:
         statuses = await self.admin.statuses(self.target(USER).endpoints)
@@ -188,9 +185,7 @@ class Testbed:
         for node in self.nodes.values():
             _kill(node)
         for node in self.nodes.values():
-            while node.pid:
-                time.sleep(POLL_S / 10)
-                node.turn(time.monotonic())
+            node.wait()
 
 
 async def until(attempt: Callable[[], Awaitable[object]], what: str) -> None:

@@ -1,7 +1,6 @@
 """Commands for a whole cluster: `up`, `down`, `status`, `logs` and `wipe`."""
 
 import math
-import os
 import signal
 import sys
 import time
@@ -40,7 +39,6 @@ from .selection import (
     node_argument,
     select_to_start,
     startup_options,
-    subprocess_command,
     warn_if_config_ignored,
 )
 
@@ -289,7 +287,7 @@ def _prepare(selector: Selector) -> ClusterHandle:
 
 
 def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
-    command = subprocess_command(cluster, "up", "--timeout", str(timeout))
+    command = cluster.selector.command("up", "--timeout", str(timeout))
     with spinner("Waiting for the nodes to elect a leader"):
         code, reason = detach.start_detached(command, log_path(cluster.data, "launcher"))
     if code:
@@ -327,11 +325,6 @@ def _supervise(
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
     for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
         (cluster.data / marker).unlink(missing_ok=True)
-    pid = os.getpid()
-
-    def node_command(name: str) -> list[str]:
-        return subprocess_command(cluster, "node", "run", name, "--supervisor", str(pid))
-
     notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
     waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
 
@@ -341,7 +334,7 @@ def _supervise(
 
     if embedded:
         observer = Steward(cluster, observer, stop)
-    supervisor = Supervisor(cluster, node_command, observer, waiter)
+    supervisor = Supervisor(cluster, observer, waiter)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, stop)
     try:

@@ -25,7 +25,6 @@ from .selection import (
     node_argument,
     select_to_start,
     startup_options,
-    subprocess_command,
     warn_if_config_ignored,
 )
 
@@ -75,7 +74,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         bind = config.listen_address(address, "web")
         gateways.append(Gateway("web", *bind, "kvorum.gateways.web.server", settings))
     if config.etcd_port(address):
-        command = [*subprocess_command(cluster, "etcd", "sidecar", name), "--"]
+        command = [*cluster.selector.command("etcd", "sidecar", name), "--"]
         bind = config.listen_address(address, "etcd")
         gateways.append(Gateway("etcd", *bind, sidecar.__name__, command, lazy=False))
     if supervisor_pid:

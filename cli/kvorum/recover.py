@@ -19,7 +19,7 @@ from ...net.keys import FILE, client_port_keys, read_key
 from ..commands import Command
 from ..output import report
 from ..progress import spinner
-from .selection import cluster_options, node_argument, node_fields, selector_arguments
+from .selection import cluster_options, node_argument, node_fields
 
 
 @click.command(
@@ -57,7 +57,7 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
             " lost. Run this for each surviving node, then add --yes for the one with the highest"
             " term (or, in a tie, the highest index)" + regions
         )
-    options = shlex.join(selector_arguments(cluster.selector._replace(data=into)))
+    options = shlex.join(cluster.selector._replace(data=into).arguments)
     public_key = client_port_keys(read_key(into)).public.hex()
     start = f"kvorum.open({str(into)!r})" if cluster.embedded_node else f"kvorum up {options}"
     report(

@@ -1,10 +1,6 @@
-"""The options, such as --config and --data, that say which cluster a `kvorum` command acts on.
-
-This module also passes those options on to subprocesses, such as the nodes.
-"""
+"""The options, such as --config and --data, that say which cluster a `kvorum` command acts on."""
 
 import os
-import sys
 from collections.abc import Callable
 from functools import wraps
 from importlib.util import find_spec
@@ -13,7 +9,6 @@ from typing import Any
 
 import click
 
-from ...cluster.launch.detach import LAUNCHER
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
@@ -125,28 +120,10 @@ def require_etcd_extra() -> None:
         raise ConfigError("the etcd gateway is not installed: run `pip install 'kvorum[etcd]'`")
 
 
-def selector_arguments(selector: Selector) -> list[str]:
-    """Return the command-line options (--config, --data, ...) that select the same cluster."""
-    options = {
-        "--data": selector.data,
-        "--config": selector.config,
-        "--nodes": selector.nodes,
-        "--base-port": selector.base_port,
-        "--log-format": selector.log_format,
-        "--etcd": selector.etcd_port,
-    }
-    return [str(word) for option in options.items() if option[1] is not None for word in option]
-
-
 def has_etcd_extra() -> bool:
     """Return whether the packages that the etcd gateway needs are installed."""
     modules = "bcrypt", "ngh2", "uvloop", "cryptography", "google", "google.protobuf"
     return all(map(find_spec, modules))
-
-
-def subprocess_command(cluster: ClusterHandle, *words: str) -> list[str]:
-    """Build the command line that runs the `kvorum` subcommand `words` on this cluster."""
-    return [sys.executable, str(LAUNCHER), *words, *selector_arguments(cluster.selector)]
 
 
 def report_node(message: str, node: NodeAddress | None, *, done: bool = True) -> None:

@@ -10,14 +10,21 @@ from pathlib import Path
 
 import zmq
 
-from ...config import EMBEDDED_CONFIG, PREFIX, NodeAddress
+from ...config import EMBEDDED_CONFIG, NodeAddress
 from ...host.outdated import describe_outdated, is_outdated
 from ...host.processes import ChildState
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
-from ..launch.detach import LAUNCHER, start_daemon
+from ..launch.detach import start_daemon
 from ..local.data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
-from ..local.handle import ClusterHandle, NoSupervisorError, Selector
+from ..local.handle import (
+    LAUNCHER,
+    ClusterHandle,
+    NoSupervisorError,
+    Selector,
+    environment_without_settings,
+    interpreter,
+)
 from ..local.logs import log_path
 from . import directory
 from .errors import DirectoryLocked, ForeignDirectory, OpenError
@@ -81,7 +88,7 @@ def ensure_running(data: Path) -> None:
 
 def is_installed() -> bool:
     """Return whether this process could still start a node: a release may delete its files."""
-    return all(map(os.path.exists, (_interpreter(), LAUNCHER, Path(zmq.__file__))))
+    return all(map(os.path.exists, (interpreter(), LAUNCHER, Path(zmq.__file__))))
 
 
 def should_take_over(data: Path) -> bool:
@@ -139,20 +146,11 @@ def _check_can_start(cluster: ClusterHandle) -> None:
 
 
 def _start(data: Path) -> str:
-    environment = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(PREFIX) and name not in {"PYTHONOPTIMIZE", "PYTHONINSPECT"}
-    }
+    environment = environment_without_settings()
+    for name in ("PYTHONOPTIMIZE", "PYTHONINSPECT"):
+        environment.pop(name, None)
     # The application may have found Kvorum's dependencies through a path that it added itself.
     environment["PYTHONPATH"] = os.pathsep.join(str(Path(entry).absolute()) for entry in sys.path)
-    options = ["--embedded", f"--data={data}", f"--timeout={START_TIMEOUT_S}"]
-    command = [str(_interpreter()), str(LAUNCHER), "up", *options]
+    command = Selector(data=data).command("up", "--embedded", f"--timeout={START_TIMEOUT_S}")
     owner = (data / EMBEDDED_CONFIG).stat()
     return start_daemon(command, log_path(data, "launcher"), environment, owner)
-
-
-def _interpreter() -> Path:
-    python = Path(sys.executable)
-    is_python = python.name.lower().startswith("python")  # uWSGI reports its own executable
-    return python if is_python else Path(sys.exec_prefix, "bin", "python3")

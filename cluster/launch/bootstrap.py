@@ -20,7 +20,7 @@ from ...net.keys import KeySource, client_port_keys, read_key
 from ...storage.identity import has_joined
 from ..local.handle import OperationError
 
-POLL_INTERVAL_S = 0.1
+POLL_INTERVAL_S = 0.05
 
 
 def bootstrap_cluster(
@@ -59,23 +59,32 @@ def bootstrap_cluster(
                 raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")
 
 
-def bootstrap_new_nodes(config: Config, timeout_s: float, is_running: Callable[[], bool]) -> None:
-    """Bootstrap a temporary cluster from nodes that the caller has just started.
+def bootstrap_new_nodes(
+    config: Config, timeout_s: float, is_running: Callable[[], bool], *, is_new: bool = True
+) -> bool:
+    """Wait until the nodes that the caller has just started all know a leader.
 
-    Nothing checks whether the nodes already belong to a cluster, so they must have a newly
-    generated cluster.key. This returns once the nodes have formed a cluster, `is_running` returns
-    False, or the timeout expires.
+    If `is_new`, they may create a cluster. Nothing checks whether they already belong to one, so
+    they must have a newly generated cluster.key.
+
+    Returns:
+        False if `is_running` returned False first, or the timeout expired.
     """
-    deadline = time.monotonic() + timeout_s
+    deadline, cluster_id = time.monotonic() + timeout_s, read_key(config.data_directory).cluster
     with closing(_poller(config)) as poller:
         while is_running() and time.monotonic() < deadline:
             poller.turn(POLL_INTERVAL_S)
             statuses = {name: report.status for name, report in poller.reports().items()}
-            roles = [status.role for status in statuses.values()]
-            if len(roles) == len(config.nodes) and MemberStage.WAITING not in roles:
-                return
-            for name in statuses:
-                poller.permit_bootstrap(name)
+            # Another cluster may have taken the ports.
+            ready = sum(
+                bool(each.leader) for each in statuses.values() if each.cluster_id == cluster_id
+            )
+            if ready == len(config.nodes):
+                return True
+            for name, status in statuses.items():
+                if is_new and status.role == MemberStage.WAITING:
+                    poller.permit_bootstrap(name)
+    return False
 
 
 def _poller(config: Config) -> StatusPoller:

@@ -13,9 +13,6 @@ from ...platforms import mark_as_daemon
 from ..local.child import REFUSED_CODE
 from ..local.logs import last_reason
 
-LAUNCHER = Path(__file__).parents[2] / "launcher.py"
-"""The script that supervisors, nodes and gateways are started with."""
-
 ARGUMENT = "--result-fd"
 """The command-line option that gives a supervisor a pipe for reporting its startup result."""
 

@@ -1,23 +1,21 @@
 """The single node behind `kvorum etcd serve`, which only its owner can reach (decision 0082)."""
 
-import os
+import math
 import socket
-import subprocess
-import sys
+import time
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 import yaml
 
-from ...client.status import StatusPoller
-from ...config import CONFIG_FILE, PREFIX, Config, ConfigError, NodeAddress, load
+from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
 from ...host.first_start import is_first_start
-from ...net.curve import configured_encryption
 from ...net.keys import FILE as KEY_FILE
-from ...platforms import child_options, make_directory
+from ...platforms import make_directory
 from ...storage.identity import has_joined
+from ..local.child import NEVER_RESTART, Child
 from ..local.data_directory import (
     GITIGNORE,
     GITIGNORE_TEXT,
@@ -25,13 +23,10 @@ from ..local.data_directory import (
     acquire_supervisor_lock,
     read_record,
 )
-from ..local.handle import ClusterHandle, OperationError, Selector
-from ..testing import EXIT_TIMEOUT_S
+from ..local.handle import ClusterHandle, OperationError, Selector, environment_without_settings
 from .bootstrap import bootstrap_new_nodes
-from .detach import LAUNCHER
 
 SUBDIRECTORY = "kvorum"
-POLL_INTERVAL_S = 0.05
 
 
 class ChildNode(NamedTuple):
@@ -72,18 +67,22 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Ch
 @contextmanager
 def child_node(config: Config, address: NodeAddress, *, bootstrap: bool) -> Iterator[ChildNode]:
     """Run a node from the config file in its data directory, and wait until it knows a leader."""
-    with ExitStack() as stack:
-        exited, held_by_node = socket.socketpair()
-        stack.enter_context(exited)
+    exited, held_by_node = socket.socketpair()
+    selector = Selector(config.data_directory / CONFIG_FILE)
+    options = {"env": environment_without_settings(), "pass_fds": [held_by_node.fileno()]}
+    child = Child.node(selector, address.name, None, NEVER_RESTART, **options)
+    with exited:
         with held_by_node:
-            process = _spawn(config.data_directory, address.name, held_by_node)
-        stack.callback(_stop, process)
-        if bootstrap:
-            bootstrap_new_nodes(config, float("inf"), lambda: process.poll() is None)
-        _wait_for_leader(config, address, process)
-        yield ChildNode(config, address, exited)
-    if process.returncode:
-        raise _failure(process)
+            child.start(time.monotonic())
+        try:
+            awaited = config if bootstrap else config.with_nodes([address])
+            if is_up := bootstrap_new_nodes(awaited, math.inf, child.is_alive, is_new=bootstrap):
+                yield ChildNode(config, address, exited)
+        finally:
+            child.stop(time.monotonic())
+            code = child.wait()
+    if code or not is_up:
+        raise OperationError(f"the node exited with status {code}: see its log above")
 
 
 def _claim(directory: Path) -> Path:
@@ -115,36 +114,3 @@ def _write_config(data: Path, settings: Mapping[str, object]) -> Config:
     file = data / CONFIG_FILE
     file.write_text("# Rewritten at every start.\n" + yaml.safe_dump({**settings, **private}))
     return load(file, environment={})
-
-
-def _spawn(data: Path, name: str, inherited: socket.socket) -> subprocess.Popen[bytes]:
-    command = [sys.executable, str(LAUNCHER), "node", "run", name]
-    command += ["--config", str(data / CONFIG_FILE), "--supervisor", str(os.getpid())]
-    return subprocess.Popen(  # noqa: S603 - our own command
-        command,
-        stdin=subprocess.DEVNULL,
-        env={name: value for name, value in os.environ.items() if not name.startswith(PREFIX)},
-        pass_fds=[inherited.fileno()],
-        **child_options(),
-    )
-
-
-def _wait_for_leader(config: Config, node: NodeAddress, process: subprocess.Popen[bytes]) -> None:
-    endpoints = {node.name: node.client}
-    with closing(StatusPoller(endpoints, POLL_INTERVAL_S, configured_encryption(config))) as poller:
-        while not any(report.status.leader for report in poller.reports().values()):
-            if process.poll() is not None:
-                raise _failure(process)
-            poller.turn(POLL_INTERVAL_S)
-
-
-def _stop(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    with suppress(subprocess.TimeoutExpired):
-        process.wait(EXIT_TIMEOUT_S)
-    process.kill()
-    process.wait()
-
-
-def _failure(process: subprocess.Popen[bytes]) -> OperationError:
-    return OperationError(f"the node exited with status {process.returncode}: see its log above")

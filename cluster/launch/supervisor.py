@@ -2,7 +2,7 @@
 
 import errno
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from ...client.monitor import ClusterMonitor, ClusterStatus, NodeStatus
@@ -83,7 +83,6 @@ class Supervisor:
     def __init__(
         self,
         cluster: ClusterHandle,
-        node_command: Callable[[str], Sequence[str]],
         observer: Observer,
         waiter: StartupWaiter | None = None,
     ) -> None:
@@ -91,13 +90,12 @@ class Supervisor:
 
         Args:
             cluster: The cluster's settings and current members.
-            node_command: Returns the command line that runs the node with a given name.
             observer: Receives log messages and the cluster's status, for display.
             waiter: Is notified when startup has succeeded or failed.
         """
         self._config = config = cluster.config
         self._runs = cluster.runs
-        self._node_command = node_command
+        self._selector = cluster.selector
         self._observer = observer
         self._waiter = waiter
         self._known_members = read_members_file(config.data_directory)
@@ -150,7 +148,7 @@ class Supervisor:
     def _new_child(self, name: str) -> Child:
         policy = RestartPolicy(self._config.supervisor.stop_timeout_ms / 1000)
         log = log_path(self._config.data_directory, name)
-        return Child(name, self._node_command(name), log, policy)
+        return Child.node(self._selector, name, log, policy)
 
     def _all_children(self) -> list[Child]:
         return [*self._children.values(), *self._leaving.values()]

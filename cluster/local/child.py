@@ -1,19 +1,24 @@
-"""A node's process, which is restarted with exponential backoff when it crashes."""
+"""A node's process. The supervisor, test clusters and `kvorum etcd serve` all run theirs so."""
 
+import math
+import os
 import signal
 import subprocess
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple, Self
 
 from ...host.processes import SERVING_STATES, ChildState
 from ...platforms import child_options
+from .handle import Selector
 from .logs import last_reason
 
 REFUSED_CODE = 2
 """The exit code of a node that needs an operator's help, for example because its port is in use."""
+
+WAIT_INTERVAL_S = 0.005
 
 STOPPED_CODES = {0, -signal.SIGTERM}
 """The exit codes that count as a clean stop rather than a crash.
@@ -45,19 +50,38 @@ class RestartPolicy(NamedTuple):
     healthy_s: float = 10  # uptime after which the delay is reset
 
 
+NEVER_RESTART = RestartPolicy(stop_s=10, delay_s_min=math.inf)
+
+
 class Child:
-    """One node's process, as managed by the supervisor.
+    """One node's process, which is restarted with exponential backoff when it crashes.
 
     Its methods return a message for the supervisor's log, or "" if there is nothing to log.
+
+    Args:
+        name: The node's name.
+        command: The command line that runs it.
+        log: The file for its output, or None for this process's own output.
+        policy: When to kill and restart it.
+        **options: Further arguments of `Popen`.
     """
 
-    def __init__(self, name: str, command: Sequence[str], log: Path, policy: RestartPolicy) -> None:
+    def __init__(
+        self,
+        name: str,
+        command: Sequence[str],
+        log: Path | None,
+        policy: RestartPolicy,
+        **options: Any,  # noqa: ANN401
+    ) -> None:
         self.name = name
         self._state = ChildState.STOPPED
         self.since_ms = 0  # the Unix time of the last change of state
         self.reason = ""  # why the process last exited unexpectedly
         self.error = ""  # what it logged last, if it exited with an error code
         self.starts = 0
+        self.exit_code = 0  # of the last process
+        self._options = options
         self._command = command
         self._log = log
         self._policy = policy
@@ -67,6 +91,22 @@ class Child:
         self._due_at = 0.0  # when to send SIGKILL (STOPPING) or to restart (WAITING)
         self._start_again = False
         self._is_partitioned = False
+
+    @classmethod
+    def node(
+        cls,
+        selector: Selector,
+        name: str,
+        log: Path | None,
+        policy: RestartPolicy,
+        **options: Any,  # noqa: ANN401
+    ) -> Self:
+        """Prepare to run a node of the selected cluster.
+
+        The kernel kills it when the thread that started it exits.
+        """
+        command = selector.command("node", "run", name, "--supervisor", str(os.getpid()))
+        return cls(name, command, log, policy, **options)
 
     @property
     def state(self) -> ChildState:
@@ -81,6 +121,25 @@ class Child:
     def pid(self) -> int | None:
         """The process ID, or None if there is no process."""
         return self._process.pid if self._process else None
+
+    def is_alive(self) -> bool:
+        """Return whether there is a process, after reaping one that has exited."""
+        self.turn(time.monotonic())
+        return self._process is not None
+
+    def wait(self) -> int:
+        """Wait for a process that was stopped or killed, and return its exit code."""
+        while self.is_alive():
+            time.sleep(WAIT_INTERVAL_S)
+        return self.exit_code
+
+    def wait_until_paused(self) -> bool:
+        """Wait until `pause` has taken effect, once. Return False if the process has exited."""
+        if self._process and self._process.returncode is None:
+            _, status = os.waitpid(self._process.pid, os.WUNTRACED)
+            if not os.WIFSTOPPED(status):
+                self._process.returncode = os.waitstatus_to_exitcode(status)
+        return self.is_alive()
 
     def start(self, now: float) -> str:
         """Start the node's process, and reset its restart backoff."""
@@ -164,7 +223,7 @@ class Child:
         """
         if self._process and (code := self._process.poll()) is not None:
             self._close_input()
-            self._process = None
+            self._process, self.exit_code = None, code
             return self._on_exit(code, now)
         if self.state is ChildState.STOPPING and now >= self._due_at:
             self._due_at = float("inf")
@@ -183,11 +242,12 @@ class Child:
             return f"{self.name} stopped" if is_expected else f"{self.name} {_describe_exit(code)}"
         if self.state is ChildState.KILLED:
             return self.start(now) if self._start_again else f"{self.name} was killed"
+        logged = last_reason(self._log) if self._log and code > 0 else ""
         if code == REFUSED_CODE:
             self.state = ChildState.REFUSED
-            self.reason = last_reason(self._log) or "no reason was logged"
+            self.reason = logged or "no reason was logged"
             return f"{self.name} refused to start: {self.reason}"
-        self.error = last_reason(self._log) if code > 0 else ""
+        self.error = logged
         if now - self._started_at >= self._policy.healthy_s:
             self._delay_s = self._policy.delay_s_min
         return self._schedule_restart(_describe_exit(code), now)
@@ -196,13 +256,14 @@ class Child:
         self.starts += 1
         self._started_at = now
         try:
-            with self._log.open("ab") as log:
+            with self._log.open("ab") if self._log else nullcontext() as log:
                 self._process = subprocess.Popen(  # noqa: S603 - our own command
                     self._command,
                     stdin=subprocess.PIPE,  # cluster/local/parent.py reads it
                     stdout=log,
                     stderr=log,
                     **child_options(),
+                    **self._options,
                 )
         except OSError as error:
             return self._schedule_restart(f"could not be started: {error}", now)

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,6 +11,7 @@ from typing import NamedTuple, Self
 
 from ...config import (
     EMBEDDED_CONFIG,
+    PREFIX,
     Config,
     ConfigError,
     NodeAddress,
@@ -30,6 +32,9 @@ from .data_directory import (
     has_supervisor,
     read_record,
 )
+
+LAUNCHER = Path(__file__).parents[2] / "launcher.py"
+"""The script that supervisors, nodes and gateways are started with."""
 
 SUPERVISOR_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.05
@@ -55,6 +60,17 @@ class Selector(NamedTuple):
     base_port: int | None = None
     log_format: str | None = None
     etcd_port: int | None = None
+
+    @property
+    def arguments(self) -> list[str]:
+        """The command-line options that select the same cluster."""
+        names = "--config", "--data", "--nodes", "--base-port", "--log-format", "--etcd"
+        options = (option for option in zip(names, self, strict=True) if option[1] is not None)
+        return [str(word) for option in options for word in option]
+
+    def command(self, *words: str) -> list[str]:
+        """Return the command line that runs the `kvorum` subcommand `words` on this cluster."""
+        return [str(interpreter()), str(LAUNCHER), *words, *self.arguments]
 
     def load(self, recorded: Mapping[str, str] | None = None) -> Config:
         """Load the config file, overridden by environment variables and command-line options.
@@ -265,6 +281,18 @@ class ClusterHandle(NamedTuple):
                 f"{self.data} has data of {', '.join(sorted(unknown))} but not of any configured"
                 " node: add those nodes to the config file, or use another data directory"
             )
+
+
+def interpreter() -> Path:
+    """Return the Python that runs this process."""
+    python = Path(sys.executable)
+    is_python = python.name.lower().startswith("python")  # uWSGI reports its own executable
+    return python if is_python else Path(sys.exec_prefix, "bin", "python3")
+
+
+def environment_without_settings() -> dict[str, str]:
+    """Return the environment for a process on which KVORUM_* variables must have no effect."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
 
 
 def _is_embedded(data: Path) -> bool:

@@ -28,8 +28,8 @@ from kvorum.cluster.local.data_directory import (
     is_attached,
     read_record,
 )
+from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.cluster.local.logs import last_reason
-from kvorum.cluster.testing import LAUNCHER
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 

@@ -11,7 +11,8 @@ from uuid import uuid4
 import pytest
 
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.testing import LAUNCHER, Cluster
+from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.testing import Cluster
 from kvorum.host.systemd import Notifier
 from kvorum.net.keys import make_key
 from tests.cluster.harness.cluster import DEADLINE_S

@@ -124,7 +124,12 @@ class Destination(NamedTuple):
     gateway: str
 
     def kvorum(self, *arguments: object) -> int:
-        place = "--base-port", self.cluster._base_port, "--data", self.cluster.directory
+        place = (
+            "--base-port",
+            self.cluster._config.nodes[0].client_port - 1,
+            "--data",
+            self.cluster.directory,
+        )
         return main(list(map(str, (*arguments, "--nodes", 1, *place))))
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.cli.kvorum import selection
+from kvorum.cluster.local import handle
 from kvorum.cluster.local.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
 
@@ -14,7 +14,7 @@ from tests.cli.kvorum.sandbox import FAKE, Sandbox
 @pytest.fixture
 def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
     """A directory and ports for a cluster of fake nodes. A leaked process fails the test."""
-    monkeypatch.setattr(selection, "LAUNCHER", FAKE)
+    monkeypatch.setattr(handle, "LAUNCHER", FAKE)
     monkeypatch.chdir(tmp_path)
     created = Sandbox(tmp_path / "data")
     # Commands use the default nodes until `kvorum up` has recorded its options.

@@ -7,10 +7,10 @@ from pathlib import Path
 sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/editable", "")]
 
 from kvorum.cli.kvorum import main as launcher  # noqa: E402 - needs the path above
-from kvorum.cli.kvorum import selection  # noqa: E402
+from kvorum.cluster.local import handle  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
-selection.LAUNCHER = Path(__file__)  # type: ignore[attr-defined]
+handle.LAUNCHER = Path(__file__)
 sys.modules["kvorum.actors.node"] = fake_node
 
 if __name__ == "__main__":

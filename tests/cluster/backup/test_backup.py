@@ -14,7 +14,7 @@ from kvorum import Clerk, Compacted, op
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter, Entry
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.testing import LAUNCHER
+from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.harness.cluster import Cluster, until

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum.cluster.testing import LAUNCHER
+from kvorum.cluster.local.handle import LAUNCHER
 from tests import ROOT
 
 HOSTS = [f"10.0.0.{number}" for number in range(1, 5)]

@@ -12,7 +12,7 @@ from typing import Self
 
 import pytest
 
-from kvorum.cluster.testing import LAUNCHER
+from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.gateways.web.security import page_token
 from kvorum.net.keys import read_key
 

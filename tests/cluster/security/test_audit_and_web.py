@@ -18,7 +18,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.client.auth import add_user
 from kvorum.client.link import perform
-from kvorum.cluster.launch.detach import LAUNCHER
+from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret
