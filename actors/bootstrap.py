@@ -11,12 +11,10 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from ..config import member_address
 from ..messages.hello import MemberStage, MemberState
 from ..net.curve import ConnectionProbe
-from ..net.sockets import Socket
 from ..raftstore.bootstrap import Bootstrap
 from .connections.peers import PeerTransport
 from .connections.probe import ClusterProbe
-from .loop import Actor, Handler
-from .ports import StandbyPort
+from .ports import StandbyActor
 from .process import NodeProcess
 
 AWAITING_BOOTSTRAP = (
@@ -29,7 +27,7 @@ NOT_A_MEMBER = "is not a member of the running cluster"
 """Parts of the reasons that a waiting node reports if it has found an existing cluster."""
 
 
-class BootstrapActor(Actor):
+class BootstrapActor(StandbyActor):
     """Runs on a new node until the node has decided to form a new cluster or to join one.
 
     This actor exchanges handshakes with the other nodes, and redirects clients in the meantime.
@@ -47,15 +45,12 @@ class BootstrapActor(Actor):
         `save` is called with the node's decision to form or join a cluster, and must write it to
         disk before it returns.
         """
-        super().__init__()
+        super().__init__(process, transport, bootstrap.state.stage)
         context, config, address = process.context, process.config, process.address
         self._address = address
-        self._process = process
         self._bootstrap = bootstrap
-        self._transport = transport
         self._save = save
         self._log = process.log
-        self._port = StandbyPort(process, self.timers, bootstrap.state.stage)
         self._names = {node.node_id: node.name for node in config.nodes}
         others = {node.name: node.client for node in config.nodes if node is not address}
         encryption = process.encryption
@@ -65,18 +60,9 @@ class BootstrapActor(Actor):
         }
         self._connection_probe = ConnectionProbe(context, encryption)
 
-    def sockets(self) -> dict[Socket, Handler]:
-        """Return the sockets of the peer port and the client port, with their message handlers."""
-        return {
-            self._transport.listener.router: self._on_peer,
-            self._port.listener.router: self._port.on_client,
-        }
-
     def tick(self) -> None:
         """Ask the other nodes again whether a cluster exists, and log why this node is waiting."""
-        self.has_new_sockets |= self._transport.set_key(self._process.key)
-        self.has_new_sockets |= self._transport.listener.enforce_limits()
-        self.has_new_sockets |= self._port.tick()
+        super().tick()
         if self._encrypted:  # on an encrypted port, a wrong key gets no response at all
             self._connection_probe.poll(tuple(self._encrypted), time.monotonic())
         statuses = self._probe.statuses()
@@ -107,13 +93,9 @@ class BootstrapActor(Actor):
 
     def close(self) -> None:
         """Close the client port, the peer port and all connections."""
-        self._transport.close()
-        self._port.close()
+        super().close()
         self._probe.close()
         self._connection_probe.close()
-
-    def _on_peer(self, frames: list[bytes]) -> None:
-        self._transport.receive(frames)
 
 
 class MemberSearch:

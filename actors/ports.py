@@ -32,11 +32,11 @@ from ..messages.hello import MemberState
 from ..net.curve import port_keys
 from ..net.keys import CurveKeys
 from ..net.local import served_socket
-from ..net.sockets import CLIENT_DOMAIN
+from ..net.sockets import CLIENT_DOMAIN, Socket
 from ..raftstore.bootstrap import Bootstrap
 from .connections.listener import Listener
 from .connections.peers import PeerTransport
-from .loop import send
+from .loop import Actor, Handler, send
 from .process import NodeProcess
 
 REASON_TICKS = 10
@@ -159,6 +159,39 @@ class StandbyPort:
             key_generation=self._key.generation,
             key_fingerprint=self._key.fingerprint,
         )
+
+
+class StandbyActor(Actor):
+    """An actor that talks to the other nodes while its own cannot serve clients yet."""
+
+    def __init__(
+        self, process: NodeProcess, transport: PeerTransport, role: str, reason: str = ""
+    ) -> None:
+        super().__init__()
+        self._process = process
+        self._transport = transport
+        self._port = StandbyPort(process, self.timers, role, reason)
+
+    def sockets(self) -> dict[Socket, Handler]:
+        """Return the sockets of the peer port and the client port, with their message handlers."""
+        return {
+            self._transport.listener.router: self._on_peer,
+            self._port.listener.router: self._port.on_client,
+        }
+
+    def tick(self) -> None:
+        """Follow a key rotation, and enforce the limits of both ports."""
+        self.has_new_sockets |= self._transport.set_key(self._process.key)
+        self.has_new_sockets |= self._transport.listener.enforce_limits()
+        self.has_new_sockets |= self._port.tick()
+
+    def close(self) -> None:
+        """Close the client port, the peer port and all connections."""
+        self._transport.close()
+        self._port.close()
+
+    def _on_peer(self, frames: list[bytes]) -> None:
+        self._transport.receive(frames)
 
 
 def new_bootstrap(process: NodeProcess, member_state: MemberState) -> Bootstrap:

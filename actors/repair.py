@@ -28,7 +28,7 @@ from ..storage.snapshot import SnapshotWriter
 from .bootstrap import MemberSearch
 from .connections.probe import ClusterProbe
 from .loop import Actor, Handler
-from .ports import StandbyPort, new_bootstrap, open_peer_port
+from .ports import StandbyActor, StandbyPort, new_bootstrap, open_peer_port
 from .process import FINISHED, NodeProcess
 
 LAST_RESORT = "start the other nodes; if their data is lost, see `kvorum recover`"
@@ -99,34 +99,23 @@ def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
     )
 
 
-class StateRepairActor(Actor):
+class StateRepairActor(StandbyActor):
     """Downloads a peer's snapshot to replace this node's corrupt key-value data.
 
     The node does not take part in Raft in the meantime.
     """
 
     def __init__(self, process: NodeProcess, member: MemberFile, download: StateDownload) -> None:
-        super().__init__()
-        self._process = process
         self._download = download
         self._damage = f"the state of {process.address.name} is damaged"
         keys = read_member_keys(process.path, member.state.incarnation, process.key)
-        self._transport = open_peer_port(process, keys, new_bootstrap(process, member.state))
-        self._port = StandbyPort(process, self.timers, DAMAGED_ROLE, self._damage)
+        transport = open_peer_port(process, keys, new_bootstrap(process, member.state))
+        super().__init__(process, transport, DAMAGED_ROLE, self._damage)
         self._search = MemberSearch(process)
-
-    def sockets(self) -> dict[Socket, Handler]:
-        """Return the sockets of the peer port and the client port, with their message handlers."""
-        return {
-            self._transport.listener.router: self._on_peer,
-            self._port.listener.router: self._port.on_client,
-        }
 
     def tick(self) -> None:
         """Keep requesting a snapshot from the other nodes, and report the repair's status."""
-        self.has_new_sockets |= self._transport.set_key(self._process.key)
-        self.has_new_sockets |= self._transport.listener.enforce_limits()
-        self.has_new_sockets |= self._port.tick()
+        super().tick()
         self._transport.add_seeds(self._search.poll())
         self._transport.set_endpoints({})
         self._download.tick(self._send)
@@ -134,8 +123,7 @@ class StateRepairActor(Actor):
 
     def close(self) -> None:
         """Close the client port, the peer port and all connections."""
-        self._transport.close()
-        self._port.close()
+        super().close()
         self._search.close()
 
     def _progress(self) -> str:
