@@ -20,6 +20,23 @@ STANDARD_STREAM = Path("-")
 FILE = click.Path(path_type=Path, allow_dash=True, readable=False)
 """The click type of a file argument. Click does not check that the file exists or is readable."""
 
+config_option = click.option(
+    "--config",
+    type=FILE,
+    metavar="FILE",
+    envvar="KVORUM_CONFIG",
+    show_envvar=True,
+    help="The config file. Default: ./config.yaml if it is Kvorum's.",
+)
+data_option = click.option(
+    "--data",
+    type=click.Path(path_type=Path, readable=False),
+    metavar="DIR",
+    envvar="KVORUM_DATA",
+    show_envvar=True,
+    help="The directory for data and logs. Default: from the config, or ./data.",
+)
+
 
 class _Directory(click.Path):
     def convert(

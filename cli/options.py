@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import click
+from click.core import ParameterSource
 
 from ..client import Target
 from ..client.target import check_target, parse_endpoints, resolve_target
@@ -135,6 +136,14 @@ def _with_connection(
     )
     @wraps(command)
     def wrapper(**kwargs: Any) -> None:  # noqa: ANN401 - the command's own parameters
+        # Any option that selects a cluster takes priority over KVORUM_ENDPOINTS.
+        source = click.get_current_context().get_parameter_source
+        selectors = map(source, ("config", "data", "nodes", "base_port"))
+        if (
+            ParameterSource.COMMANDLINE in selectors
+            and source("endpoints") is ParameterSource.ENVIRONMENT
+        ):
+            kwargs["endpoints"] = None
         values = [kwargs.pop(name) for name in ConnectionOptions._fields]
         command(connection=ConnectionOptions(*values), **kwargs)
 

@@ -25,7 +25,7 @@ from ...client.target import TIMEOUT_S
 from ...config import LAUNCHER_RECORD, ConfigError, find_config, load, seconds
 from ...kv.clerk.op.admin import list_regions
 from ..commands import CommandError
-from ..files import FILE
+from ..files import config_option, data_option
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, wants_json
 from .output import Result
@@ -125,22 +125,8 @@ def pass_session(command: Callable[..., None]) -> Callable[..., None]:
     """Add the shared options to a command, which receives a `CliSession` as its first argument."""
 
     @click.option("--space", type=BYTES, metavar="NAME", help="Use this space, not the default.")
-    @click.option(
-        "--config",
-        type=FILE,
-        metavar="FILE",
-        envvar="KVORUM_CONFIG",
-        show_envvar=True,
-        help="The cluster's config file. Default: ./config.yaml if it is Kvorum's.",
-    )
-    @click.option(
-        "--data",
-        type=click.Path(path_type=Path, readable=False),
-        metavar="DIR",
-        envvar="KVORUM_DATA",
-        show_envvar=True,
-        help="The data directory of a local cluster.",
-    )
+    @config_option
+    @data_option
     @connection_options
     @click.option(
         "--timeout",
@@ -210,8 +196,6 @@ def _open_session(
         return
     if "endpoints" in explicit and not options.endpoints:
         raise ConfigError("--endpoints is empty: pass at least one host:port")
-    if "endpoints" not in explicit and explicit & {"config", "data"}:
-        options = options._replace(endpoints=None)  # options take priority over KVORUM_ENDPOINTS
     target = options.target(lambda: _local_target(config, data))
     with Clerk(target, timeout=seconds("--timeout", timeout)) as clerk:
         yield CliSession(clerk, timeout)

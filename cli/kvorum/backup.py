@@ -39,7 +39,7 @@ from ..files import (
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wants_json, warn
 from ..progress import KeyCounter
-from .connection import client_target, effective
+from .connection import client_target
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
@@ -254,7 +254,7 @@ def _keep_running(
     selector: Selector, connection: ConnectionOptions
 ) -> AbstractContextManager[object]:
     """Attach to an embedded node, which would otherwise need its application to run."""
-    cluster = None if effective(connection).endpoints else ClusterHandle.select(selector)
+    cluster = None if connection.endpoints else ClusterHandle.select(selector)
     if not (cluster and cluster.embedded_node):
         return nullcontext()
     with startup_lock(cluster.data):

@@ -2,9 +2,6 @@
 
 from functools import partial
 
-import click
-from click.core import ParameterSource
-
 from ...client import Target
 from ...client.monitor import ClusterMonitor, identify, monitor_of
 from ...client.target import operator_target
@@ -13,21 +10,6 @@ from ...cluster.status.members import LocalMonitor, check_identity
 from ...cluster.status.regions import RegionReader
 from ..options import ConnectionOptions
 from .selection import select_existing
-
-
-def effective(connection: ConnectionOptions) -> ConnectionOptions:
-    """Return the connection options, dropping KVORUM_ENDPOINTS if --config or --data was given.
-
-    Any command-line option that selects a cluster takes priority over the environment.
-    """
-    source = click.get_current_context().get_parameter_source
-    is_selected = any(
-        source(name) is ParameterSource.COMMANDLINE
-        for name in ("config", "data", "nodes", "base_port")
-    )
-    if is_selected and source("endpoints") is ParameterSource.ENVIRONMENT:
-        return connection._replace(endpoints=None)
-    return connection
 
 
 def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
@@ -42,7 +24,7 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
         check_identity(cluster)
         return operator_target(cluster.config)
 
-    return effective(connection).target(local_target)
+    return connection.target(local_target)
 
 
 def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionReader:
@@ -57,7 +39,7 @@ def cluster_monitor(
 
     Raises `OperationError` if the user gave endpoints, and none of them responds.
     """
-    if not effective(connection).endpoints:
+    if not connection.endpoints:
         return LocalMonitor(ClusterHandle.select(selector), with_counters=with_counters)
     target = client_target(selector, connection._replace(user=None))
     nodes = identify(target.endpoints, target.encryption)

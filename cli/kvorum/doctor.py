@@ -14,7 +14,7 @@ from ..durations import parse_duration
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, report, wants_json
 from ..progress import spinner
-from .connection import client_target, effective
+from .connection import client_target
 from .selection import cluster_options
 
 COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
@@ -52,7 +52,7 @@ def doctor(
     before the first start, needs no login, and changes nothing. With --endpoints, it uses only what
     the nodes report.
     """
-    target = client_target(selector, connection) if effective(connection).endpoints else None
+    target = client_target(selector, connection) if connection.endpoints else None
     with spinner("Checking"):
         if target:
             survey = survey_remote(target)

@@ -19,7 +19,6 @@ from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report
-from .connection import effective
 from .migrate import export, import_
 from .selection import ETCD_PORT, cluster_options, require_etcd_extra, startup_options
 
@@ -87,7 +86,7 @@ def gateway(
 
     config = ClusterHandle.select(selector, use_record=False).config
     log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
-    tls, connection = load_tls(log, **tls_options), effective(connection)
+    tls = load_tls(log, **tls_options)
     try:
         # Even with --endpoints, a readable cluster.key makes the gateway the operator.
         operator = operator_target(config)

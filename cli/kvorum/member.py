@@ -16,7 +16,7 @@ from ..options import ConnectionOptions, connection_options, login_options
 from ..output import format_table, report
 from ..progress import status_bar
 from .actions import CatchUpDisplay
-from .connection import cluster_monitor, effective
+from .connection import cluster_monitor
 from .selection import cluster_options, node_argument, report_node, select_existing
 
 force_option = click.option(
@@ -167,7 +167,6 @@ def _change(
     *,
     force: bool,
 ) -> None:
-    connection = effective(connection)
     if connection.endpoints:
         # Falling back to the local cluster would change a different one than `member list` shows.
         raise ConfigError(

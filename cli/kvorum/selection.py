@@ -4,7 +4,6 @@ import os
 from collections.abc import Callable
 from functools import wraps
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Any
 
 import click
@@ -12,7 +11,7 @@ import click
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
-from ..files import FILE, STANDARD_STREAM
+from ..files import STANDARD_STREAM, config_option, data_option
 from ..output import report, wants_json, warn
 
 ETCD_PORT = 2379
@@ -21,22 +20,8 @@ ETCD_PORT = 2379
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the options that select a cluster. The command receives them as `selector`."""
 
-    @click.option(
-        "--config",
-        type=FILE,
-        metavar="FILE",
-        envvar="KVORUM_CONFIG",
-        show_envvar=True,
-        help="The config file. Default: ./config.yaml if it is Kvorum's.",
-    )
-    @click.option(
-        "--data",
-        type=click.Path(path_type=Path, readable=False),
-        metavar="DIR",
-        envvar="KVORUM_DATA",
-        show_envvar=True,
-        help="The directory for data and logs. Default: from the config, or ./data.",
-    )
+    @config_option
+    @data_option
     @click.option(
         "--nodes", type=int, metavar="N", help="Use N local nodes instead of the configured ones."
     )
