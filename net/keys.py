@@ -285,9 +285,9 @@ def import_key(text: str) -> ClusterKey:
 
 
 def write_private_file(
-    path: Path, text: str, publish: Callable[[str, Path], None] = os.replace
+    path: Path, text: str, publish: Callable[[str, Path], None] = os.replace, mode: int = 0o600
 ) -> None:
-    """Write a file with mode 600, atomically and durably.
+    """Write a file atomically and durably. By default, only its owner can read it.
 
     `publish` gives a temporary file its final name. Pass `os.link` to fail if the file exists.
     """
@@ -296,6 +296,7 @@ def write_private_file(
         with os.fdopen(descriptor, "w") as file:
             file.write(text)
             file.flush()
+            os.fchmod(descriptor, mode)
             sync(descriptor)
         publish(temporary, path)
     finally:

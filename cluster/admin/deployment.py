@@ -39,8 +39,9 @@ from ...net.keys import (
     format_public_keys,
     make_key,
     read_key,
+    write_private_file,
 )
-from ...platforms import make_directory, sync, sync_directory
+from ...platforms import make_directory
 
 TEMPLATES = Path(__file__).parents[2] / "deploy"
 
@@ -325,25 +326,15 @@ def _write_monitoring(target: Path, config: Config) -> None:
         _write(target / file, (TEMPLATES / file).read_text())
 
 
-def _write_secret(path: Path, text: str) -> bool:
-    """Write a file with mode 600 and return True, unless the file exists."""
-    if is_new := not path.exists():
+def _write_secret(path: Path, text: str) -> None:
+    """Write a file with mode 600, unless it exists."""
+    if not path.exists():
         _write(path, text, 0o600)
-    return is_new
 
 
 def _write(path: Path, text: str, mode: int = 0o644) -> None:
     make_directory(path.parent, 0o777)
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
     try:
-        with os.fdopen(descriptor, "w") as file:
-            file.write(text)
-            file.flush()
-            os.fchmod(descriptor, mode)
-            sync(descriptor)
-        Path(temporary).replace(path)
+        write_private_file(path, text, mode=mode)
     except OSError as error:
         raise ConfigError(f"cannot write {path}: {error.strerror}") from None
-    finally:
-        Path(temporary).unlink(missing_ok=True)
-    sync_directory(path.parent)

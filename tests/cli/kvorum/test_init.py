@@ -12,6 +12,7 @@ import pytest
 from kvorum.cli.kvorum.main import main
 from kvorum.config import load
 from kvorum.gateways.etcd.transport.tls import tls_context
+from kvorum.net.keys import write_private_file
 
 OUTPUT = Path("kvorum-deploy")
 
@@ -68,15 +69,13 @@ def test_a_directory_with_other_files_is_rejected(capsys):
 
 @pytest.mark.parametrize("file", ["admin.key", "install.sh"])
 def test_a_full_disk_is_reported_and_the_same_command_works_later(file, monkeypatch, capsys):
-    replace = Path.replace
-
-    def fail(source: Path, target: Path) -> Path:
-        if target.name == file:
+    def fail(path: Path, text: str, mode: int) -> None:
+        if path.name == file:
             raise OSError(errno.ENOSPC, "No space left on device")
-        return replace(source, target)
+        write_private_file(path, text, mode=mode)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Path, "replace", fail)
+        patch.setattr("kvorum.cluster.admin.deployment.write_private_file", fail)
         assert main(["init", "--hosts", "a,b,c"]) == 2
     assert f"{file}: No space left on device" in capsys.readouterr().err
     assert main(["init", "--hosts", "a,b,c"]) == 0
