@@ -285,7 +285,8 @@ class AsyncAdmin(AsyncLinked):
         Raises:
             NotApplied: The region has a quorum, `node` has no data for it, or a region that would
                 be discarded (with `empty`, this one) still has a running replica with data. Also
-                raised if another replica's node is down, but has not been removed.
+                raised if an ancestor holds the only copy of its keys, or if `node` or another
+                replica's node is down, but has not been removed.
         """
         return await perform(self, region_admin.recover(region, node, empty=empty, timeout=timeout))
 

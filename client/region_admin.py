@@ -17,7 +17,8 @@ from ..messages.errors import ErrorCode
 from ..messages.regions import Boundary, RegionRecord, ShardedSpace
 from .errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
-from .regions import RegionInfo, descendants, describe_region, pending_successor, recovery_refusal
+from .recovery import pending_successor, recovery_obstacle, survivors
+from .regions import RegionInfo, describe_region
 from .status import draining_nodes
 from .steps import POLL_S, Sleep, Steps, call
 
@@ -126,25 +127,19 @@ def transfer(region: int, node: Node, *, timeout: float) -> Steps[None]:
 def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> Steps[int]:
     deadline = time.monotonic() + timeout
     command = RecoverRegion(region, (yield from node_id(node)), int(empty))
-    reports = (yield from peer_reports({command.node})).values()
-    if not (empty or any(each.region == region and each.applied_index for each in reports)):
-        raise NotApplied(
-            f"node {node} has no running replica of region {region}, or its replica has no data"
-            " yet: choose another node from `kvorum region list`"
-        )
     regions = yield from list_all(include_sealed=True)
-    # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
-    successor = 0 if empty else pending_successor(regions, region, command.node)
-    if not successor:
-        if refusal := recovery_refusal(regions, region, is_empty=empty):
-            raise NotApplied(f"region {region} {refusal}; see `kvorum region list`")
-        discarded = [each for each in regions if each.id == region]
-        if silent := (yield from _silent_members(discarded + descendants(regions, region))):
-            raise NotApplied(
-                f"node {silent[0]} may still have writes to the keys of region {region}: start"
-                " it, or remove it from the cluster if it is permanently lost"
-            )
-        successor = yield from _change_region(Request(command), deadline)
+    info, successor = next((each for each in regions if each.id == region), None), 0
+    if info and not empty and command.node in survivors(info):
+        # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
+        successor = pending_successor(regions, region, command.node)
+    if info and not successor:  # the cluster itself rejects a region that does not exist
+        members = yield from list_members()
+        responses = yield from read_statuses([each.client for each in members if each.client])
+        statuses = list(filter(None, responses.values()))
+        nodes = {status.node for status in statuses}, draining_nodes(statuses)
+        if obstacle := recovery_obstacle(regions, info, command.node, *nodes, is_empty=empty):
+            raise NotApplied(f"{obstacle}; see `kvorum region list`")
+    successor = successor or (yield from _change_region(Request(command), deadline))
     while (info := (yield from _region(successor))) and not (info.is_serving and info.leader):
         yield from _pause(deadline, "the recovery")
     return successor
@@ -165,15 +160,6 @@ def _catalog(
         records += page.regions
         has_more = page.has_more
     return spaces, records
-
-
-def _silent_members(regions: list[RegionInfo]) -> Steps[list[int]]:
-    """Return the IDs of the regions' nodes that neither respond nor have been removed."""
-    nodes = {peer.node for each in regions for peer in each.peers if peer.state == "down"}
-    members = yield from list_members()
-    statuses = yield from read_statuses([each.client for each in members if each.client])
-    silent = {each.node for each in members if not statuses.get(each.client)}
-    return sorted((nodes & silent) - draining_nodes(filter(None, statuses.values())))
 
 
 def _change_region(request: Request[T], deadline: float) -> Steps[T]:

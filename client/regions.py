@@ -4,7 +4,7 @@ It combines the cluster's list of regions (the catalog) with each node's report 
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from ..messages.regions import (
@@ -122,46 +122,6 @@ def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool
     voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
     running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
     return 2 * len(running) > len(voters)
-
-
-def survivors(region: RegionInfo) -> list[int]:
-    """Return the IDs of the nodes that have a running, non-empty replica of the region."""
-    oldest = {peer.node: peer for peer in reversed(region.peers)}  # recovery uses the oldest peer
-    return sorted(node for node, peer in oldest.items() if is_running(peer) and peer.applied_index)
-
-
-def descendants(regions: Sequence[RegionInfo], region: int) -> list[RegionInfo]:
-    """Return the regions that replace `region` after splits, merges and recoveries."""
-    by_id = {each.id: each for each in regions}
-    family = [by_id[region]] if region in by_id else []
-    for member in family:
-        family += [each for each in map(by_id.get, member.children) if each and each not in family]
-    return family[1:]
-
-
-def survives_in_descendants(regions: Sequence[RegionInfo], region: int) -> bool:
-    """Return whether any region that replaces `region` has a running replica with data."""
-    return any(peer.applied_index for each in descendants(regions, region) for peer in each.peers)
-
-
-def pending_successor(regions: Sequence[RegionInfo], region: int, node: int) -> int:
-    """Return the ID of the region that a recovery of `region` is building on `node`, or 0."""
-    successors = descendants(regions, region)
-    is_building = [each.peers for each in successors] == [(PeerInfo(node, "down"),)]
-    is_merged = any(each.is_merged for each in regions if each.id == region)
-    return successors[0].id if is_building and not is_merged else 0
-
-
-def recovery_refusal(regions: Sequence[RegionInfo], region: int, *, is_empty: bool) -> str:
-    """Return why recovering a region would needlessly discard data, or "" if it would not."""
-    info = next((each for each in regions if each.id == region), None)
-    if survives_in_descendants(regions, region):
-        return "has been replaced by regions that are running and hold its keys"
-    if info and info.is_serving and (info.leader or has_quorum(info)):
-        return "does not need recovery, because a majority of its peers is running"
-    if info and is_empty and (nodes := survivors(info)):
-        return f"still has its keys on node {nodes[0]}, so recover it there without `empty`"
-    return ""
 
 
 def describe_region(

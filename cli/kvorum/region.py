@@ -11,17 +11,11 @@ import click
 
 from ...client import Clerk
 from ...client.monitor import ClusterMonitor
+from ...client.recovery import needs_recovery, surviving_ancestor, survivors
 from ...client.region_admin import REGION_TIMEOUT_S
-from ...client.regions import PeerInfo, RegionInfo, survivors
+from ...client.regions import PeerInfo, RegionInfo
 from ...cluster.local.handle import OperationError, Selector
-from ...cluster.recovery.region import (
-    describe_fencing,
-    describe_loss,
-    log_ends,
-    needs_recovery,
-    recovery_obstacle,
-    surviving_ancestor,
-)
+from ...cluster.recovery.region import describe_fencing, describe_loss, log_ends
 from ...cluster.status.members import GRACE_S
 from ...cluster.status.regions import (
     READ_INTERVAL_S,
@@ -273,15 +267,17 @@ def recover(
     while True:  # a node that has just started may not run its peers yet
         regions = cluster.read_to_change()
         node = _node_id(regions, name)
-        ancestors = filter(None, (surviving_ancestor(regions, each) for each in regions.serving))
+        ancestors = filter(
+            None, (surviving_ancestor(regions.regions, each) for each in regions.serving)
+        )
         ancestor = next((each for each in ancestors if each.id == region_id), None)
-        has_lost_children = ancestor is not None and needs_recovery(regions, ancestor)
+        has_lost_children = ancestor is not None and needs_recovery(regions.regions, ancestor)
         if not has_lost_children and (successor := _successor(regions, region_id)):
             _wait_for_leader(cluster, successor, timeout)
             report(f"region {region_id} was recovered as region {successor}", region=successor)
             return
         info = ancestor or _serving_region(regions, region_id, "use `kvorum recover`")
-        if obstacle := recovery_obstacle(regions, info, node, is_empty=empty):
+        if obstacle := regions.recovery_obstacle(info, node, is_empty=empty):
             raise ConfigError(obstacle)
         if not yes or time.monotonic() >= deadline:
             break

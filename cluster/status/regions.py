@@ -9,6 +9,7 @@ from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target
 from ...client.link import perform
 from ...client.monitor import ClusterStatus
 from ...client.nodes import read_peers
+from ...client.recovery import recovery_obstacle
 from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
 from ...config import ConfigError
 from ...kv.clerk.op.admin import list_regions
@@ -89,6 +90,11 @@ class RegionMap(NamedTuple):
     def is_lost(self, peer: PeerInfo) -> bool:
         """Return whether a region replica's data is known to be damaged or missing."""
         return peer.state == "damaged" or (peer.state == "down" and peer.node in self.reporting)
+
+    def recovery_obstacle(self, region: RegionInfo, node: int, *, is_empty: bool) -> str:
+        """Return why a region must not be recovered on `node`, or "" if it may be."""
+        nodes = self.reporting, self.members.draining
+        return recovery_obstacle(self.regions, region, node, *nodes, self.name, is_empty=is_empty)
 
 
 def _is_related(region: RegionInfo) -> bool:

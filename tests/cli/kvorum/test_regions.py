@@ -8,19 +8,17 @@ import pytest
 from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
+from kvorum.client.recovery import pending_successor, surviving_ancestor
 from kvorum.client.regions import (
     PeerInfo,
     PeerState,
     RegionInfo,
     describe_region,
-    pending_successor,
 )
 from kvorum.cluster.admin import safety
 from kvorum.cluster.recovery.region import (
     describe_fencing,
     describe_loss,
-    recovery_obstacle,
-    surviving_ancestor,
 )
 from kvorum.cluster.status.regions import RegionMap, RegionProgress, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
@@ -133,7 +131,7 @@ NONE = region("damaged", "down", "down", leader=0)
     ],
 )
 def test_recovery_is_the_last_resort(regions, node, is_empty, obstacle):
-    found = recovery_obstacle(regions, regions.regions[0], node, is_empty=is_empty)
+    found = regions.recovery_obstacle(regions.regions[0], node, is_empty=is_empty)
     assert obstacle in found and bool(found) is bool(obstacle)
 
 
@@ -156,14 +154,14 @@ def after_split(parent: RegionInfo, child_nodes, down=(), draining=()) -> Region
     ids=["lost peers dropped", "will build children", "children moved", "a child may return"],
 )
 def test_a_split_region_is_recovered_only_if_its_children_cannot_return(regions, obstacle):
-    message = recovery_obstacle(regions, regions.regions[0], 1, is_empty=False)
+    message = regions.recovery_obstacle(regions.regions[0], 1, is_empty=False)
     assert obstacle in message and bool(message) is bool(obstacle)
 
 
 def test_a_child_is_not_emptied_while_its_parent_may_return():
     regions = after_split(region("down", leader=0), (2,), down=(1,))
 
-    assert "node1 may still" in recovery_obstacle(regions, regions.regions[1], 3, is_empty=True)
+    assert "node1 may still" in regions.recovery_obstacle(regions.regions[1], 3, is_empty=True)
 
 
 def test_recovering_a_parent_warns_of_the_writes_to_its_children():
@@ -177,20 +175,20 @@ def test_a_recovery_that_is_still_copying_is_not_repeated():
     parent = regions.regions[0]._replace(children=(8,))
     regions = regions._replace(regions=(parent, regions.regions[1]))
 
-    assert "does not need" in recovery_obstacle(regions, parent, 1, is_empty=False)
+    assert "does not need" in regions.recovery_obstacle(parent, 1, is_empty=False)
     assert [pending_successor(regions.regions, 7, node) for node in (1, 2)] == [8, 0]
 
 
 def test_a_child_that_was_recreated_empty_is_not_discarded_to_recover_its_sibling():
     regions = after_split(LAST, (1, 2, 3))
     parent, first, second = regions.regions
-    assert surviving_ancestor(regions, second) == parent
+    assert surviving_ancestor(regions.regions, second) == parent
 
     first = first._replace(state="sealed", peers=(), children=(10,))
     recreated = region("voter")._replace(id=10)  # it has no parent, because it copies no keys
     regions = regions._replace(regions=(parent, first, second, recreated))
 
-    assert surviving_ancestor(regions, second) is None
+    assert surviving_ancestor(regions.regions, second) is None
 
 
 def test_recovery_names_the_nodes_that_may_still_be_running():
