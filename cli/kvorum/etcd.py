@@ -2,7 +2,6 @@
 
 import socket
 from pathlib import Path
-from ssl import SSLContext
 from typing import Any
 
 import click
@@ -30,7 +29,7 @@ NAMES: dict[str, Any] = {
 }
 
 
-@click.group(cls=Group, lazy_commands={"serve": f"{__package__}.etcd_serve"})
+@click.group(cls=Group, lazy_commands={"serve": f"{__package__}.serve"})
 def etcd() -> None:
     """Serve the etcd API, or migrate from and to etcd."""
 
@@ -83,6 +82,7 @@ def gateway(
     """
     prepare_gateway_process()
     from ...gateways.etcd.gateway import Listener, cluster_at, serve  # noqa: PLC0415 - the extra
+    from ...gateways.etcd.transport.tls import load_tls  # noqa: PLC0415
 
     config = ClusterHandle.select(selector, use_record=False).config
     log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
@@ -120,6 +120,7 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     """Serve the etcd API on a socket inherited from a node, until that node exits."""
     prepare_gateway_process()
     from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
+    from ...gateways.etcd.transport.tls import load_tls  # noqa: PLC0415
 
     handle = ClusterHandle.select(selector, use_record=False)
     if handle.embedded_node:
@@ -156,27 +157,3 @@ def prepare_gateway_process() -> None:
     raise_descriptor_limit()
     tune_garbage_collector()
     retain_heap()
-
-
-def load_tls(
-    log: EventLog,
-    cert: Path | None,
-    key: Path | None,
-    client_ca: Path | None,
-    client_crl: Path | None,
-    cipher_suites: tuple[str, ...],
-) -> SSLContext | None:
-    """Return the TLS context of a gateway, or None if it has no certificate."""
-    from ...gateways.etcd.transport.tls import tls_context  # noqa: PLC0415 - needs the extra
-
-    if client_crl and not client_ca:
-        raise ConfigError(f"the revocation list {client_crl} needs a CA for clients")
-    if cert is None:
-        if client_ca or cipher_suites:
-            raise ConfigError("a CA for clients and cipher suites need a server certificate")
-        return None
-    try:
-        return tls_context(cert, key, client_ca, client_crl, cipher_suites, log.report_growth)
-    except (OSError, ValueError) as error:
-        names = ", ".join(str(file) for file in (cert, key, client_ca, client_crl) if file)
-        raise ConfigError(f"cannot load the TLS settings ({names}): {error}") from None

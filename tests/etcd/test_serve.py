@@ -13,11 +13,11 @@ from urllib.request import urlopen
 import pytest
 
 from kvorum import Clerk
-from kvorum.cli.kvorum import etcd_serve
-from kvorum.cli.kvorum.etcd_flags import TLS, read_flags
+from kvorum.cli.kvorum import serve as serve_command
 from kvorum.cli.kvorum.main import main
 from kvorum.cluster.local.data_directory import has_running_node
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.serve.flags import TLS, read_flags
 from kvorum.gateways.etcd.services.errors import INVALID_TOKEN
 from tests.cluster.harness.cluster import until
 from tests.cluster.test_embedded import tcp_sockets
@@ -33,7 +33,7 @@ CONFIG = Path("data/kvorum/config.yaml")
 @pytest.fixture(autouse=True)
 def _own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(etcd_serve, "prepare_gateway_process", lambda: None)  # for `main`
+    monkeypatch.setattr(serve_command, "prepare_gateway_process", lambda: None)  # for `main`
 
 
 @contextmanager

@@ -35,7 +35,7 @@ MAY_IMPORT = {
     "client": NODE - {"raft", "raftstore", "storage"},
     "contrib": {"client"},
     "backup": PUBLIC | {"messages", "kv"},
-    "gateways": PUBLIC | {"messages", "kv"},
+    "gateways": PUBLIC | {"messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC,
     "torture": PUBLIC | {"backup", "cluster"},
     "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},

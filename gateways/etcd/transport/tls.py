@@ -9,6 +9,8 @@ from pathlib import Path
 
 from cryptography import x509
 
+from ....config import ConfigError
+from ....host.logging import EventLog
 from ...connections import DropReporter
 
 _EXCHANGES = {"RSA": "", "ECDHE_RSA": "ECDHE-RSA-", "ECDHE_ECDSA": "ECDHE-ECDSA-"}
@@ -33,6 +35,28 @@ SUITES_1_3 = {
     "TLS_CHACHA20_POLY1305_SHA256",
 }
 """As in etcd, these may be listed, but are always enabled."""
+
+
+def load_tls(
+    log: EventLog,
+    cert: Path | None,
+    key: Path | None,
+    client_ca: Path | None,
+    client_crl: Path | None,
+    cipher_suites: tuple[str, ...],
+) -> ssl.SSLContext | None:
+    """Return the TLS context of a gateway, or None if it has no certificate."""
+    if client_crl and not client_ca:
+        raise ConfigError(f"the revocation list {client_crl} needs a CA for clients")
+    if cert is None:
+        if client_ca or cipher_suites:
+            raise ConfigError("a CA for clients and cipher suites need a server certificate")
+        return None
+    try:
+        return tls_context(cert, key, client_ca, client_crl, cipher_suites, log.report_growth)
+    except (OSError, ValueError) as error:
+        names = ", ".join(str(file) for file in (cert, key, client_ca, client_crl) if file)
+        raise ConfigError(f"cannot load the TLS settings ({names}): {error}") from None
 
 
 def tls_context(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import yaml
 
-from ...config import ConfigError
+from ....config import ConfigError
 
 Flags = dict[str, str]
 """Maps the name of each flag, without dashes, to its value."""

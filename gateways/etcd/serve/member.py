@@ -1,6 +1,8 @@
-"""`kvorum etcd serve`: a single node that takes the place of the etcd binary (decision 0082)."""
+"""Turns etcd's options into a node's settings and listeners, and serves as that node's gateway.
 
-import os
+The modules that need the `etcd` extra are imported late, so that `--help` works without it.
+"""
+
 import re
 import socket
 import ssl
@@ -8,38 +10,26 @@ import tempfile
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
-import click
-
-from ...client.target import operator_target
-from ...cluster.launch.private_node import ChildNode, has_data, private_node
-from ...config import (
+from ....client.target import operator_target
+from ....config import (
     BYTES_MAX,
+    Config,
     ConfigError,
-    EtcdSettings,
-    LimitSettings,
     NodeAddress,
     join_endpoint,
 )
-from ...gateways.etcd.version import SERVER_VERSION
-from ...host.logging import EventLog
-from ...host.systemd import Notifier
-from ...kv.commands.validate import LIST_LENGTH_MAX
-from ...messages.client import VALUE_BYTES_LIMIT
-from ...net.addresses import bind
-from ...platforms import exit_with_parent
-from ...version import __version__
-from ..commands import Command
-from ..output import ExitCode, report, warn
-from .etcd import NAMES, load_tls, prepare_gateway_process
-from .etcd_flags import read_flags
-from .selection import require_etcd_extra
+from ....host.logging import EventLog
+from ....host.systemd import Notifier
+from ....kv.commands.validate import LIST_LENGTH_MAX
+from ....messages.client import VALUE_BYTES_LIMIT
+from ....net.addresses import bind
 
 if TYPE_CHECKING:
-    from ...gateways.etcd.gateway import Listener
-    from ...gateways.etcd.services.tokens import TokenLifetime
+    from ..gateway import Listener
+    from ..services.tokens import TokenLifetime
 
 DEFAULT_QUOTA_BYTES = 2 * 2**30
 FOREVER_MS = 10**12
@@ -50,7 +40,12 @@ LOG_LEVELS = {"debug": "debug", "info": "info", "warn": "warning"} | dict.fromke
     ("error", "panic", "fatal"), "error"
 )
 
-PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+Warn = Callable[[str], None]
+
+StartNode = Callable[
+    [Path, dict[str, object]], AbstractContextManager[tuple[Config, NodeAddress, socket.socket]]
+]
+"""Runs a node, given --data-dir and its settings. The socket becomes readable when it exits."""
 
 
 class Url(NamedTuple):
@@ -102,23 +97,8 @@ class Options(NamedTuple):
         return self.data_dir or Path(f"{self.name}.etcd")
 
 
-class EtcdCommand(Command):
-    """A command whose options are given as etcd's flags, variables or config file."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        if ctx.resilient_parsing:
-            return super().parse_args(ctx, args)
-        for argument in args:
-            if match := re.fullmatch(r"--?(h|help|version)(=true)?", argument):
-                return super().parse_args(ctx, ["--version" if match[1] == "version" else "--help"])
-        names = {name.removeprefix("--") for option in self.params for name in option.opts}
-        others = [argument for argument in args if argument != "--json"]
-        flags = read_flags(others, os.environ, names - {"json", "version"}, warn)
-        options = [f"--{name}={value}" for name, value in flags.items()]
-        return super().parse_args(ctx, ["--json", *options] if "--json" in args else options)
-
-
-def _urls(text: str) -> list[Url]:
+def parse_urls(text: str) -> list[Url]:
+    """Parse a list of URLs that are separated by commas, or raise `ValueError`."""
     return [_url(part.strip()) for part in text.split(",")] if text else []
 
 
@@ -131,113 +111,35 @@ def _url(text: str) -> Url:
     raise ValueError(f"{text!r} must be http://HOST:PORT or https://HOST:PORT")
 
 
-def _print_version(ctx: click.Context, _: click.Parameter, is_given: bool) -> None:  # noqa: FBT001
-    if is_given and not ctx.resilient_parsing:
-        require_etcd_extra()
-        click.echo(f"etcd Version: {SERVER_VERSION}\nKvorum Version: {__version__}")
-        ctx.exit()
-
-
-URLS: dict[str, Any] = {"type": _urls, "metavar": "URLS"}
-BOOLEAN: dict[str, Any] = {"type": bool, "default": False, "metavar": "[=BOOL]"}
-
-
-@click.command(
-    cls=EtcdCommand,
-    context_settings={"show_default": True},
-    examples=[
-        "kvorum etcd serve --data-dir /tmp/etcd --listen-client-urls http://127.0.0.1:2379",
-        "TEST_ASSET_ETCD=$(which kvorum-etcd) go test ./...",
-    ],
-    exit_codes={ExitCode.OK: "Stopped by a signal.", ExitCode.FAILED: "The node failed."},
-)
-@click.option("--name", default="default", help="The member's name.")
-@click.option(
-    "--data-dir", type=click.Path(file_okay=False, path_type=Path), help="Default: NAME.etcd."
-)
-@click.option("--config-file", metavar="FILE", expose_value=False, help="Replaces all other flags.")
-@click.option(
-    "--listen-client-urls", **URLS, default="http://localhost:2379", help="Port 0 is any free port."
-)
-@click.option("--listen-client-http-urls", **URLS, default="", help="More URLs for clients.")
-@click.option("--listen-metrics-urls", **URLS, default="", help="For metrics and health checks.")
-@click.option("--advertise-client-urls", **URLS, default="", help="Default: the listen URLs.")
-@click.option("--listen-peer-urls", default="http://localhost:2380", help="Listed, but not opened.")
-@click.option("--initial-advertise-peer-urls", default="", help="Default: --listen-peer-urls.")
-@click.option("--initial-cluster", default="", help="May name only this member.")
-@click.option("--initial-cluster-state", type=click.Choice(["new", "existing"]), default="new")
-@click.option("--cert-file", type=PEM_FILE, help="The certificate chain for https URLs.")
-@click.option("--key-file", type=PEM_FILE, help="Its private key.")
-@click.option("--trusted-ca-file", type=PEM_FILE, help="Require client certificates from this CA.")
-@click.option("--client-crl-file", type=PEM_FILE, help="Refuse the certificates in this list.")
-@click.option("--cipher-suites", **NAMES, help="The only cipher suites for TLS 1.2.")
-@click.option("--client-cert-auth", **BOOLEAN, help="Identify users by their certificates.")
-@click.option("--auto-tls", **BOOLEAN, help="Generate a certificate at every start.")
-@click.option("--tls-min-version", type=click.Choice(TLS_VERSIONS), default="TLS1.2")
-@click.option("--tls-max-version", type=click.Choice(TLS_VERSIONS), default="TLS1.3")
-@click.option("--auth-token", default="simple", help="Or jwt,...,ttl=5m for a fixed lifetime.")
-@click.option("--auth-token-ttl", type=click.IntRange(0), default=300, help="Idle time in seconds.")
-@click.option("--quota-backend-bytes", default=DEFAULT_QUOTA_BYTES, help="Negative for no quota.")
-@click.option(
-    "--max-request-bytes", type=click.IntRange(1), default=LimitSettings().value_bytes_max
-)
-@click.option("--max-txn-ops", type=click.IntRange(1), default=EtcdSettings().txn_ops_max)
-@click.option(
-    "--auto-compaction-mode", type=click.Choice(["periodic", "revision"]), default="periodic"
-)
-@click.option("--auto-compaction-retention", default="0", help="Such as 5m. 0 keeps all history.")
-@click.option(
-    "--watch-progress-notify-interval",
-    "--experimental-watch-progress-notify-interval",
-    default="1m",
-)
-@click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info")
-@click.option("--log-format", type=click.Choice(["console", "json"]), default="console")
-@click.option("--supervisor", type=int, hidden=True)
-@click.option(
-    "--version",
-    is_flag=True,
-    expose_value=False,
-    callback=_print_version,
-    help="Print the version.",
-)
-def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed by Options
-    """Run a single node in place of the etcd binary.
-
-    It accepts etcd's flags, ETCD_* variables and config file. An etcd flag that is not listed here
-    is an error if ignoring it would weaken security or durability, and a warning otherwise. The
-    program `kvorum-etcd` is the same command, for tools that need the path of an executable.
-    """
-    if supervisor:
-        exit_with_parent(supervisor)
-    options = Options(**flags)
-    _check_membership(options, options.directory)
-    serve_member(options, private_node)
-
-
-def serve_member(
+def run_member(
     options: Options,
-    start_node: Callable[[Path, dict[str, object]], AbstractContextManager[ChildNode]],
-    client_url: Callable[[NodeAddress], str] = lambda _: "",
+    start_node: StartNode,
+    client_url: Callable[[NodeAddress], str],
+    warn: Warn,
+    on_ready: Callable[[list[str]], None],
 ) -> None:
-    """Be the gateway of the node that `start_node` runs, given --data-dir and the node's settings.
+    """Be the gateway of the node that `start_node` runs, until a signal arrives or the node exits.
 
-    `client_url` returns the URL to list for a member, if the node has peers.
+    Args:
+        options: The values of etcd's flags.
+        start_node: Runs the node.
+        client_url: Returns the URL to list for a member, if the node has peers.
+        warn: Called for each flag that is ignored or adjusted.
+        on_ready: Called with the client URLs once they serve.
     """
-    prepare_gateway_process()
-    from ...gateways.etcd import gateway  # noqa: PLC0415 - needs the extra
-    from ...gateways.etcd.services.cluster import SoleMember  # noqa: PLC0415
-    from ...gateways.etcd.services.watch import PROGRESS_S  # noqa: PLC0415
+    from .. import gateway  # noqa: PLC0415 - needs the extra
+    from ..services.cluster import SoleMember  # noqa: PLC0415
+    from ..services.watch import PROGRESS_S  # noqa: PLC0415
 
     notifier = Notifier.from_environment()
-    settings, token_lifetime = _node_settings(options), _token_lifetime(options)
+    settings, token_lifetime = _node_settings(options, warn), _token_lifetime(options, warn)
     style = "json" if options.log_format == "json" else "human"
     log = EventLog(options.name, LOG_LEVELS[options.log_level], style)
     progress_s = _seconds(
         "--watch-progress-notify-interval", options.watch_progress_notify_interval, "ns"
     )
     with ExitStack() as stack:
-        listeners, urls = _listen(options, stack, log)
+        listeners, urls = _listen(options, warn, stack, log)
         config, node, exited = stack.enter_context(start_node(options.directory, settings))
         advertised = [str(url) for url in options.advertise_client_urls if url.port] or urls
         peers = options.initial_advertise_peer_urls or options.listen_peer_urls
@@ -252,40 +154,45 @@ def serve_member(
             token_lifetime,
             log.event,
         )
-        report(f"ready to serve client requests at {','.join(urls)}", urls=urls)
+        on_ready(urls)
         notifier.ready()
         gateway.serve(listeners, cluster, operator_target(config), exited, log.report_growth)
 
 
-def _check_membership(options: Options, directory: Path) -> None:
+def check_membership(options: Options, *, has_data: bool) -> None:
+    """Raise `ConfigError` if the options ask for more than a single member."""
     names = {member.partition("=")[0] for member in options.initial_cluster.split(",") if member}
     if others := sorted(names - {options.name}):
         raise ConfigError(
             f"--initial-cluster lists {', '.join(others)}, but this command runs only the single"
             f" member {options.name}: use `kvorum init` for a replicated cluster"
         )
-    if options.initial_cluster_state == "existing" and not has_data(directory):
+    if options.initial_cluster_state == "existing" and not has_data:
         raise ConfigError(
-            f"--initial-cluster-state is existing, but {directory} has no Kvorum data, and this"
-            " command cannot join a cluster"
+            f"--initial-cluster-state is existing, but {options.directory} has no Kvorum data, and"
+            " this command cannot join a cluster"
         )
 
 
-def _node_settings(options: Options) -> dict[str, object]:
+def _node_settings(options: Options, warn: Warn) -> dict[str, object]:
     history_s = _seconds("--auto-compaction-retention", options.auto_compaction_retention, "h")
     if history_s and options.auto_compaction_mode == "revision":
         warn("ignoring --auto-compaction-mode=revision: history is kept until a client compacts it")
         history_s = 0
     quota_bytes = max(0, options.quota_backend_bytes or DEFAULT_QUOTA_BYTES)
-    request_bytes = _at_most("--max-request-bytes", options.max_request_bytes, VALUE_BYTES_LIMIT)
+    request_bytes = _at_most(
+        warn, "--max-request-bytes", options.max_request_bytes, VALUE_BYTES_LIMIT
+    )
     return {
         "storage": {
-            "quota_bytes": _at_most("--quota-backend-bytes", quota_bytes, BYTES_MAX),
+            "quota_bytes": _at_most(warn, "--quota-backend-bytes", quota_bytes, BYTES_MAX),
             "history_ms": round(min(history_s * 1_000 or FOREVER_MS, FOREVER_MS)),
             "history_bytes": BYTES_MAX,
         },
         "limits": {"value_bytes_max": request_bytes},
-        "etcd": {"txn_ops_max": _at_most("--max-txn-ops", options.max_txn_ops, LIST_LENGTH_MAX)},
+        "etcd": {
+            "txn_ops_max": _at_most(warn, "--max-txn-ops", options.max_txn_ops, LIST_LENGTH_MAX)
+        },
         "logging": {
             "level": LOG_LEVELS[options.log_level],
             "format": "json" if options.log_format == "json" else "human",
@@ -293,8 +200,8 @@ def _node_settings(options: Options) -> dict[str, object]:
     }
 
 
-def _token_lifetime(options: Options) -> "TokenLifetime":
-    from ...gateways.etcd.services.tokens import IDLE_S, TokenLifetime  # noqa: PLC0415 - the extra
+def _token_lifetime(options: Options, warn: Warn) -> "TokenLifetime":
+    from ..services.tokens import IDLE_S, TokenLifetime  # noqa: PLC0415 - the extra
 
     kind, *pairs = options.auth_token.split(",")
     fields = dict(pair.split("=") for pair in pairs if pair.count("=") == 1)
@@ -310,7 +217,7 @@ def _token_lifetime(options: Options) -> "TokenLifetime":
     return TokenLifetime(_seconds("--auth-token ttl", fields.get("ttl") or "5m", ""), is_fixed=True)
 
 
-def _at_most(flag: str, value: int, limit: int) -> int:
+def _at_most(warn: Warn, flag: str, value: int, limit: int) -> int:
     if value > limit:
         warn(f"lowering {flag} to {limit}, which is Kvorum's maximum")
     return min(value, limit)
@@ -325,15 +232,15 @@ def _seconds(flag: str, text: str, default_unit: str) -> float:
 
 
 def _listen(
-    options: Options, stack: ExitStack, log: EventLog
+    options: Options, warn: Warn, stack: ExitStack, log: EventLog
 ) -> tuple[list["Listener"], list[str]]:
     """Open all ports. Also return --listen-client-urls, with the ports that were assigned."""
-    from ...gateways.etcd.gateway import Listener  # noqa: PLC0415 - needs the extra
-    from ...gateways.etcd.transport.port import Access  # noqa: PLC0415
+    from ..gateway import Listener  # noqa: PLC0415 - needs the extra
+    from ..transport.port import Access  # noqa: PLC0415
 
     clients = options.listen_client_urls + options.listen_client_http_urls
-    _check_tls_flags(options, clients)
-    tls = _tls(options, log)
+    _check_tls_flags(options, warn, clients)
+    tls = _tls(options, warn, log)
     client_access = Access.FULL if options.client_cert_auth else Access.NO_CERTIFICATE_LOGIN
     listeners, bound = [], []
     for urls, access in (
@@ -358,7 +265,7 @@ def _listen_at(url: Url, stack: ExitStack) -> socket.socket:
     return server
 
 
-def _check_tls_flags(options: Options, clients: list[Url]) -> None:
+def _check_tls_flags(options: Options, warn: Warn, clients: list[Url]) -> None:
     if (options.client_cert_auth or options.client_crl_file) and not options.trusted_ca_file:
         raise ConfigError("--client-cert-auth or --client-crl-file needs --trusted-ca-file")
     if options.cipher_suites and options.tls_min_version == "TLS1.3":
@@ -375,8 +282,9 @@ def _check_tls_flags(options: Options, clients: list[Url]) -> None:
             warn(f"{url} serves clients without TLS or client certificates")
 
 
-def _tls(options: Options, log: EventLog) -> ssl.SSLContext | None:
-    from ...gateways.etcd.certificates import issue, new_authority  # noqa: PLC0415 - the extra
+def _tls(options: Options, warn: Warn, log: EventLog) -> ssl.SSLContext | None:
+    from ..certificates import issue, new_authority  # noqa: PLC0415 - the extra
+    from ..transport.tls import load_tls  # noqa: PLC0415
 
     clients = options.trusted_ca_file, options.client_crl_file, options.cipher_suites
     if options.cert_file:
