@@ -48,7 +48,7 @@ def test_node_can_be_killed_stopped_and_started():
 
 def test_stop_kills_even_paused_nodes_and_deletes_all_files():
     with Cluster(nodes=2) as cluster:
-        pids = [process.pid for process in cluster._processes.values()]
+        pids = [process.pid or 0 for process in cluster._processes.values()]
         cluster.pause("node1")
         assert all(is_alive(pid) for pid in pids)
     cluster.stop()

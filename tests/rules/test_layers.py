@@ -37,7 +37,7 @@ MAY_IMPORT = {
     "backup": PUBLIC | {"messages", "kv"},
     "gateways": PUBLIC | {"messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC,
-    "torture": PUBLIC | {"backup", "cluster"},
+    "torture": PUBLIC | {"backup", "cluster", "host"},
     "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
     "sim": CORES | {"storage"},
 }
