@@ -8,7 +8,6 @@ from ...client.target import parse_endpoints
 from ...config import ConfigError
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms import make_directory
-from ..admin.operations import shut_down
 from ..local.data_directory import has_supervisor, is_attached
 from ..local.handle import ClusterHandle, OperationError
 from . import directory, joining, startup
@@ -125,5 +124,5 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
             )
     joining.check_not_a_copy(cluster, others)
     if has_supervisor(data):
-        shut_down(cluster)
+        cluster.stop_supervisor()
     directory.set_address(data, new)
