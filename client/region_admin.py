@@ -35,7 +35,7 @@ def list_all(
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
 ) -> Steps[list[RegionInfo]]:
-    spaces, records = yield from _catalog(space, consistency, timeout)
+    spaces, records = yield from read_catalog(space, consistency, timeout)
     reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
     regions = [describe_region(record, spaces[record.space], reports) for record in records]
     listed = [
@@ -66,11 +66,11 @@ def split(space: Text, key: Text, *, keep: bool = True, timeout: float) -> Steps
 
 def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
     deadline = time.monotonic() + timeout
-    _, records = yield from _catalog("")
+    _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
     key: bytes = yield from _change_region(Request(MergeRegions(first, second)), deadline)
     while True:
-        _, records = yield from _catalog(space)
+        _, records = yield from read_catalog(space)
         newer = (each for each in records if each.id > max(first, second))
         merged = next((e for e in newer if e.start < key and (not e.end or key < e.end)), None)
         if merged:
@@ -145,7 +145,7 @@ def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> 
     return successor
 
 
-def _catalog(
+def read_catalog(
     space: Text,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,

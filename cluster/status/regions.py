@@ -5,14 +5,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
-from ...client import Clerk, Consistency, NotApplied, PermissionDenied, Target
+from ...client import Clerk, NotApplied, PermissionDenied, Target
 from ...client.link import perform
 from ...client.monitor import ClusterStatus
 from ...client.nodes import read_peers
 from ...client.recovery import recovery_obstacle
+from ...client.region_admin import read_catalog
 from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
 from ...config import ConfigError
-from ...kv.clerk.op.admin import list_regions
 from ...messages.errors import ErrorCode
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
 from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor
@@ -224,22 +224,8 @@ def _read_catalog(
 ) -> tuple[Mapping[bytes, ShardedSpace], list[RegionRecord], bool]:
     if has_leader:
         with suppress(NotApplied):
-            return *_read_pages(clerk, "linearizable"), False
-    return *_read_pages(clerk, "stale"), True
-
-
-def _read_pages(
-    clerk: Clerk, consistency: Consistency
-) -> tuple[Mapping[bytes, ShardedSpace], list[RegionRecord]]:
-    spaces: dict[bytes, ShardedSpace] = {}
-    records: list[RegionRecord] = []
-    while True:
-        after = records[-1].id if records else 0
-        page = clerk.call(list_regions(after=after, consistency=consistency))
-        spaces |= {space.name: space for space in page.spaces}
-        records += page.regions
-        if not page.has_more:
-            return spaces, records
+            return *perform(clerk, read_catalog("", "linearizable")), False
+    return *perform(clerk, read_catalog("", "stale")), True
 
 
 def poll_regions(monitor: LocalMonitor, reader: RegionReader) -> Iterator[RegionMap]:
