@@ -26,11 +26,12 @@ from urllib.parse import urlsplit
 import yaml
 
 from kvorum.cli.commands import run
-from kvorum.cli.kvorum.etcd_serve import Options, serve, serve_member
+from kvorum.cli.kvorum.serve import serve, serve_member
 from kvorum.client.status import StatusPoller, latest_members
-from kvorum.cluster.launch.private_node import POLL_INTERVAL_S, SUBDIRECTORY, ChildNode, child_node
+from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_node
 from kvorum.cluster.local.handle import OperationError
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load
+from kvorum.gateways.etcd.serve.member import Options
 from kvorum.gateways.etcd.version import SERVER_VERSION
 from kvorum.net.keys import export_key, import_key, install_key, read_key, write_private_file
 from kvorum.storage.identity import has_joined
@@ -41,6 +42,7 @@ CLIENT_PORTS = range(61_000, 65_513)
 """The nodes' native ports, above Linux's ephemeral ones. Their number is prime, so that peer ports
 such as 12380 and 22380 map to different ones."""
 
+POLL_INTERVAL_S = 0.05
 LISTING_POLLS_MAX = 200
 
 
