@@ -97,7 +97,7 @@ etcd-reference: needs-go
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdctl' go.etcd.io/etcd/etcdctl/v3
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdutl' go.etcd.io/etcd/etcdutl/v3
 
-$(TOOZ)/.installed: tests/compat/requirements.txt
+$(TOOZ)/.installed: tests/etcd/compat/requirements.txt
 	@echo 'make: installing tooz into $(TOOZ)'
 	@$(PYTHON) -m venv $(TOOZ)
 	@$(TOOZ)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
@@ -105,11 +105,11 @@ $(TOOZ)/.installed: tests/compat/requirements.txt
 
 # With SUITE=TEXT, runs only the suites that have TEXT in their name.
 compat: etcd-reference env $(TOOZ)/.installed
-	go test -C tests/compat/kubernetes -c -vet=off -o '$(CURDIR)/build/compat/kubernetes.test'
-	go test -C tests/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-robustness.test'
-	go test -C tests/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-common.test' \
+	go test -C tests/etcd/compat/kubernetes -c -vet=off -o '$(CURDIR)/build/compat/kubernetes.test'
+	go test -C tests/etcd/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-robustness.test'
+	go test -C tests/etcd/compat/etcd -c -vet=off -o '$(CURDIR)/build/compat/etcd-common.test' \
 		-tags=e2e go.etcd.io/etcd/tests/v3/common
-	@$(BIN)/python -m tests.compat $(SUITE)
+	@$(BIN)/python -m tests.etcd.compat $(SUITE)
 
 clean:
 	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build VERSION

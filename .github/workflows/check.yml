@@ -54,6 +54,6 @@ jobs:
       - name: Test the system calls and real clusters
         run: >-
           .venv/bin/pytest --slow tests/test_platforms.py tests/actors/test_resources.py
-          tests/cluster/test_platforms.py tests/cluster/test_kill_leader.py
+          tests/cluster/operations/test_platforms.py tests/cluster/faults/test_kill_leader.py
       - name: Check the guarantees under faults
         run: .venv/bin/kvorum torture --minutes 2

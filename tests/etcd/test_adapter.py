@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.cluster.harness.cluster import until
-from tests.compat import adapter
+from tests.etcd.compat import adapter
 from tests.etcd.differential.client import EtcdConnection
 from tests.ports import reserve_base_port
 

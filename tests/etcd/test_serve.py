@@ -19,11 +19,11 @@ from kvorum.cluster.local.data_directory import has_running_node
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.serve.flags import TLS, read_flags
 from kvorum.gateways.etcd.services.errors import INVALID_TOKEN
+from tests.cluster.embedded.test_open import tcp_sockets
 from tests.cluster.harness.cluster import until
-from tests.cluster.test_embedded import tcp_sockets
 from tests.etcd.differential.client import EtcdConnection
-from tests.gateways.etcd.test_gateway import COMMAND, call, free_port
-from tests.gateways.etcd.transport.test_tls import certificate, crl
+from tests.etcd.gateway.test_gateway import COMMAND, call, free_port
+from tests.etcd.gateway.transport.test_tls import certificate, crl
 
 ANY_PORT = "--listen-client-urls=http://127.0.0.1:0"
 AUTO_TLS = "--listen-client-urls=https://127.0.0.1:0 --auto-tls"

@@ -65,8 +65,8 @@ from kvorum.messages.peer import COMMAND, AppendEntries, Entry, Heartbeat, Membe
 from kvorum.net.keys import make_key, read_key
 from kvorum.storage.saved import decode_position, encode_position
 from kvorum.storage.snapshot import SnapshotCorrupt, _split
+from tests.etcd.gateway.transport.test_http2 import receive
 from tests.fuzz.operations import EVE, SET_UP, AuthNode, execute
-from tests.gateways.etcd.transport.test_http2 import receive
 from tests.storage.fakes import position
 
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")

@@ -5,9 +5,9 @@ from itertools import pairwise
 
 from kvorum import QuotaExceeded, op
 from kvorum.client import ErrorCode
+from tests.cluster.faults.test_machine_faults import RESERVE_BYTES, SMALL_DISK, fill
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard, spread_over_shards
-from tests.cluster.test_machine_faults import RESERVE_BYTES, SMALL_DISK, fill
 from tests.smalldisk import mounted
 
 REGION_BYTES, QUOTA_BYTES, VALUE = 2**20, 4 * 2**20, bytes(10_000)

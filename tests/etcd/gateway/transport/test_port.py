@@ -29,7 +29,7 @@ from kvorum.gateways.etcd.transport.call_metrics import CallMetrics
 from kvorum.gateways.etcd.transport.connection import UNSENT_BYTES_MAX, GrpcConnection
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
-from tests.gateways.etcd.test_composite import large_txn_response
+from tests.etcd.gateway.test_composite import large_txn_response
 
 TIMEOUT_S = 20
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from rich.console import Console
 
-from tests.compat.report import Comparison, Outcome, Run, table
-from tests.compat.suites import (
+from tests.etcd.compat.report import Comparison, Outcome, Run, table
+from tests.etcd.compat.suites import (
     BUILD,
     EtcdCommon,
     EtcdRobustness,
@@ -37,7 +37,7 @@ EXCLUSIVE_SUITES: list[Suite] = [EtcdCommon(), EtcdRobustness()]
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.compat", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.etcd.compat", description=__doc__)
     parser.add_argument("only", nargs="?", default="", help="run the suites with this in the name")
     only = parser.parse_args().only
     names = [suite.name for suite in SUITES + EXCLUSIVE_SUITES]
@@ -45,7 +45,9 @@ def main() -> int:
         parser.error(f"{only!r} matches none of {', '.join(names)}")
     suites = [suite for suite in SUITES if only in suite.name]
     if suites and (omitted := omitted_kubernetes_tests()):
-        sys.exit(f"add to tests/compat/kubernetes/storage_test.go: {', '.join(sorted(omitted))}")
+        sys.exit(
+            f"add to tests/etcd/compat/kubernetes/storage_test.go: {', '.join(sorted(omitted))}"
+        )
 
     shutil.rmtree(LOGS, ignore_errors=True)
     print(f"All suites together take about an hour. The logs are in {LOGS}.", flush=True)

@@ -18,8 +18,8 @@ from kvorum.cluster.embedded import attachment, startup
 from kvorum.cluster.local.data_directory import UNINSTALLED_MARKER, has_supervisor, read_record
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
+from tests.cluster.embedded.test_open import run, supervisor_pid
 from tests.cluster.harness.cluster import until
-from tests.cluster.test_embedded import run, supervisor_pid
 from tests.rules.test_layers import SHIPPED
 
 pytestmark = pytest.mark.slow

@@ -15,7 +15,7 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import NO_LEADER, USER_EMPTY, failed
 from kvorum.gateways.etcd.transport.json_api import JsonApi
 from kvorum.gateways.http import HttpRequest, HttpResponse
-from tests.gateways.etcd.test_composite import large_txn_response
+from tests.etcd.gateway.test_composite import large_txn_response
 
 
 async def put(request: Message, context: Context) -> Message:

@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.gateways.etcd.transport.authority import huffman_length
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection
-from tests.gateways.etcd.transport.test_http2 import receive
+from tests.etcd.gateway.transport.test_http2 import receive
 
 SETTINGS = bytes.fromhex("000000040000000000")
 

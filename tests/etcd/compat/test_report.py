@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.compat.report import Comparison
-from tests.compat.suites import parse_go, parse_junit
+from tests.etcd.compat.report import Comparison
+from tests.etcd.compat.suites import parse_go, parse_junit
 
 PASSED = "--- PASS: TestA (0.01s)\n    --- SKIP: TestA/case (0.00s)\n"
 FAILED = "--- FAIL: TestA (0.01s)\n    --- PASS: TestA/case (0.00s)\n"

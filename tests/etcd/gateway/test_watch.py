@@ -23,7 +23,7 @@ from kvorum.gateways.etcd.services.watch import ALL_WATCHES
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.client import LINEARIZABLE
-from tests.gateways.etcd.in_process import Gateway, run
+from tests.etcd.gateway.in_process import Gateway, run
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 

@@ -13,7 +13,7 @@ from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import read_key
 from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
-from tests.gateways.etcd.in_process import Gateway, run
+from tests.etcd.gateway.in_process import Gateway, run
 
 WRITE_A = authpb_pb2.Permission(permType=authpb_pb2.Permission.WRITE, key=b"a", range_end=b"b")
 

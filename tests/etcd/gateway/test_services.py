@@ -27,10 +27,10 @@ from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import STALE
-from tests.gateways.etcd import test_txn
-from tests.gateways.etcd.in_process import Gateway, run
-from tests.gateways.etcd.test_snapshot import read_buckets
-from tests.gateways.etcd.transport.test_json_api import fetch
+from tests.etcd.gateway import test_txn
+from tests.etcd.gateway.in_process import Gateway, run
+from tests.etcd.gateway.test_snapshot import read_buckets
+from tests.etcd.gateway.transport.test_json_api import fetch
 
 
 def test_a_member_change_while_voters_are_down_fails_with_etcds_error():

@@ -6,7 +6,7 @@ from kvorum import op
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.v3lockpb_pb2 import LockRequest
 from kvorum.kv.commands.backups import ReissueLeases
-from tests.gateways.etcd.in_process import Gateway, run
+from tests.etcd.gateway.in_process import Gateway, run
 
 
 def test_neither_a_holder_nor_a_waiter_has_a_lock_after_a_recovery():

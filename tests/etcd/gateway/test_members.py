@@ -12,7 +12,7 @@ from kvorum import Cluster
 from kvorum.config import PEER_PORT_OFFSET
 from tests import ROOT
 from tests.cluster.harness.cluster import until
-from tests.gateways.etcd.test_gateway import call, free_port
+from tests.etcd.gateway.test_gateway import call, free_port
 
 ETCD_PORT = free_port()
 

@@ -15,12 +15,12 @@ from xml.etree import ElementTree as ET
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests import ROOT
-from tests.compat import adapter
-from tests.compat.report import Outcome, Run
+from tests.etcd.compat import adapter
+from tests.etcd.compat.report import Outcome, Run
 from tests.etcd.servers import REFERENCE, running_etcd
 
 BUILD = ROOT / "build" / "compat"
-HARNESS = ROOT / "tests" / "compat" / "kubernetes"
+HARNESS = ROOT / "tests" / "etcd" / "compat" / "kubernetes"
 TIMEOUT_S = 1200
 GO_OUTCOMES = {"PASS": Outcome.PASSED, "FAIL": Outcome.FAILED, "SKIP": Outcome.SKIPPED}
 
