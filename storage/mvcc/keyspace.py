@@ -450,7 +450,7 @@ class Keyspace:
         nonzero `limit` is the maximum number of keys. The result includes the range that is still
         unread.
         """
-        heads, rest, work = self._heads(start, end, before, reverse=reverse)
+        heads, rest, work = self._heads(start, end, before, reverse=reverse, wanted=limit)
         if reverse:
             heads.reverse()
         count, size = min(limit or len(heads), len(heads)), 0
@@ -496,11 +496,12 @@ class Keyspace:
         return count, None if high == end else (high, end), work
 
     def _heads(
-        self, start: bytes, end: bytes, before: Position, *, reverse: bool
+        self, start: bytes, end: bytes, before: Position, *, reverse: bool, wanted: int = 0
     ) -> tuple[list[Version], KeyRange | None, int]:
         """Read a batch of keys in `[start, end)`, as they were just before the change at `before`.
 
-        Reading begins at `start`, or at `end` if `reverse` is set.
+        Reading begins at `start`, or at `end` if `reverse` is set. A nonzero `wanted` says how many
+        keys the caller needs, so that the batch may be smaller.
 
         Returns:
             Each key's version at that time, in key order; the range that is still unread, or None;
@@ -512,7 +513,7 @@ class Keyspace:
         if part is None or (end and start >= end):
             return [], None, 1
         self._loads = 0
-        newest, (low, high) = self._newest(*part, before, reverse=reverse)
+        newest, (low, high) = self._newest(*part, before, reverse=reverse, wanted=wanted)
         if not is_latest:
             rewound = [self._rewind(v, before) if v[POSITION] >= before else v for v in newest]
             heads = [head for head in rewound if head and head[VERSION]]
@@ -527,7 +528,7 @@ class Keyspace:
         return heads, rest, 20 + len(newest) + 3 * self._loads
 
     def _newest(
-        self, start: bytes, end: bytes, before: Position, *, reverse: bool
+        self, start: bytes, end: bytes, before: Position, *, reverse: bool, wanted: int = 0
     ) -> tuple[list[Version], KeyRange]:
         """Read one batch of keys from `[start, end)`: their latest versions, and the range covered.
 
@@ -542,8 +543,11 @@ class Keyspace:
         if before <= disk.status.last:
             keys, bodies, part = disk.deleted.read(*part, reverse=reverse)
             others += decode_heads(keys, bodies)
+        rows = self._layout.segment.rows
+        if wanted and not (newest or others):  # or the next batch would decode those rows again
+            rows = min(rows, wanted + 2 * GAP_KEYS_MIN)
         for memtable in self._memtables:
-            keys, part = memtable.keys.read(*part, self._layout.segment.rows, reverse=reverse)
+            keys, part = memtable.keys.read(*part, rows, reverse=reverse)
             others += filter(None, map(memtable.newest.get, keys))
         if others:
             by_key = {version[KEY]: version for version in (*newest, *others)}
