@@ -49,3 +49,10 @@ def test_a_secret_matches_only_its_own_digest():
     assert matches_any(secret, (digest_of(b"other"), digest_of(secret)))
     assert not matches_any(secret, (digest_of(password_secret("password", "other salt")),))
     assert operator_secret(b"key") != operator_secret(b"another key")
+
+
+def test_the_etcd_hash_lasts_as_long_as_its_password():
+    user = USER._replace(etcd_hash=b"hash")
+
+    assert user.with_digests((*user.digests, b"another secret")).etcd_hash == b"hash"
+    assert user.with_digests((b"new password",)).etcd_hash == b""

@@ -1,8 +1,8 @@
-"""The fields that a record derives from its expiry."""
+"""Records, rows and key ranges."""
 
 import pytest
 
-from kvorum.messages.history import Record, rows_bytes
+from kvorum.messages.history import Record, prefix_end, rows_bytes
 
 
 @pytest.mark.parametrize(("expiry", "lease", "deadline_ms"), [(0, 0, 0), (7, 7, 0), (-9, 0, 9)])
@@ -25,3 +25,7 @@ def test_a_record_must_fit_the_revision_of_its_store(impossible):
 
     assert record.is_possible_at(5)
     assert not record._replace(**impossible).is_possible_at(5)
+
+
+def test_the_end_of_a_prefix_carries_over_trailing_ff_bytes():
+    assert list(map(prefix_end, (b"ab", b"a\xff", b"\xff", b""))) == [b"ac", b"b", b"", b""]

@@ -168,7 +168,9 @@ def a_heavy_write(compacted: int, revision: int, depth: int = 2) -> st.SearchStr
     a_transaction = an_array(16, compares, branch, branch)
     a_deletion = flat(an_array(17), a_range, in_space)  # rare, or no keys would be left
     a_revocation = an_array(18, a_lease)
-    a_move = flat(an_array(49), a_range, st.tuples(a_key, a_space))
+    a_limit = st.integers(0, 3)
+    a_move = flat(an_array(49), a_range, st.tuples(a_key, a_limit, st.integers(0, 1), a_space))
+    a_move |= flat(an_array(58), a_range, st.tuples(a_limit, a_space))
     return a_transaction | a_transaction | a_transaction | a_deletion | a_revocation | a_move
 
 
