@@ -39,7 +39,7 @@ def test_neither_a_stored_user_nor_a_token_is_a_login(operator):
     """A backup copies the stored record."""
     secret = operator.admin.add_user("bob", "sesame", roles=["reader"])
     record = operator.space(USERS).get(USER_PREFIX + b"bob")
-    token = Tokens(operator.credentials.secret).issue(f"bob.{secret.hex()}", time.time())
+    token = Tokens(operator._credentials.secret).issue(f"bob.{secret.hex()}", time.time())
 
     assert digest_of(secret) in record
     assert not any(each in record for each in (secret, secret.hex().encode(), b"sesame"))
