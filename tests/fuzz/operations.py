@@ -9,8 +9,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, TypeVar, get_type_hints
 
 from kvorum.kv.commands import COMMANDS, OPCODES, PART_OPCODES, TRANSACTION, is_write
+from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.leases import Renew
+from kvorum.kv.commands.sequences import StampedEntries
 from kvorum.kv.commands.two_phase import RegionIds
 from kvorum.messages import access
 from kvorum.messages.access import (
@@ -53,6 +55,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Name: SPACES,
     tuple[int, ...]: ((), (1,), (1, 2, 3), (1, 1), (9,)),
     RegionIds: ((), (0,), (1, 2), (-1,)),
+    StampedEntries: ((), ((b"", b"", b"1", 0),), ((b"a", b"b", b"", 2**63 - 1),)),
     SpaceName: (None, None, *SPACES),
 }
 UNKNOWN = 99  # an opcode from a future version
@@ -60,6 +63,7 @@ FIELDS: dict[int, list[Sequence[Any]]] = {
     number: [CHOICES.get(kind, ()) for kind in get_type_hints(spec.command).values()]
     for number, spec in COMMANDS.items()
 } | {UNKNOWN: []}
+FIELDS[OPCODES[Cut]][:2] = [(b"", *KEYS[:-1])] * 2  # its result repeats them, which is no leak
 DEPTH_MAX, REQUESTS_MAX = 4, 30
 
 PUT, CREATE_SPACE = 1, 6
