@@ -144,7 +144,6 @@ def schedule(clerk: Clerk, name: str) -> None:
         print(clerk.txn(when=[run.fence]).succeeded, file=sys.stderr)
         scheduler.stop()
 
-    logging.disable()
     with scheduler:
         scheduler.wait()
 
@@ -154,5 +153,6 @@ if __name__ == "__main__":
     functions = report, count, lead, work, serve, serve_async, schedule
     more = serve_two, serve_forks, serve_cut_off
     tasks = {function.__name__: function for function in (*functions, *more)}
+    logging.disable()  # a warning from another thread could end up inside the last line
     with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
         tasks[task](clerk, name)
