@@ -225,9 +225,11 @@ def test_a_crash_takes_no_job_of_another_queue_to_the_dead_letters(clerk, run):
         return poisoned.counts().dead
 
     poisoned, innocent = clerk.queue("two"), clerk.queue("two/other")
+    workers = [run("serve_two", "two")]
+    for name in "two", "two/other":  # a claim from before the second worker counts as alone
+        wait_for_idle(clerk, name, 1)
     innocent.put("job")
     poisoned.put("job")
-    workers = [run("serve_two", "two")]
     until(is_drained)
     until(lambda: sum(innocent.counts()[:3]) == 0)
     assert not innocent.counts().dead
