@@ -22,6 +22,7 @@ from ..client import (
 from ..kv.clerk.op.admin import list_regions, record_backup
 from ..kv.clerk.op.pagination import Paginator
 from ..messages.access import USERS
+from ..messages.client import LINEARIZABLE
 from ..messages.codec import INTEGER_MAX
 from .cut import RegionCut, cut_of, retain_unsharded, retaining
 from .file import (
@@ -45,8 +46,12 @@ Each block is restored in one transaction, during which other clients wait.
 CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
 """How long to wait for a follower to reach the backup's revision, and the polling interval."""
 
-CUT_S = 10.0
-"""The timeout for noting the regions' revisions, which may wait for a dead client's locks."""
+CUT_S, CUT_S_MAX = 10.0, 160.0
+"""The first and the last timeout for noting the regions' revisions.
+
+That waits for the transactions in progress, which takes long in a slow or busy cluster. The timeout
+therefore doubles for as long as every region responds.
+"""
 
 THROTTLE_RATIO = 6
 """The ratio of sleep time to read time for each page of keys, while clients are writing.
@@ -62,6 +67,11 @@ The limit helps the backup finish before its revision is compacted.
 
 LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
 """Lists the spaces with their names as bytes, which need not be valid UTF-8."""
+
+_NO_CUT_MESSAGE = (
+    "transactions across regions have kept their keys locked for five minutes, perhaps because"
+    " a region lacks a quorum. See `kvorum status`, or exclude their spaces with --without"
+)
 
 OnProgress = Callable[[int], object]
 """Called with the number of keys in each completed block."""
@@ -132,17 +142,21 @@ class Backup:
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         reads = [op.in_space("", read) for read in reads]
         names: list[bytes] = []
+        timeout = CUT_S
         while True:
             requests = [*reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
             try:
-                result = clerk.txn(then=requests, timeout=CUT_S if names else None)
+                result = clerk.txn(then=requests, timeout=timeout if names else None)
             except NoSuchSpace:  # it has just been dropped
                 names = []
                 continue
             except (Unavailable, Conflict) as error:
                 if not names:
                     raise
-                raise BackupError(_no_cut_message(clerk, names, error)) from error
+                _check_regions(clerk, names)
+                if (timeout := 2 * timeout) > CUT_S_MAX:
+                    raise BackupError(_NO_CUT_MESSAGE) from error
+                continue
             page, spaces, self._clock_ms, catalog, *cuts = result.results
             excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
             sharded = [
@@ -285,13 +299,12 @@ def _compacted_region_message(space: bytes) -> str:
     )
 
 
-def _no_cut_message(clerk: Clerk, spaces: list[bytes], cause: Unavailable | Conflict) -> str:
+def _check_regions(clerk: Clerk, spaces: list[bytes]) -> None:
     for name in spaces:
         try:
-            clerk.space(name).count()
+            clerk.call(cut_of(name)._replace(consistency=LINEARIZABLE))  # as a read, it never waits
         except Unavailable as error:
-            return _unavailable_region_message(name, error)
-    return f"cannot note the revisions of all regions: {cause.message}. Try again"
+            raise BackupError(_unavailable_region_message(name, error)) from error
 
 
 def _unavailable_region_message(space: bytes, error: Unavailable) -> str:

@@ -261,6 +261,7 @@ class Transactions:
         """Apply or discard a prepared part."""
         self.waiters.pop(command.transaction, None)
         lock = self.locks.get(command.transaction)
+        self._keep_barriers(txn.now_ms)
         if lock is None or not command.is_committed:
             self.locks.pop(command.transaction, None)
             return False
@@ -308,7 +309,8 @@ class Transactions:
         """Return how many locks and waiters are ahead of a request, and keep its place if any."""
         self._expire_waiters(now_ms)
         locks = [each for each in self.locks.values() if footprint.conflicts_with(each.footprint)]
-        if any(now_ms - lock.since_ms >= STUCK_MS for lock in locks):
+        stuck_ms = BARRIER_MS_MAX if footprint.is_barrier else STUCK_MS
+        if any(now_ms - lock.since_ms >= stuck_ms for lock in locks):
             for lock in locks:
                 if lock.epoch == REVOCABLE:  # in a slow cluster, no place lasts long enough
                     self._ban(lock, account, footprint, now_ms)
@@ -365,7 +367,19 @@ class Transactions:
         ban = self._bans.get(account)
         return ban is not None and footprint.conflicts_with(ban.footprint)
 
+    def _keep_barriers(self, now_ms: int) -> None:
+        """Let a waiting barrier keep its place for as long as the locks in its way have lasted.
+
+        They last for at least two commits, so however slow those are, it can return in time.
+        """
+        for owner, waiter in self.waiters.items():
+            for lock in self.locks.values() if waiter.footprint.is_barrier else ():
+                if lock.footprint.writes and (age_ms := now_ms - lock.since_ms) < BARRIER_MS_MAX:
+                    until_ms = max(self.waiters[owner].until_ms, now_ms + age_ms)
+                    self.waiters[owner] = waiter._replace(until_ms=until_ms)
+
     def _expire_waiters(self, now_ms: int) -> None:
+        self._keep_barriers(now_ms)
         self.waiters = {key: each for key, each in self.waiters.items() if each.until_ms > now_ms}
         self._bans = {key: each for key, each in self._bans.items() if each.until_ms > now_ms}
 

@@ -190,6 +190,23 @@ def test_an_outage_is_not_blamed_on_the_file(
     assert expected in capsys.readouterr().err
 
 
+def test_a_backup_waits_for_slow_regions_but_not_for_a_lost_one(make_cluster, monkeypatch):
+    cluster = make_cluster(3, module="tests.cluster.harness.slow_node")
+    with ShardedSpace(cluster, replicas=1) as space:
+        space.clerk.put("a/1", "old")
+        (region,) = space.wait_for(lambda regions: regions and regions[0].leader, "a leader")
+        monkeypatch.setattr("kvorum.backup.create.CUT_S", 0.5)
+        (cluster.directory / "slow").write_text("0.3")
+        assert Backup(space.clerk.space("")).write(io.BytesIO(), int).spaces[1].keys == 1
+
+        (cluster.directory / "slow").unlink()
+        cluster.kill(region.leader)
+        space.clerk.space("").put("system region", "has a leader")
+        with Clerk(cluster.endpoints()) as clerk, pytest.raises(BackupError) as raised:
+            Backup(clerk)
+        assert "--without orders" in str(raised.value)
+
+
 def test_a_running_client_finds_the_regions_of_a_restored_cluster(make_cluster, tmp_path):
     """The restore gives some of the old region IDs to other ranges, and leaves others unused."""
     cluster, keys = make_cluster(1), [shard(number) + b"key" for number in range(4)]

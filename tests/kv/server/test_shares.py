@@ -303,6 +303,23 @@ def test_abandoned_barriers_leave_most_of_the_time_to_transactions():
     assert codes.count(OK) > 10
 
 
+@pytest.mark.parametrize("commit_ms", [700, 2_000])
+def test_a_barrier_keeps_its_place_although_each_commit_is_slow(commit_ms):
+    node, write = Sharded(), op.put("k", "")
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    prepare = Prepare(1_000, SYSTEM, 1, (), barrier)
+    node.server.on_raft(Slowness(commit_ms))
+    assert node.prepare(b"writer", write, transaction=1_001) == OK
+    for _ in range(2):
+        assert node.write(b"reader", prepare) == ErrorCode.LOCKED
+        node.run(commit_ms)
+    node.write(b"writer", Finish(1_001, 1))
+    node.run(commit_ms)
+
+    assert node.prepare(b"writer", write, transaction=1_002) == ErrorCode.REGION_BUSY
+    assert node.write(b"reader", prepare) == OK
+
+
 def test_waiters_that_never_take_their_turn_do_not_block_a_key_for_long():
     node = Sharded(has_auth=False)
     node.write(b"reader", Prepare(1_000, SYSTEM, 1, (), part(op.put("a", ""))))
