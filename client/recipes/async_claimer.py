@@ -132,8 +132,8 @@ class AsyncClaimer(BaseClaimer):
             self._on_look(self._idle_key, revision, look)
             start, end = tickets.future_starts(self.look.wall_ms)
             if orphans := tickets.orphans(taken, workers):
-                for keys in orphans:
-                    await self.apply(tickets.recover(keys))
+                for jobs in orphans:
+                    await self.apply(tickets.recover(jobs))
             elif latest and latest[0].key >= start:
                 read = op.sort(start=start, end=end, limit=tickets.batch_max)
                 starts = await self._clerk.call(read)

@@ -20,7 +20,7 @@ from ..hints import ProcessLocal
 from .async_base import AsyncClerkLike, deadline_after
 from .async_claimer import AsyncClaimer
 from .async_job import AsyncJob
-from .attempts import RETRY_S, Workload
+from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import AsyncGroup, stopping_on_signals
 from .claims import SURVEY_S, Ending
 
@@ -105,16 +105,16 @@ class AsyncWorker(ProcessLocal):
 
     async def _claim_or_wait(self) -> None:
         claimer, load = self._claimer, self._load
-        is_solo = (ticket := claimer.look.next) is not None and ticket.is_solo
-        if not load.free:
+        suspect = ticket if (ticket := claimer.look.next) and ticket.is_solo else None
+        if (is_held_off := load.is_held_off) or not load.free:
             await claimer.leave()
-            await load.for_claims.wait()
-        elif is_solo and not load.may_run_solo:
+            await load.for_claims.wait(HOLD_OFF_POLL_S if is_held_off else None)
+        elif suspect and not load.reserve_for(suspect):
             await claimer.leave()
             await load.for_claims.wait(SURVEY_S)
             await claimer.survey()  # another worker may have taken it
         else:
-            limit, endings = 1 if is_solo else load.limit, load.take_unsent()
+            limit, endings = 1 if suspect else load.limit, load.take_unsent()
             try:
                 free = min(load.free, limit)
                 claims = await claimer.claim(limit, free, endings, is_shared=load.is_shared)

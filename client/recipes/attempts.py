@@ -17,8 +17,8 @@ from ...kv.commands.transaction import Compare
 from ..errors import LeaseExpired, UsageError
 from ..hints import ProcessLocal
 from .background import AsyncWakeups, Wakeups
-from .claims import BaseClaimer, Claim, Ending
-from .tickets import CLAIM_EXPIRED, Step, Tickets, describe_failure
+from .claims import SURVEY_S, BaseClaimer, Claim, Ending
+from .tickets import CLAIM_EXPIRED, Step, Ticket, Tickets, describe_failure
 
 logger = logging.getLogger("kvorum")
 
@@ -30,6 +30,9 @@ HOARD_S = 0.2
 
 RETRY_S = 1.0
 """The pause after a failed request."""
+
+HOLD_OFF_S, HOLD_OFF_POLL_S = 5 * SURVEY_S, 0.02
+"""For how long a worker waits for another of its process that makes no progress, and its pauses."""
 
 WAIT_S_MAX = 3_600
 
@@ -145,12 +148,18 @@ class Workload:
         self._tickets = tickets
         self._job_s = HOARD_S  # a moving average of the handler's duration
         self._claimed_at = 0.0
+        self._started_at = time.monotonic()
         self._solo = b""  # the key of the latest job that had to run alone
+        self._reserved_until = 0.0  # the process's other workers make way for a suspect
+        self._is_claiming_alone = False
+        self._unshared: set[bytes] = set()  # claims that predate the process's other workers
         self._unstarted = deque[Claim]()
         self._running: dict[bytes, BaseJob[Any]] = {}
         self._unsent = deque[tuple[float, Ending]]()  # each with when it must be sent
         self._busy: set[bytes] = set()  # the jobs that have or await a runner
         _workloads[id(self)] = self
+        for other in self._others():
+            other._mark_as_shared()  # noqa: SLF001
 
     def stop_within(self, seconds: float) -> None:
         self.stop_at, self.is_stopping = min(self.stop_at, time.monotonic() + seconds), True
@@ -181,15 +190,28 @@ class Workload:
         return min(self.free + ahead, batch_max)
 
     def is_shared(self) -> bool:
-        """Return whether this process has other workers."""
-        return len(_workloads) > 1
+        """Return whether this process has other workers, for a claim that is about to be sent."""
+        self._is_claiming_alone = True  # first, for a worker that starts on another thread
+        self._is_claiming_alone = len(_workloads) <= 1
+        return not self._is_claiming_alone
 
     @property
-    def may_run_solo(self) -> bool:
-        """Whether a job that must run alone could start, once the unsent endings are sent."""
-        others = [each for ref in _workloads.valuerefs() if (each := ref()) and each is not self]
-        is_taken = any(other._solo in other.held for other in others)  # noqa: SLF001
-        return not is_taken and self._busy.isdisjoint(self.held.copy())
+    def is_held_off(self) -> bool:
+        """Whether a crash would now count against a job of another worker in this process."""
+        is_new = time.monotonic() < self._started_at + HOLD_OFF_S
+        return any(other._holds_off(is_new=is_new) for other in self._others())  # noqa: SLF001
+
+    def reserve_for(self, suspect: Ticket) -> bool:
+        """Return whether a job that must run alone could start, once the unsent endings are sent.
+
+        Before its last attempt, the other workers of the process must finish their jobs too.
+        """
+        others = self._others()
+        if not self._busy.isdisjoint(self.held.copy()) or self.is_held_off:
+            return False
+        if is_last := self._tickets.is_last_attempt(suspect):
+            self._reserved_until = time.monotonic() + HOLD_OFF_S
+        return not any(each._solo in each.held or (is_last and each._busy) for each in others)  # noqa: SLF001
 
     def accept(self, claims: list[Claim]) -> list[Ending]:
         """Pass claims to the runners, up to the first job that must run alone and would not.
@@ -199,16 +221,41 @@ class Workload:
         count = next((at for at, claim in enumerate(claims) if claim.ticket.is_solo), len(claims))
         is_alone = len(claims) == 1 and not self.held
         self.held.update({claim.key: claim for claim in claims})
+        if self._is_claiming_alone:
+            self._unshared.update([claim.key for claim in claims])
+            self._is_claiming_alone = False
+            if self._others():
+                self._mark_as_shared()
+        # A worker announces its jobs before it checks the others, so that two cannot both pass.
         if is_alone and not count:
-            self._solo = claims[0].key  # before the check, so that two workers cannot both pass it
-            count = int(self.may_run_solo)
-        self._busy.update([claim.key for claim in claims[:count]])
+            self._solo = claims[0].key
+            count = int(self.reserve_for(claims[0].ticket))
+        self._reserved_until = 0
+        self._busy.update(keys := [claim.key for claim in claims[:count]])
+        if self.is_held_off:
+            self._busy.difference_update(keys)
+            count = 0
         self._claimed_at = time.monotonic()
         self._unstarted += claims[:count]
         if count:
             self.for_runners.wake(min(len(self._unstarted), self.concurrency))
             self.for_supervisor.wake()
         return list(map(self._return, claims[count:]))
+
+    def _others(self) -> list["Workload"]:
+        return [each for ref in _workloads.valuerefs() if (each := ref()) and each is not self]
+
+    def _holds_off(self, *, is_new: bool) -> bool:
+        solo = self.held.get(self._solo)
+        if solo and self._tickets.is_last_attempt(solo.ticket) and not solo.lease.is_lost:
+            return True
+        is_unshared = self._is_claiming_alone or bool(self._unshared)
+        return (is_new and is_unshared) or time.monotonic() < self._reserved_until
+
+    def _mark_as_shared(self) -> None:
+        claims = filter(None, map(self.held.get, self._unshared.copy()))
+        marks = [Ending(c.lease.id, Step(c.key, c.ticket, is_mark=True)) for c in claims]
+        self.send_later(marks, 0)
 
     # Running
 
@@ -310,10 +357,12 @@ class Workload:
                 self.for_supervisor.wake()
 
     def on_sent(self, endings: list[Ending]) -> None:
-        self._forget([step.key for _, step in endings])
+        self._unshared.difference_update([step.key for _, step in endings])
+        self._forget([step.key for _, step in endings if not step.is_mark])
 
     def _forget(self, keys: list[bytes]) -> None:
         for key in keys:
             self.held.pop(key, None)
+            self._unshared.discard(key)
         if self.is_stopping:
             self.for_supervisor.wake()

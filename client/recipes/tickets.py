@@ -30,7 +30,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Duration, Item, Request
 from ...kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound, Key, Value
-from ...kv.commands.put import KEEP_EARLIER, PutWithOptions
+from ...kv.commands.put import KEEP_EARLIER, KEEP_VALUE, PutWithOptions
 from ...kv.commands.sequences import (
     STAMP,
     STAMP_BYTES,
@@ -159,6 +159,7 @@ class Step(NamedTuple):
     wait_ms: int = 0  # a delay that begins when the step is sent
     error: str | None = None  # None keeps the last one
     is_dead: bool = False
+    is_mark: bool = False  # the job stays taken, but its process has started another worker
 
 
 def default_backoff(failures: int) -> float:
@@ -251,17 +252,18 @@ class Tickets:
         """Read the arguments of `orphans`."""
         return [op.sort(prefix, keys_only=True) for prefix in (self.taken, self.workers)]
 
-    def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[list[bytes]]:
-        """Return the keys of the taken jobs whose workers are gone, grouped by worker."""
+    def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[list[Item]]:
+        """Return the taken jobs whose workers are gone, grouped by worker."""
         alive, lost = {item.key[len(self.workers) :] for item in workers}, dict[bytes, Any]()
         for item in taken:
             if (lease := item.key[len(self.taken) :][:16]) not in alive:
-                lost.setdefault(lease, []).append(item.key)
+                lost.setdefault(lease, []).append(item)
         return list(lost.values())
 
-    def recover(self, keys: list[bytes]) -> list[Step]:
+    def recover(self, jobs: list[Item]) -> list[Step]:
         """Return one batch of a dead worker's jobs. Others may be doing the same."""
-        is_shared = int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
+        keys = [job.key for job in jobs]
+        is_shared = jobs[0].version > 1 or int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
         if len(keys) == 1 and (not is_shared or self.ticket_of(keys[0]).is_solo):
             return [self.fail(keys[0], CLAIM_EXPIRED)]
         # Nobody knows which job has killed the process. A batch never leaves just one behind.
@@ -299,11 +301,14 @@ class Tickets:
         waits = [step.wait_ms for step in steps if step.new is not None and not step.is_dead]
         return self.wake(len(waits), min(waits), is_full=is_full) if waits else []
 
+    def is_last_attempt(self, ticket: Ticket) -> bool:
+        return self._max_attempts is not None and ticket.failures + 1 >= self._max_attempts
+
     def fail(self, key: bytes, error: str) -> Step:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""
-        ticket = self.ticket_of(key)
-        ticket = ticket._replace(failures=min(ticket.failures + 1, _FAILURES_MAX))
-        if self._max_attempts is not None and ticket.failures >= self._max_attempts:
+        old = self.ticket_of(key)
+        ticket = old._replace(failures=min(old.failures + 1, _FAILURES_MAX))
+        if self.is_last_attempt(old):
             return Step(key, ticket._replace(due_ms=0, asked_ms=0), 0, error, is_dead=True)
         return Step(key, ticket, self._backoff_ms(ticket.failures), error)
 
@@ -318,7 +323,10 @@ class Tickets:
 
     def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
         """Take a step if the job is still under its key. On a full store, it must not grow."""
-        key, new, wait_ms, error, is_dead = step
+        key, new, wait_ms, error, is_dead, is_mark = step
+        if is_mark:  # only the version changes, because the job's fence names its key
+            touch = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE)
+            return op.txn([op.exists(key)], [Request(touch)])
         if new is None:
             return op.txn([op.exists(key)], self.remove(key))
         new = new.delayed(now_ms, wait_ms) if wait_ms else new

@@ -17,7 +17,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
 from ..errors import ClerkClosed, KvorumError
 from ..hints import ProcessLocal
-from .attempts import RETRY_S, Workload
+from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import Group, stopping_on_signals
 from .base import ClerkLike, deadline_after
 from .claimer import Claimer
@@ -105,16 +105,16 @@ class Worker(ProcessLocal):
 
     def _claim_or_wait(self) -> None:
         claimer, load = self._claimer, self._load
-        is_solo = (ticket := claimer.look.next) is not None and ticket.is_solo
-        if not load.free:
+        suspect = ticket if (ticket := claimer.look.next) and ticket.is_solo else None
+        if (is_held_off := load.is_held_off) or not load.free:
             claimer.leave()
-            load.for_claims.wait()
-        elif is_solo and not load.may_run_solo:
+            load.for_claims.wait(HOLD_OFF_POLL_S if is_held_off else None)
+        elif suspect and not load.reserve_for(suspect):
             claimer.leave()
             load.for_claims.wait(SURVEY_S)
             claimer.survey()  # another worker may have taken it
         else:
-            limit, endings = 1 if is_solo else load.limit, load.take_unsent()
+            limit, endings = 1 if suspect else load.limit, load.take_unsent()
             try:
                 free = min(load.free, limit)
                 claims = claimer.claim(limit, free, endings, is_shared=load.is_shared)

@@ -101,6 +101,7 @@ def serve_two(clerk: Clerk, name: str) -> None:
 
     is_running = threading.Event()
     clerk.queue(f"{name}/other", ttl=TTL_S, max_attempts=1).work(work_a_while, background=True)
+    is_running.wait(TTL_S)  # the first claim precedes the second worker
     clerk.queue(name, ttl=TTL_S, max_attempts=1).work(crash)
 
 

@@ -222,17 +222,47 @@ def test_a_crash_takes_no_job_of_another_queue_to_the_dead_letters(clerk, run):
     def is_drained():
         if workers[-1].exit_code is not None:
             workers.append(run("serve_two", "two"))
-        return poisoned.counts().dead
+        return poisoned.counts().dead == 2
 
     poisoned, innocent = clerk.queue("two"), clerk.queue("two/other")
-    workers = [run("serve_two", "two")]
-    for name in "two", "two/other":  # a claim from before the second worker counts as alone
-        wait_for_idle(clerk, name, 1)
     innocent.put("job")
-    poisoned.put("job")
+    poisoned.put_many(["first", "second"])
+    workers = [run("serve_two", "two")]
     until(is_drained)
     until(lambda: sum(innocent.counts()[:3]) == 0)
     assert not innocent.counts().dead
+
+
+@pytest.mark.parametrize("max_attempts", [1, 2])
+def test_the_workers_of_a_process_make_way_only_for_the_last_attempt_of_a_suspect(
+    clerk, max_attempts
+):
+    def run_suspect(_job):
+        events.append("suspect")
+        may_end["suspect"].wait(30)
+
+    def run_other(job):
+        events.append(job.value.decode())
+        may_end["other"].wait(30)
+
+    name, events = f"way{max_attempts}", list[str]()
+    may_end = {"suspect": threading.Event(), "other": threading.Event()}
+    queue, other = clerk.queue(name, max_attempts=max_attempts), clerk.queue(f"{name}/other")
+    queue.put("job")
+    claimer = queue._claimer()
+    claimer.claim(limit=1, free=1, is_shared=lambda: True)
+    claimer.revoke()
+    other.put_many(["first", "second"])
+    with other.work(run_other, background=True):
+        until(lambda: events)
+        with queue.work(run_suspect, background=True) as worker:
+            until(lambda: "suspect" in events or worker._load._reserved_until)
+            assert ("suspect" in events) == (max_attempts == 2)
+            may_end["other"].set()
+            until(lambda: "suspect" in events and ("second" in events or max_attempts == 1))
+            assert ("second" in events) == (max_attempts == 2)
+            may_end["suspect"].set()
+            until(lambda: not any(queue.counts() + other.counts()))
 
 
 def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
