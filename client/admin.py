@@ -132,7 +132,8 @@ class Admin(Linked):
             node: The node's ID.
             name: The node's name.
             client: Its address for clients, as host:port.
-            peer: Its address for other nodes.
+            peer: Its address for other nodes. If it is empty, an added node gets only the new
+                name and client address, and a removed node stays removed.
             learner: Keep it a non-voting member instead of promoting it once it has caught up.
             new: Fail if another member has this ID or name, instead of updating that member.
             force: Skip the check that enough healthy voters remain for a quorum.

@@ -60,8 +60,14 @@ class MemberEditor:
 
         With `is_new`, a node ID or name that another member has is rejected. `force` skips the
         check that the change leaves a quorum of healthy voters, in the cluster and in every region.
+
+        A name without a peer address sets only the name and client address of a listed node.
         """
         before = self.catalog.members.get(node)
+        if member.name and not member.peer and node in self.catalog.members:
+            if before is None:
+                return  # it stays removed
+            member = member._replace(peer=before.peer, votes=before.votes)
         # The address of an initial member is only in config.yaml, so any address may be a new one.
         is_move = member.peer and member.peer != (before and before.peer)
         if is_new and self._is_taken(node, member):

@@ -51,23 +51,19 @@ async def register_node(clerk: AsyncClerk, view: ClusterView, own: NodeAddress) 
     """Fill in this node's name and client address in the cluster's member list, if missing.
 
     etcd's MemberAdd call supplies only a peer address, so the new node adds the rest when it
-    starts.
+    starts. This runs until it is cancelled, because a MemberPromote or MemberUpdate at a gateway
+    that has not yet seen the name erases it.
     """
 
-    def is_registered() -> bool:
+    def is_nameless() -> bool:
         record = view.record(own.node_id)
-        return record is not None and bool(record.name or not record.peer)
+        return bool(record and record.peer and not record.name)
 
-    await view.until(lambda: view.record(own.node_id))
-    while not is_registered():
-        record = view.record(own.node_id)
-        is_learner = record is not None and record.kind == "learner"
+    while await view.until(is_nameless):
         with suppress(KvorumError):  # there may be no leader yet
-            # The node already runs at these addresses, so registering them risks nothing.
-            await clerk.admin.set_member(
-                own.node_id, own.name, own.client, own.peer, learner=is_learner, force=True
-            )
-        await view.until(is_registered, CHANGE_TIMEOUT_S)
+            # Without a peer address, this cannot undo a change that the view has not seen.
+            await clerk.admin.set_member(own.node_id, own.name, own.client, "")
+        await view.until(lambda: not is_nameless(), CHANGE_TIMEOUT_S)
 
 
 class ClusterService:

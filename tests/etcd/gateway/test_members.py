@@ -1,5 +1,6 @@
 """Membership changes through the etcd API, on a real cluster."""
 
+import asyncio
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -9,9 +10,12 @@ import pytest
 import yaml
 
 from kvorum import Cluster
-from kvorum.config import PEER_PORT_OFFSET
+from kvorum.client import ListedMember
+from kvorum.config import PEER_PORT_OFFSET, local_nodes
+from kvorum.gateways.etcd.services.cluster import register_node
 from tests import ROOT
 from tests.cluster.harness.cluster import until
+from tests.etcd.gateway.in_process import Gateway, run
 from tests.etcd.gateway.test_gateway import call, free_port
 
 ETCD_PORT = free_port()
@@ -71,3 +75,38 @@ def test_learner_is_added_by_peer_url_then_started_promoted_and_removed(
             assert "not enough" in call(ETCD_PORT, "/v3/cluster/member/remove", ID="1")["error"]
         finally:
             process.kill()
+
+
+class StaleView:
+    """Reports one old record, and ends the registration when that waits for its effect."""
+
+    def __init__(self, record: ListedMember) -> None:
+        self.record = lambda _: record
+
+    async def until(self, condition, _timeout_s=None):
+        if not condition():
+            raise asyncio.CancelledError
+        return True
+
+
+def test_registering_does_not_undo_a_change_that_the_gateway_has_not_seen():
+    async def scenario(gateway: Gateway) -> None:
+        admin, (_, *nodes) = gateway.clerk.admin, local_nodes(1, 4)
+        promoted, moved, removed = nodes
+        for node in nodes:
+            await admin.set_member(node.node_id, "", "", node.peer, learner=True, new=True)
+        _, *stale = await admin.members()
+        await admin.set_member(promoted.node_id, "", "", promoted.peer)
+        await admin.set_member(moved.node_id, "", "", "127.0.0.1:1", learner=True)
+        await admin.remove_member(removed.node_id)
+
+        for node, record in zip(nodes, stale, strict=True):
+            with pytest.raises(asyncio.CancelledError):
+                await register_node(gateway.clerk, StaleView(record), node)  # type: ignore[arg-type]
+
+        assert (await admin.members())[1:] == [
+            ListedMember(2, "joining", promoted.name, promoted.client, promoted.peer),
+            ListedMember(3, "learner", moved.name, moved.client, "127.0.0.1:1"),
+        ]
+
+    run(scenario)

@@ -77,6 +77,13 @@ def test_a_change_is_checked_together_with_those_in_progress(machine, health, re
     assert run(machine, health, *requests) == codes
 
 
+def test_a_name_without_a_peer_address_changes_neither_role_nor_membership(machine):
+    learner = set_member(8, "", "", "host8:2", learner=True)
+    names = [set_member(node, "name", "client", "") for node in (8, 9)]
+    run(machine, "+++", learner, add(9), remove_member(9), *names)
+    assert machine.catalog.members == {8: ("name", "client", "host8:2", False), 9: None}
+
+
 def test_the_last_voter_cannot_be_removed_even_by_force(machine):
     requests = add(9), remove_member(2), remove_member(1), remove_member(1, force=True)
     assert run(machine, "++", *requests) == [OK, OK, ErrorCode.LAST_VOTER, ErrorCode.LAST_VOTER]
