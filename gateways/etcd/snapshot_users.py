@@ -32,11 +32,9 @@ def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], 
         # Without a hash, no password matches. The option `no_password` would forbid setting one.
         hashed = next(filter(is_bcrypt, (user.etcd_hash, *user.digests)), b"")
         users[name] = pb.User(name=name, password_hash=hashed, roles=sorted(granted))
-    if is_enabled and ROOT not in users:
-        users[ROOT] = pb.User(name=ROOT, roles=[ROOT])
-        warnings.append("etcd needs the administrator root, who is added without a password")
-    if is_enabled and ROOT not in users[ROOT].roles:
-        warnings.append("etcd cannot expire leases until the user root is granted the root role")
+    # Adding that user would make any client certificate named root an administrator's.
+    if is_enabled and ROOT not in users.get(ROOT, pb.User()).roles:
+        warnings.append("etcd needs an administrator named root to pass /health and expire leases")
     if is_enabled and not any(one.password_hash for one in users.values() if ROOT in one.roles):
         warnings.append("no administrator can log in to etcd: run `etcdctl user passwd` and repeat")
     if names := sorted(name for name, user in users.items() if not user.password_hash):

@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+from base64 import b64encode
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -11,6 +12,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
+import bcrypt
 import pytest
 
 from kvorum import Clerk, Cluster
@@ -22,12 +24,15 @@ from kvorum.gateways.etcd import bbolt
 from kvorum.gateways.etcd.migration import MigrationError
 from kvorum.gateways.etcd.migration.importing import Import
 from kvorum.gateways.etcd.migration.source import Snapshot, open_snapshot
+from kvorum.gateways.etcd.migration.users import access_records
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.snapshotpb_pb2 import Lease
 from kvorum.gateways.etcd.services import errors
 from kvorum.gateways.etcd.snapshot import EMPTY_BUCKETS, write_snapshot
+from kvorum.gateways.etcd.snapshot_users import etcd_access
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.clerk.op.values import TTL_S_MAX
+from kvorum.messages import access
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
@@ -98,24 +103,27 @@ def run(*command: str | Path):
     subprocess.run(command, check=True, timeout=60)
 
 
+def certificate_of_root(directory):
+    """Return the flags of a server that trusts a certificate named root, and of its client."""
+    cert, key = directory / "cert.pem", directory / "key.pem"
+    subject = "-subj", "/CN=root", "-addext", "subjectAltName=IP:127.0.0.1"
+    run("openssl", "req", "-x509", "-nodes", *subject, "-keyout", key, "-out", cert)
+    server = f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={cert}"
+    return (*server, "--client-cert-auth"), (f"--cacert={cert}", f"--cert={cert}", f"--key={key}")
+
+
 @pytest.fixture(scope="module", params=["etcd", str(REFERENCE / "etcd")], ids=["installed", "3.7"])
 def source(request, tmp_path_factory) -> Iterator[Source]:
     if not all(map(shutil.which, (request.param, "etcdctl", "openssl"))):
         pytest.skip(f"needs {request.param}, etcdctl and openssl")
     directory, url = tmp_path_factory.mktemp("etcd"), f"https://127.0.0.1:{reserve_base_port(1)}"
-    cert, key, snapshot = directory / "cert.pem", directory / "key.pem", directory / "snapshot.db"
-    subject = "-subj", "/CN=root", "-addext", "subjectAltName=IP:127.0.0.1"
-    run("openssl", "req", "-x509", "-nodes", *subject, "-keyout", key, "-out", cert)
-    flags = f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={cert}"
-    with running_etcd(
-        request.param, directory, *flags, "--client-cert-auth", other_url=url
-    ) as etcd:
+    (flags, as_root), snapshot = certificate_of_root(directory), directory / "snapshot.db"
+    with running_etcd(request.param, directory, *flags, other_url=url) as etcd:
         fill(etcd)
         expected = contents(etcd)
         for line in (*ACCESS.splitlines(), f"--user root:secret snapshot save {snapshot}"):
             run("etcdctl", "--endpoints", etcd, *line.split())
-        tls = [url, f"--cacert={cert}", f"--cert={cert}", f"--key={key}"]
-        yield Source(request.param, etcd, tls, snapshot, expected)
+        yield Source(request.param, etcd, [url, *as_root], snapshot, expected)
 
 
 class Destination(NamedTuple):
@@ -203,52 +211,108 @@ def test_etcd_restores_an_export(source, imported, tmp_path, capsys):
         assert log_in(etcd, "ann", LONG_PASSWORD).token
 
 
+def add_users_that_etcd_cannot_express(new, long, prefix):
+    admin = new.operator.admin
+    new.operator.create_space("other")
+    admin.grant_permission("admin", "admin")
+    admin.grant_permission("root", "read", "r")
+    admin.grant_permission("app", "read", end="b")
+    admin.grant_permission("app", "write", end=b"\0")
+    admin.grant_permission("app", "write", space="other")
+    admin.grant_permission("all", "read")
+    for name in ("boss", "unused", "changed", "revoked"):
+        admin.add_user(name, "secret", roles=["admin"])
+    admin.add_user("long_used", long, roles=["all"])
+    passwords = {"ann": "a", "long_set": long, "long_imported": "", "nul": "secret\0secret"}
+    for name, password in passwords.items():
+        call(new.gateway, "Auth/UserAdd", pb.AuthUserAddRequest(name=name, password=password))
+    hashed = b64encode(bcrypt.hashpw(prefix, bcrypt.gensalt(4))).decode()
+    change = pb.AuthUserChangePasswordRequest(name="long_imported", hashedPassword=hashed)
+    call(new.gateway, "Auth/UserChangePassword", change)
+    for role in ("app", "root"):
+        admin.grant_role("ann", role)
+    admin.enable_auth()
+    for name in ("boss", "changed", "revoked"):
+        assert log_in(new.gateway, name).token
+    assert log_in(new.gateway, "long_imported", long).token
+    users = new.operator.space(access.USERS)
+    before = users.lookup("user/long_used")
+    assert log_in(new.gateway, "long_used", long).token
+    assert users.lookup("user/long_used") == before, "or every login would be a write"
+    admin.set_password("changed", "new")
+    admin.add_key("revoked")
+    admin.revoke_key(
+        "revoked", next(one.fingerprints[0] for one in admin.users() if one.name == "revoked")
+    )
+
+
 @needs_reference
-def test_a_restored_snapshot_is_never_more_open(tmp_path):
+def test_a_restored_snapshot_is_never_more_open(tmp_path, capsys):
     snapshot, long = tmp_path / "snapshot.db", "é" * 50
+    prefix = long.encode()[:72]
     with destination(tmp_path) as new:
-        admin, etcdctl = new.operator.admin, (REFERENCE / "etcdctl", "--endpoints", new.gateway)
-        new.operator.create_space("other")
-        admin.grant_permission("admin", "admin")
-        admin.grant_permission("root", "read", "r")
-        admin.grant_permission("app", "read", end="b")
-        admin.grant_permission("app", "write", end=b"\0")
-        admin.grant_permission("app", "write", space="other")
-        for name in ("boss", "unused", "changed", "revoked"):
-            admin.add_user(name, "secret", roles=["admin"])
-        call(new.gateway, "Auth/UserAdd", pb.AuthUserAddRequest(name="ann", password=long))
-        for role in ("app", "root"):
-            admin.grant_role("ann", role)
-        admin.enable_auth()
-        for name in ("boss", "changed", "revoked"):
-            assert log_in(new.gateway, name).token
-        admin.set_password("changed", "new")
-        admin.add_key("revoked")
-        admin.revoke_key(
-            "revoked", next(one.fingerprints[0] for one in admin.users() if one.name == "revoked")
-        )
+        etcdctl = REFERENCE / "etcdctl", "--endpoints", new.gateway
+        add_users_that_etcd_cannot_express(new, long, prefix)
         new.operator.call(op.put("brief", "", ttl=5))
         saving = *etcdctl, "--dial-timeout=60s", "snapshot", "save", snapshot
         with pytest.raises(subprocess.CalledProcessError):
-            run(*saving, f"--user=ann:{long}")
+            run(*saving, f"--user=long_used:{long}")
+        assert new.kvorum("etcd", "export", snapshot, f"--user=long_used:{long}")
+        assert "permission" in capsys.readouterr().err
         run(*saving, "--user=boss:secret")
         (log,) = new.cluster.directory.rglob("node1*.log")
-        assert "new password in etcd: changed, revoked, root, unused" in log.read_text()
+        locked_out = "changed", "long_imported", "long_set", "long_used", "nul", "revoked", "unused"
+        assert f"new password in etcd: {', '.join(locked_out)}" in log.read_text()
+        assert "needs an administrator named root" in log.read_text()
 
     run(REFERENCE / "etcdutl", "snapshot", "restore", snapshot, "--data-dir", tmp_path / "data")
-    with running_etcd(str(REFERENCE / "etcd"), tmp_path) as etcd:
-        for name in ("unused", "changed", "revoked", "root"):
-            for password in ("secret", ""):
+    (flags, as_root), url = (
+        certificate_of_root(tmp_path),
+        f"https://127.0.0.1:{reserve_base_port(1)}",
+    )
+    with running_etcd(str(REFERENCE / "etcd"), tmp_path, *flags, other_url=url) as etcd:
+        for name in (*locked_out, "root"):
+            for password in ("secret", prefix.decode(), ""):
                 assert log_in(etcd, name, password) == errors.AUTH_FAILED
-        ann, boss = log_in(etcd, "ann", long).token, log_in(etcd, "boss").token
+        reading = str(REFERENCE / "etcdctl"), "--endpoints", url, *as_root, "get", "a"
+        assert (
+            b"permission denied" in subprocess.run(reading, capture_output=True, check=False).stderr
+        )
+        ann, boss = log_in(etcd, "ann", "a").token, log_in(etcd, "boss").token
         assert call(etcd, "KV/Range", pb.RangeRequest(key=b"a")) == errors.USER_EMPTY
         assert call(etcd, "KV/Range", pb.RangeRequest(key=b"\0", range_end=b"b"), ann).header
         assert call(etcd, "KV/Range", pb.RangeRequest(key=b"b"), ann) == errors.PERMISSION_DENIED
         assert call(etcd, "KV/Put", pb.PutRequest(key=b"a"), ann) == errors.PERMISSION_DENIED
+        for line in ("add root --no-password", "grant-role root root"):
+            run(
+                REFERENCE / "etcdctl",
+                "--endpoints",
+                etcd,
+                "--user=boss:secret",
+                "user",
+                *line.split(),
+            )
+        boss = log_in(etcd, "boss").token
         until(lambda: not contents(etcd, boss)[1], what="etcd expires the lease as root")
         change = pb.AuthUserChangePasswordRequest(name="unused", password="secret")
         assert call(etcd, "Auth/UserChangePassword", change, boss).header
         assert log_in(etcd, "unused").token
+
+
+def test_a_user_named_root_is_no_administrator_after_an_export_and_import():
+    records = {
+        access.AUTH_ENABLED: b"",
+        b"role/root": access.encode_role((access.Permission(access.READ, None),)),
+        b"user/root": access.encode_user(access.User("", (), (b"root",))),
+    }
+    buckets, warnings = etcd_access(records)
+    assert any("needs an administrator named root" in each for each in warnings)
+
+    write_snapshot(file := BytesIO(), 2, [], {}, access=buckets)
+    with opened(file.getvalue(), needs_hash=False) as snapshot:
+        imported = access_records(snapshot, b"")
+    assert imported.keys() == {access.AUTH_ENABLED, b"user/root"}
+    assert access.decode_user(imported[b"user/root"]).roles == ()
 
 
 def test_a_source_that_cannot_be_read_completely_is_refused(source, imported, capsys):

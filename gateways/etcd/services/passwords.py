@@ -19,7 +19,7 @@ from ....messages import access
 from .errors import IMPORTING, INVALID_MANAGEMENT, failed
 
 BCRYPT_PASSWORD_BYTES = 72
-"""etcd ignores the rest of a longer password."""
+"""A login at etcd ignores the rest of a longer password, which etcd 3.7 refuses to set."""
 
 BCRYPT_COST = 10
 """etcd's default."""
@@ -32,15 +32,15 @@ def is_bcrypt(digest: bytes) -> bool:
 
 
 def etcd_hash(password: str) -> bytes:
-    """Return a password's bcrypt hash, or b"" for an empty one, which etcd must not accept."""
+    """Return a password's bcrypt hash, or b"" if it is empty or does not fit into one."""
     salt = bcrypt.gensalt(BCRYPT_COST, b"2a")
-    return bcrypt.hashpw(password.encode()[:BCRYPT_PASSWORD_BYTES], salt) if password else b""
+    return bcrypt.hashpw(password.encode(), salt) if password and _fits(password) else b""
 
 
 async def keep_etcd_hash(operator: AsyncClerk, name: str, password: str, secret: bytes) -> None:
     """Store the bcrypt hash of a password that has been verified, unless the user has one."""
     users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
-    if item := await users.lookup(key):
+    if _fits(password) and (item := await users.lookup(key)):
         user = access.decode_user(item.value)
         if not user.etcd_hash and access.matches_any(secret, user.digests[:1]):
             write = op.put(key, access.encode_user(user._replace(etcd_hash=etcd_hash(password))))
@@ -75,9 +75,18 @@ async def convert_password(operator: AsyncClerk, name: str, password: str) -> bo
         digests = tuple(digest if _matches(password, each) else each for each in user.digests)
         if item is None or digests == user.digests:
             return access.matches_any(secret, digests)
-        write = op.put(key, access.encode_user(user.with_digests(digests, user.digests[0])))
+        hashed = user.digests[0] if _fits(password) else b""
+        write = op.put(key, access.encode_user(user.with_digests(digests, hashed)))
         if (await users.txn([op.mod_revision(key) == item.mod_revision], [write])).succeeded:
             return True
+
+
+def _fits(password: str) -> bool:
+    """Return whether no shorter password would match this one's bcrypt hash.
+
+    bcrypt appends a NUL byte, and then repeats or truncates the password to 72 bytes.
+    """
+    return len(password.encode()) <= BCRYPT_PASSWORD_BYTES and "\0" not in password
 
 
 def _matches(password: str, digest: bytes) -> bool:
