@@ -17,7 +17,7 @@ from ..protobuf import etcdserverpb_pb2 as pb
 from ..protobuf import v3electionpb_pb2 as election
 from ..protobuf import v3lockpb_pb2 as locking
 from ..protobuf.mvccpb_pb2 import KeyValue
-from .errors import LEASE_NOT_FOUND, failed
+from .errors import EMPTY_KEY, LEASE_NOT_FOUND, failed
 from .lease import LeaseService
 from .watch import WatchService
 
@@ -231,6 +231,7 @@ class ElectionService:
 
 
 def _leader_key(request: election.ProclaimRequest | election.ResignRequest) -> election.LeaderKey:
-    if not request.HasField("leader"):
-        raise CallFailed(StatusCode.UNKNOWN, '"leader" field must be provided')
+    reason = EMPTY_KEY.message if request.HasField("leader") else '"leader" field must be provided'
+    if not request.leader.key:
+        raise CallFailed(StatusCode.UNKNOWN, reason)
     return request.leader

@@ -29,6 +29,8 @@ SCENARIO: list[tuple[str, Message]] = [
     ("Election/Proclaim", election.ProclaimRequest(leader=EIGHT, value=b"d")),
     ("Election/Proclaim", election.ProclaimRequest(value=b"d")),
     ("Election/Resign", election.ResignRequest()),
+    ("Election/Proclaim", election.ProclaimRequest(leader=election.LeaderKey(name=b"boss"))),
+    ("Election/Resign", election.ResignRequest(leader=election.LeaderKey(name=b"boss"))),
     ("Election/Leader", election.LeaderRequest(name=b"boss")),
     ("Election/Resign", election.ResignRequest(leader=SEVEN)),
     ("Election/Resign", election.ResignRequest(leader=SEVEN)),
