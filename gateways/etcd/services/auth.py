@@ -128,8 +128,11 @@ class AuthService:
         """Grant a role to a user. The root role need not have been added."""
         await self._user_roles(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
-            is_added = ROOT in listed(await self._admin.roles())
-            permissions = ADDED_ROOT_PERMISSIONS if is_added else ROOT_PERMISSIONS
+            roles, users = await self._admin.roles(), await self._admin.users()
+            is_admin = ROOT_PERMISSIONS[0] in roles.get(ROOT, ())
+            if not is_admin and any(ROOT in user.roles for user in users):
+                raise failed(errors.ROOT_ROLE_TAKEN)
+            permissions = ADDED_ROOT_PERMISSIONS if ROOT in listed(roles) else ROOT_PERMISSIONS
             await perform(self._admin, update_role(ROOT, lambda _: permissions))
         else:
             await self._check_role(request.role)

@@ -106,6 +106,7 @@ class ClusterService:
     async def update(self, request: MemberUpdateRequest, _: Context) -> MemberUpdateResponse:
         """Change a member's peer address."""
         await self._callers.require_admin()
+        await self._view.refresh()  # or a recent promotion would be undone
         member = self._member(request.ID)
         peer = self._peer_address(request.peerURLs, member.node)
         await self._callers.clerk.admin.set_member(

@@ -99,6 +99,9 @@ AUTH_FAILED = _error(
 INVALID_TOKEN = _error(StatusCode.UNAUTHENTICATED, "invalid auth token")
 PERMISSION_DENIED = _error(StatusCode.PERMISSION_DENIED, "permission denied")
 AUTH_NOT_ENABLED = _error(StatusCode.FAILED_PRECONDITION, "authentication is not enabled")
+ROOT_ROLE_TAKEN = _error(
+    StatusCode.FAILED_PRECONDITION, "revoke the unprivileged role named root from its users first"
+)
 ROOT_USER_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "root user does not exist")
 USER_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "user name not found")
 ROLE_NOT_FOUND = _error(StatusCode.FAILED_PRECONDITION, "role name not found")

@@ -195,3 +195,17 @@ def test_evicted_token_falls_back_to_its_issue_time(monkeypatch):
         issuer.use(token, IDLE_S)
 
     assert [issuer.use(token, IDLE_S + 1) for token in (busy, idle, new)] == ["a", None, "c"]
+
+
+@pytest.mark.slow
+def test_granting_root_does_not_promote_the_holders_of_a_native_role_of_that_name():
+    async def scenario(gateway: Gateway) -> None:
+        admin, grant = gateway.clerk.admin, pb.AuthUserGrantRoleRequest(user="ann", role="root")
+        await admin.add_role("root")
+        await admin.add_user("eve", roles=["root"])
+        await admin.add_user("ann")
+        assert "revoke the unprivileged role" in await gateway.error(grant)
+        await admin.revoke_role("eve", "root")
+        await gateway.call(grant)
+
+    run(scenario)
