@@ -47,7 +47,8 @@ class NodeStatus:
     report: NodeReport | None = None  # None if the node did not respond
     state: ChildState | None = None  # None unless this machine's supervisor manages the node
     pid: int | None = None
-    startup_error: str = ""
+    since_ms: int = 0  # the Unix time at which `state` began
+    exit_reason: str = ""  # why it crashed or refused to start, while it is down for that reason
     incompatibility: str = ""  # names both versions if they keep its report from being read
     is_foreign: bool = False  # another cluster or node responded at its address
 
@@ -63,6 +64,20 @@ class NodeStatus:
     def endpoint(self) -> str:
         return self.address.client
 
+    @property
+    def is_up(self) -> bool:
+        """Whether it responds, and is not known to be paused, partitioned or stopping."""
+        return bool(self.report) and self.state in {None, ChildState.RUNNING}
+
+    @property
+    def reason(self) -> str:
+        """Why the node is not running or not taking part in Raft, or "" if that is unknown."""
+        if self.report:
+            return self.report.status.reason
+        if self.is_foreign:
+            return f"{self.endpoint} belongs to another cluster or node"
+        return self.exit_reason or self.incompatibility
+
 
 class ClusterStatus(NamedTuple):
     """The membership and the nodes' statuses at one moment. Mappings are keyed by node ID."""
@@ -72,6 +87,7 @@ class ClusterStatus(NamedTuple):
     listed: Mapping[int, ListedMember]  # according to the most up-to-date node
     addresses: Mapping[int, NodeAddress]  # those known in full, also of removed nodes
     configured: Nodes = ()  # empty without a config
+    listed_index: int = 0  # the applied index of the node that `listed` is from
 
     @property
     def members(self) -> list[NodeStatus]:
@@ -96,9 +112,24 @@ class ClusterStatus(NamedTuple):
         return next((node for node, status in self.statuses.items() if status.name == name), 0)
 
     @property
+    def up(self) -> set[int]:
+        """The IDs of the nodes that are up; see `NodeStatus.is_up`."""
+        return {node.id for node in self.nodes if node.is_up}
+
+    @property
     def voters(self) -> set[int]:
         """The IDs of the voting members."""
         return {node for node, member in self.listed.items() if member.kind == "voter"}
+
+    @property
+    def quorum(self) -> int:
+        """The number of voters that a write needs."""
+        return len(self.voters) // 2 + 1
+
+    @property
+    def stores(self) -> set[int]:
+        """The IDs of the members that may be given replicas of regions."""
+        return set(filter(self.is_member, self.listed)) - self.draining
 
     @property
     def active(self) -> set[int]:
@@ -242,9 +273,11 @@ class ClusterMonitor:
             if process := (processes or {}).get(address.name):
                 node.report = node.report if node.pid == process["pid"] else None  # it restarted
                 node.state, node.pid = ChildState(process["state"]), process["pid"]
-                node.startup_error = process["reason"] if node.state is ChildState.REFUSED else ""
+                node.since_ms = process.get("since_ms", 0)
+                if node.state in {ChildState.WAITING, ChildState.REFUSED}:
+                    node.exit_reason = process["reason"]
             nodes.append(node)
-        _, members = latest_members(node.report for node in nodes if node.report)
+        index, members = latest_members(node.report for node in nodes if node.report)
         configured = self._configured if self._has_config else ()
         return ClusterStatus(
             self._name,
@@ -252,6 +285,7 @@ class ClusterMonitor:
             {member.node: member for member in members},
             {node.node_id: node for node in (*self.known.removed, *self.known.nodes(configured))},
             configured,
+            index,
         )
 
     def poll(

@@ -113,15 +113,26 @@ def is_running(peer: PeerInfo) -> bool:
     return peer.state not in ("down", "damaged")
 
 
+def quorum(peers: Iterable[PeerInfo]) -> int:
+    """Return how many of a region's peers a write needs.
+
+    A peer that is down is assumed to be a voter, because its role cannot be queried.
+    """
+    return sum(peer.votes or not is_running(peer) for peer in peers) // 2 + 1
+
+
 def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool:
     """Return whether a majority of a region's voters is running.
 
-    If `among` is given, only peers on those nodes count as running. A peer that is down is assumed
-    to be a voter, because its role cannot be queried.
+    If `among` is given, only peers on those nodes count as running.
     """
-    voters = [peer for peer in region.peers if peer.votes or not is_running(peer)]
-    running = [peer for peer in voters if peer.votes and (among is None or peer.node in among)]
-    return 2 * len(running) > len(voters)
+    running = sum(peer.votes and (among is None or peer.node in among) for peer in region.peers)
+    return running >= quorum(region.peers)
+
+
+def is_short_of_replicas(region: RegionInfo, stores: int) -> bool:
+    """Return whether a region has fewer running voters than it should on `stores` nodes."""
+    return sum(peer.votes for peer in region.peers) < min(region.replicas, stores)
 
 
 def describe_region(

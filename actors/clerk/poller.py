@@ -3,6 +3,7 @@
 import math
 import select
 import time
+from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
@@ -35,6 +36,15 @@ from .connections import RECONNECT_S, Connections, Target
 STALE_S = RECONNECT_S
 """A node whose latest status is older than this counts as down."""
 
+PATIENCE_S_MIN = 0.5
+"""With adaptive timeouts, a node that is not known to be slow counts as down after this long."""
+
+SLOW_FACTOR, SLOW_S_MAX, SLOW_MEMORY_S = 3, 5.0, 30.0
+"""A slow node may be silent SLOW_FACTOR times as long as it was within the last SLOW_MEMORY_S.
+
+A silence above SLOW_S_MAX was an outage, and does not count.
+"""
+
 COUNTERS_INTERVAL_S = 1.0
 """The interval between polls of a node's counters, which cost more to produce than its status."""
 
@@ -54,6 +64,31 @@ class NodeReport(NamedTuple):
     counters: Mapping[str, int] = MappingProxyType({})
 
 
+class Patience:
+    """Tells a slow node from one that is down, by how long it has recently been silent."""
+
+    def __init__(self) -> None:
+        self._silent_since = NEVER
+        self._silences: deque[tuple[float, float]] = deque()  # (end, length) of the long ones
+
+    def on_request(self, silent_since: float) -> None:
+        """Start timing a silence, unless an earlier request is still unanswered."""
+        self._silent_since = min(self._silent_since, silent_since)
+
+    def on_response(self, now: float) -> None:
+        """End the silence."""
+        silence, self._silent_since = now - self._silent_since, NEVER
+        if PATIENCE_S_MIN / SLOW_FACTOR < silence <= SLOW_S_MAX:
+            self._silences.append((now, silence))
+        while self._silences and self._silences[0][0] < now - SLOW_MEMORY_S:
+            self._silences.popleft()
+
+    def has_run_out(self, now: float) -> bool:
+        """Return whether the node has been silent for much longer than is usual for it."""
+        allowed = (SLOW_FACTOR * silence for _, silence in self._silences)
+        return now - self._silent_since >= max(allowed, default=PATIENCE_S_MIN)
+
+
 class StatusPoller:
     """Polls nodes for their status, and remembers each node's latest response.
 
@@ -65,6 +100,10 @@ class StatusPoller:
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for `has_majority` and `permit_bootstrap`.
         with_counters: Whether reports include the nodes' counters.
+
+    Attributes:
+        is_adaptive: Whether `Patience` decides when a node is down, instead of `STALE_S`. That
+            suits a live display, but not a decision, because a dead node may count as up for long.
 
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
@@ -80,6 +119,7 @@ class StatusPoller:
         with_counters: bool = False,
     ) -> None:
         self.interval_s = interval_s
+        self.is_adaptive = False
         self._encryption = encryption
         self._operator_secret = operator.secret if operator else b""
         self._with_counters = with_counters
@@ -121,8 +161,10 @@ class StatusPoller:
 
     def report(self, name: str) -> NodeReport | None:
         """Return a node's latest status and metrics, or None if it has not responded recently."""
-        report = self._nodes[name].report
-        return report if report and time.monotonic() - report.received_at < STALE_S else None
+        node, now = self._nodes[name], time.monotonic()
+        if self.is_adaptive:
+            return None if node.patience.has_run_out(now) else node.report
+        return node.report if node.report and now - node.report.received_at < STALE_S else None
 
     def reports(self) -> dict[str, NodeReport]:
         """Return a dict from node name to latest status, for nodes that responded recently."""
@@ -173,6 +215,7 @@ class StatusPoller:
         if "status" in node.in_flight or now - node.polled_at < self.interval_s:
             return
         node.polled_at = now
+        node.patience.on_request(now - self.interval_s)  # a longer gap is the poller's own delay
         self._send(node, "members", MembersRequest)
         if self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
             node.counted_at = now
@@ -182,7 +225,8 @@ class StatusPoller:
     def _send(self, node: "_PolledNode", kind: str, build: Callable[[int], ClientRequest]) -> None:
         node.in_flight.add(kind)
         request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
-        self._connections.router.request((node, kind), request, time.monotonic() + STALE_S)
+        timeout_s = SLOW_S_MAX if self.is_adaptive else STALE_S
+        self._connections.router.request((node, kind), request, time.monotonic() + timeout_s)
 
     def _exchange(self) -> bool:
         """Send queued status requests and read responses, without blocking.
@@ -205,6 +249,7 @@ class _PolledNode:
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
         self.report: NodeReport | None = None
+        self.patience = Patience()
         self.in_flight: set[str] = set()
         self.polled_at = self.counted_at = self.permitted_at = -NEVER
         self.has_served_read = self.has_rejected_secret = False
@@ -225,6 +270,7 @@ class _PolledNode:
             self.report = self.report and self.report._replace(counters=self._counters)
         elif isinstance(response, Status):
             now = time.monotonic()
+            self.patience.on_response(now)
             rate = _write_rate(response, self.report, now)
             self.report = NodeReport(response, now, rate, self._members, self._counters)
 

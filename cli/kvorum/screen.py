@@ -155,9 +155,9 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
             names_by_reason.setdefault(node.report.status.reason, []).append(node.name)
     waiting = [f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
     failures = [
-        f"{node.name} refused to start: {node.startup_error}"
+        f"{node.name} refused to start: {node.exit_reason}"
         for node in view.nodes
-        if node.startup_error
+        if node.state is ChildState.REFUSED
     ]
     failures += [node.incompatibility for node in view.nodes if node.incompatibility]
     slow = [
@@ -314,7 +314,7 @@ def _event_style(event: str) -> str:
 def _node_object(node: NodeStatus, membership: str) -> dict[str, object]:
     address = node.address
     status = status_fields(node.report.status if node.report else None) | {"pid": node.pid}
-    status["reason"] = status["reason"] or node.startup_error or node.incompatibility or None
+    status["reason"] = node.reason or None
     if node.report and node.report.status.slowness:
         status["slowness"] = node.report.status.slowness
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}

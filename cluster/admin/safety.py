@@ -18,9 +18,9 @@ def restart_risk(snapshot: ClusterStatus, node_id: int, name: str) -> str:
     """Return a warning if restarting this node would lose the quorum, or "" if it is safe."""
     voters = snapshot.voters
     healthy = voters & snapshot.active - {node_id}
-    if node_id not in voters or 2 * len(healthy - snapshot.stopping) > len(voters):
+    if node_id not in voters or len(healthy - snapshot.stopping) >= snapshot.quorum:
         return ""
-    if 2 * len(healthy) > len(voters):
+    if len(healthy) >= snapshot.quorum:
         return CHANGE_IN_PROGRESS
     if len(healthy) == len(voters) - 1:
         return (

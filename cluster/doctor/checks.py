@@ -84,11 +84,8 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
         fix = "Use the same version of Kvorum for this command and the node."
         return finding(FAILED, node.incompatibility, fix)
     if node.is_foreign:
-        return finding(
-            FAILED,
-            f"{node.endpoint} belongs to another cluster or node",
-            "Check --config, --data and --endpoints, or stop that process.",
-        )
+        fix = "Check --config, --data and --endpoints, or stop that process."
+        return finding(FAILED, node.reason, fix)
     if not survey.can_connect and not (node.is_local and survey.is_new):
         return finding(SKIPPED, f"cannot connect without {KEY_FILE} or security.public_key")
     if node.busy_ports:

@@ -11,7 +11,13 @@ from ...client.monitor import ClusterStatus
 from ...client.nodes import read_peers
 from ...client.recovery import recovery_obstacle
 from ...client.region_admin import read_catalog
-from ...client.regions import PeerInfo, RegionInfo, describe_region, has_quorum
+from ...client.regions import (
+    PeerInfo,
+    RegionInfo,
+    describe_region,
+    has_quorum,
+    is_short_of_replicas,
+)
 from ...config import ConfigError
 from ...messages.errors import ErrorCode
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
@@ -65,13 +71,8 @@ class RegionMap(NamedTuple):
     @property
     def under_replicated(self) -> list[RegionInfo]:
         """The regions that have a leader, but fewer running voters than they should."""
-        stores = set(filter(self.members.is_member, self.members.listed)) - self.members.draining
-        return [
-            each
-            for each in self.serving
-            if each.leader
-            if sum(peer.votes for peer in each.peers) < min(each.replicas, len(stores))
-        ]
+        stores = len(self.members.stores)
+        return [each for each in self.serving if each.leader and is_short_of_replicas(each, stores)]
 
     def name(self, node: int) -> str:
         """Return a node's name, or its ID if no name is known."""

@@ -11,31 +11,25 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from ...client import (
-    AsyncClerk,
-    ErrorCode,
-    NotApplied,
-    PermissionDenied,
-    RaftView,
-    Target,
-)
+from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
 from ...client.async_link import perform
+from ...client.monitor import ClusterMonitor, NodeStatus, Processes
 from ...client.nodes import read_clients, read_peers, read_raft_view, read_samples
+from ...client.region_admin import read_catalog
 from ...client.steps import Steps
-from ...config import NodeAddress
-from ...kv.clerk.op.admin import list_regions
-from ...kv.clerk.op.results import CatalogPage
+from ...host.members_file import KnownMembers, Nodes
 from ...version import __version__
-from .model.cluster import LEADER, SLOW_US_MAX, ClusterModel
+from .model.cluster import ClusterModel
 from .model.history import history
-from .model.regions import RegionMap
+from .model.regions import Catalog, RegionMap
 from .settings import PageSettings, SupervisorRequest
 
 FRAME_INTERVAL_S = 0.1
+MONITOR_INTERVAL_S = 0.025
 SUPERVISOR_INTERVAL_S = 0.25
-COUNTERS_INTERVAL_S = 1.0
 REGIONS_INTERVAL_S = 0.25
 TIMEOUT_S = 1.0
+RAFT_VIEW_TIMEOUT_S = 5.0
 
 FRAMES_MAX = 50
 """The most updates queued for a slow browser. Beyond that, the browser has to reconnect."""
@@ -68,6 +62,8 @@ class LiveCluster:
         config, node, self._supervisor = settings
         self._region = region
         self._target = target
+        self._known = KnownMembers(cluster_id)
+        self._processes: Processes = {}
         self._cluster_info = {
             "name": config.cluster,
             "id": cluster_id,
@@ -75,15 +71,15 @@ class LiveCluster:
             "version": __version__,
         }
         epoch_ms = (time.time_ns() - time.monotonic_ns()) / 1_000_000
-        self._model = ClusterModel(config, node, epoch_ms)
+        self._model = ClusterModel(config, node, epoch_ms, region)
         self._viewers: dict[Queue[bytes | None], _Viewer] = {}
         self._regions = RegionMap(self._model.names)
         self._map: dict[str, Any] | None = None  # None without sharded spaces; empty if expired
         self._map_number = 0
         self._tasks: list[Task[None]] = []
-        self._view_requests: dict[str, Task[None]] = {}  # node name -> pending request
-        # Each item is a node's name, its response, and the times of the request and the response.
-        self._views: list[tuple[str, RaftView | None, int, int]] = []
+        self._requests: dict[tuple[object, int], Task[None]] = {}  # the last of each kind and node
+        # Each item is a node's ID, its response, and the times of the request and the response.
+        self._views: list[tuple[int, RaftView, int, int]] = []
 
     @property
     def has_viewers(self) -> bool:
@@ -124,7 +120,8 @@ class LiveCluster:
         """Return the most recently used client sessions, for the page's session list."""
         clients = await self._request_all(read_clients)
         # Every node has all sessions, but only the leader's idle times are accurate.
-        source = max(clients, key=lambda name: self._model.role(name) == LEADER, default="")
+        leader = self._model.status.leadership.leader
+        source = max(clients, key=lambda name: name == leader, default="")
         return {
             "items": [
                 {"session": f"{session_id:04x}", "idle_ms": idle_ms, "writes": writes}
@@ -153,47 +150,42 @@ class LiveCluster:
         Raises:
             PermissionDenied: A node denied the request.
         """
-        nodes = list(self._model.nodes)
-        denials: list[PermissionDenied] = []
-        responses: dict[str, T] = {}
-
-        async def send(clerk: AsyncClerk, node: NodeAddress) -> None:
-            try:
-                responses[node.name] = await perform(clerk, request(node.client))
-            except PermissionDenied as error:
-                denials.append(error)
-            except NotApplied:
-                pass
-
+        nodes = self._model.status.nodes
         async with AsyncClerk(self._target) as clerk:
-            await asyncio.gather(*(send(clerk, node) for node in nodes if node.client))
-        if denials:
-            raise denials[0]
-        return {node.name: responses[node.name] for node in nodes if node.name in responses}
+            requests = (perform(clerk, request(node.endpoint)) for node in nodes)
+            results = await asyncio.gather(*requests, return_exceptions=True)
+        responses: dict[str, T] = {}
+        for node, result in zip(nodes, results, strict=True):
+            if not isinstance(result, BaseException):
+                responses[node.name] = result
+            elif isinstance(result, PermissionDenied) or not isinstance(result, NotApplied):
+                raise result
+        return responses
 
     def _start(self) -> None:
         self._model.resume(_now_us())
         self._clerk = AsyncClerk(self._target)
-        self._view_requests.clear()
+        start = self._model.status.name, self._addresses(), self._known
+        self._monitor = ClusterMonitor(*start, self._target.encryption, with_counters=True)
+        self._monitor.poller.is_adaptive = True
+        self._requests.clear()
+        self._repeat(MONITOR_INTERVAL_S, self._turn_monitor)
         self._repeat(FRAME_INTERVAL_S, self._tick)
         if self._supervisor:
             self._repeat(SUPERVISOR_INTERVAL_S, partial(self._poll_supervisor, self._supervisor))
         if not self._region:
             self._regions = RegionMap(self._model.names)
             self._repeat(REGIONS_INTERVAL_S, self._update_map)
-        for node in self._model.nodes:
-            self._start_polling(node)
-
-    def _start_polling(self, node: NodeAddress) -> None:
-        self._repeat(COUNTERS_INTERVAL_S, partial(self._poll_counters, node.name))
-        if not self._region:
-            self._repeat(REGIONS_INTERVAL_S, partial(self._poll_peers, node.name))
 
     def _stop(self) -> None:
-        for task in (*self._tasks, *self._view_requests.values()):
+        for task in (*self._tasks, *self._requests.values()):
             task.cancel()
         self._tasks.clear()
         self._clerk.close()
+        self._monitor.poller.close()
+
+    def _addresses(self) -> Nodes:
+        return tuple(node.address for node in self._model.status.nodes)
 
     def _repeat(self, interval_s: float, action: Callable[[], Coroutine[Any, Any, None]]) -> None:
         async def loop() -> None:
@@ -216,85 +208,72 @@ class LiveCluster:
             for queue in list(self._viewers):
                 _end_stream(queue)
 
+    async def _turn_monitor(self) -> None:
+        self._monitor.poller.turn()
+
     async def _tick(self) -> None:
         """Process the nodes' responses, send an update to all viewers, and poll the nodes again."""
-        views, self._views = self._views, []
-        for name, view, requested_at, received_at in views:
-            if view is None:
-                self._model.on_bootstrapping(name, received_at)
-            else:
-                self._model.on_raft_view(name, view, requested_at, received_at)
+        self._model.on_status(self._monitor.poll(0, self._processes))
+        self._monitor.configure(self._addresses())  # a removed node is shown until it stops
+        while self._views:
+            self._model.on_raft_view(*self._views.pop(0))
         self._broadcast()
-        for node in self._model.nodes:
-            if node.name not in self._view_requests or self._view_requests[node.name].done():
-                self._view_requests[node.name] = asyncio.create_task(self._poll_raft(node))
+        self._ask_each(self._poll_raft)
 
-    async def _poll_raft(self, node: NodeAddress) -> None:
-        after, every = self._model.trace_cursor(node.name), self._model.sample_every
-        view, requested_at, timeout_s = None, _now_us(), SLOW_US_MAX / 1e6
-        try:
-            view = await perform(
-                self._clerk,
-                read_raft_view(
-                    node.client, after=after, every=every, region=self._region, timeout=timeout_s
-                ),
-            )
-        except NotApplied as error:
-            # A bootstrapping node responds with NOT_LEADER.
-            if error.code is not ErrorCode.NOT_LEADER:
-                return
-        self._views.append((node.name, view, requested_at, _now_us()))
+    def _ask_each(self, poll: Callable[[NodeStatus], Coroutine[Any, Any, None]]) -> None:
+        """Run `poll` in the background for each node whose last such request has finished."""
+        for node in self._model.status.nodes:
+            last = self._requests.get((poll, node.id))
+            if not node.is_foreign and (last is None or last.done()):
+                self._requests[poll, node.id] = asyncio.create_task(poll(node))
 
-    async def _poll_counters(self, name: str) -> None:
-        admin, model, node = self._clerk.admin, self._model, self._model.address(name)
+    async def _poll_raft(self, node: NodeStatus) -> None:
+        after, every = self._model.trace_cursor(node.id), self._model.sample_every
+        request = read_raft_view(
+            node.endpoint,
+            after=after,
+            every=every,
+            region=self._region,
+            timeout=RAFT_VIEW_TIMEOUT_S,
+        )
         with suppress(NotApplied):
-            model.on_status(node.name, await admin.status(node.client), _now_us())
-            model.on_counters(node.name, await admin.counters(node.client), _now_us())
-            members = await admin.members(node.client, timeout=TIMEOUT_S)
-            for added in model.on_members(node.name, members, _now_us()):
-                self._start_polling(added)
+            requested_at, view = _now_us(), await perform(self._clerk, request)
+            self._views.append((node.id, view, requested_at, _now_us()))
 
-    async def _poll_peers(self, name: str) -> None:
-        node = self._model.address(name)
-        if self._model.catalog_version(_now_us()) is not None:
-            with suppress(NotApplied):
-                reports = await perform(self._clerk, read_peers(node.client, timeout=TIMEOUT_S))
-                self._regions.on_reports(node.node_id, reports)
+    async def _poll_peers(self, node: NodeStatus) -> None:
+        with suppress(NotApplied):
+            reports = await perform(self._clerk, read_peers(node.endpoint, timeout=TIMEOUT_S))
+            self._regions.on_reports(node.id, reports)
 
     async def _update_map(self) -> None:
         model, regions, updated = self._model, self._regions, None
-        if (version := model.catalog_version(_now_us())) is not None:
-            if regions.needs_catalog(version, model.unix_ms(_now_us())):
+        if (version := model.catalog_version()) is not None:
+            self._ask_each(self._poll_peers)
+            if regions.needs_catalog(version, now := model.unix_ms(_now_us())):
                 try:
-                    regions.on_catalog(
-                        await self._read_catalog(), version, model.unix_ms(_now_us())
-                    )
+                    regions.on_catalog(await self._read_catalog(), version, now)
                 except NotApplied:
                     if not self._map:  # otherwise the reports still update the last catalog
                         return
-            now = _now_us()
-            updated = regions.update(model.up_nodes(now), model.member_count, model.unix_ms(now))
+            status = model.status
+            updated = regions.update(status.up, len(status.stores), model.unix_ms(_now_us()))
         if updated != self._map:
             self._map, self._map_number = updated, self._map_number + 1
 
-    async def _read_catalog(self) -> list[CatalogPage] | None:
+    async def _read_catalog(self) -> Catalog | None:
         """Read the catalog of regions with stale reads, which work without a quorum.
 
         Return None if the page has no credentials, or its user has access to no sharded space.
         """
-        pages: list[CatalogPage] = []
         try:
-            while not pages or pages[-1].has_more:
-                after = pages[-1].regions[-1].id if pages else 0
-                request = list_regions(after=after, consistency="stale", timeout=TIMEOUT_S)
-                pages.append(await self._clerk.call(request))
+            spaces, records = await perform(self._clerk, read_catalog("", "stale", TIMEOUT_S))
         except PermissionDenied:
             return None
-        return pages if pages[0].spaces or not self._target.credentials else None
+        return (spaces, records) if spaces or not self._target.credentials else None
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
         report = await asyncio.to_thread(request, "report", "", TIMEOUT_S)
-        self._model.on_report(report["nodes"] if report else {})
+        self._processes = report["nodes"] if report else {}
 
     def _broadcast(self) -> None:
         frame = self._model.next_frame(_now_us()) | {"cluster": self._cluster_info}

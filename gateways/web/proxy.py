@@ -13,7 +13,8 @@ from collections.abc import Callable
 from contextlib import closing
 
 from ...client import AsyncClerk, Target, Unavailable
-from ...config import Config, NodeAddress, WebSettings, join_endpoint, split_endpoint
+from ...client.monitor import identify, monitor_of
+from ...config import Config, WebSettings, join_endpoint
 from ..http import HttpRequest, HttpResponse, HttpServer
 from .security import SECURITY_HEADERS, allowed_hosts, check_origin
 from .server import BODY_BYTES_MAX, Page, message
@@ -30,7 +31,7 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     """
     async with AsyncClerk(target) as clerk:
         await clerk.spaces(consistency="stale")  # needs a login, but no permission and no quorum
-        config, cluster_id = await _discover(clerk)
+        config, cluster_id = await asyncio.to_thread(_discover, target)
         login = clerk._credentials  # noqa: SLF001
         target = Target([node.client for node in config.nodes], login, target.encryption)
     host, port, *_ = listener.getsockname()
@@ -44,23 +45,14 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
         await stopped.wait()
 
 
-async def _discover(clerk: AsyncClerk) -> tuple[Config, str]:
+def _discover(target: Target) -> tuple[Config, str]:
     """Return the cluster's name and members as a configuration, and the cluster's ID."""
-    statuses = await clerk.admin.statuses(clerk.target.endpoints)
-    responses = {endpoint: status for endpoint, status in statuses.items() if status}
-    if not responses:
+    with monitor_of(identify(target.endpoints, target.encryption), target.encryption) as monitor:
+        status = monitor.read()
+    if not (nodes := tuple(node.address for node in status.members)):
         raise Unavailable("no node reported its status in time: try again")
-    latest = max(responses, key=lambda endpoint: responses[endpoint].applied_index)
-    given = {status.node: endpoint for endpoint, status in responses.items()}  # may be tunnels
-    nodes = []
-    for member in await clerk.admin.members(latest):
-        host, port = split_endpoint(given.get(member.node, member.client))
-        if member.kind != "removed" and host:
-            name = member.name or f"node{member.node}"
-            nodes.append(NodeAddress(name, member.node, host, int(port), 0))
-    status = responses[latest]
-    config = Config(status.cluster, nodes=tuple(nodes), web=WebSettings(access="none"))
-    return config, status.cluster_id
+    config = Config(status.name, nodes=nodes, web=WebSettings(access="none"))
+    return config, monitor.known.cluster_id
 
 
 class _Proxy:

@@ -1,4 +1,4 @@
-"""Combines the responses of all nodes into the data that the web page displays.
+"""Turns the cluster's status and the nodes' Raft traces into the data that the web page displays.
 
 A frame is one live update of the page. A replay is the Raft traffic around a past event.
 
@@ -6,27 +6,23 @@ Arguments such as `now` are microseconds on the gateway's monotonic clock. Times
 are Unix times in milliseconds.
 """
 
-from collections import deque
-from collections.abc import Collection
+from collections import defaultdict, deque
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ....client import ListedMember, RaftView, Status
+from ....client import RaftView, Status
+from ....client.monitor import ClusterStatus, NodeStatus
+from ....client.status import NodeReport, leadership
 from ....client.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
-from ....config import Config, NodeAddress, member_address
-from ..settings import Report
+from ....config import Config, NodeAddress
+from ....host.processes import ChildState
 from .events import ClusterEvents, EventTime
 from .history import NO_RATES, LagTracker, Rates, rates_between
 from .messages import Message, MessageMatcher
 
-UNREACHABLE_US = 500_000
-"""A node that has not responded for this long is shown as unreachable, unless it is slow."""
-
-SLOW_FACTOR, SLOW_US_MAX, SLOW_MEMORY_US = 3, 5_000_000, 30_000_000
-"""A slow node may be silent SLOW_FACTOR times as long as it was within the last SLOW_MEMORY_US.
-
-A silence above SLOW_US_MAX was an outage, and does not count.
-"""
+FIRST_RESPONSE_US = 500_000
+"""How long after polling resumes a silent node is shown as starting, and not as unreachable."""
 
 SETTLE_US = 1_000_000
 """How long events are delayed after polling resumes.
@@ -60,50 +56,27 @@ REPLAY_LATEST_MS = 5_000
 
 LEADER = "leader"
 
-NODE_STATES = {
-    "stopped": "stopped",
-    "stopping": "stopped",
-    "killed": "killed",
-    "waiting": "killed",
-    "refused": "stopped",
-    "paused": "paused",
-    "partitioned": "partitioned",
-}
-"""Maps a process state that the supervisor reports to the state shown on the page."""
+RENAMED_STATES = {"stopping": "stopped", "refused": "stopped", "waiting": "killed"}
+"""The process states that the page shows under the name of another."""
 
 
 @dataclass(slots=True)
 class _NodeState:
-    """The latest information about one node."""
+    """What the page remembers about one node, also while it is down."""
 
-    status: Status | None = None
+    report: NodeReport | None = None
     raft: dict[str, int] = field(default_factory=dict)
+    viewed_at: int = 0  # when `raft` arrived
     terms: tuple[TraceRow, ...] = ()
     snapshots: tuple[TraceRow, ...] = ()
-    seen_at: int | None = None
-    silences: deque[tuple[int, int]] = field(default_factory=deque)  # (end, length) of long ones
     trace_cursor: int = 0  # time of the last trace row, on the node's clock
     clock_offset: int | None = None  # converts the node's clock to the gateway's
     clock_error: int = 0
-    counters: dict[str, int] = field(default_factory=dict)
+    counters: Mapping[str, int] = field(default_factory=dict)
     counters_at: int = 0
     rates: Rates = NO_RATES
-    process: Report | None = None  # the supervisor's report
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
-
-    def on_response(self, now: int) -> None:
-        silence = 0 if self.seen_at is None else now - self.seen_at
-        if SLOW_FACTOR * silence > UNREACHABLE_US and silence <= SLOW_US_MAX:
-            self.silences.append((now, silence))
-        while self.silences and self.silences[0][0] < now - SLOW_MEMORY_US:
-            self.silences.popleft()
-        self.seen_at = now
-
-    def is_responding(self, now: int) -> bool:
-        allowed = (SLOW_FACTOR * silence for _, silence in self.silences)
-        patience = max(allowed, default=UNREACHABLE_US)
-        return self.seen_at is not None and now - self.seen_at < patience
 
     def time_of(self, name: str) -> int | None:
         """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
@@ -111,20 +84,6 @@ class _NodeState:
         The timestamp is converted from the node's clock to the gateway's.
         """
         return self.raft[name] + (self.clock_offset or 0) if name in self.raft else None
-
-    @property
-    def role(self) -> str | None:
-        if self.raft:
-            return ROLES[self.raft["role"]]
-        # Until the first Raft view arrives, use the status, which has the system region's role.
-        return self.status.role if self.status and self.clock_offset is None else None
-
-    @property
-    def reason(self) -> str:
-        """Why the node is not running or not participating, or an empty string."""
-        if self.process and self.process["state"] in ("waiting", "refused"):
-            return str(self.process["reason"])
-        return self.status.reason if self.status else ""
 
     def estimate_offset(self, node_clock: int, requested_at: int, now: int) -> int:
         """Estimate the offset between this node's clock and the gateway's, as NTP does.
@@ -154,25 +113,27 @@ class _Polling:
 
 
 class ClusterModel:
-    """The state of the cluster as the page shows it.
+    """The history of the cluster's status and of one Raft group, as the page shows it.
 
     Args:
         config: The cluster's configuration.
         node: The node that serves the page, or None for `kvorum web`.
         epoch_ms: The offset that converts this process's monotonic time to Unix time.
+        region: The region that the Raft views describe.
     """
 
-    def __init__(self, config: Config, node: NodeAddress | None, epoch_ms: float) -> None:
-        self.nodes = list(config.nodes)
+    def __init__(
+        self, config: Config, node: NodeAddress | None, epoch_ms: float, region: int = 0
+    ) -> None:
+        self.status = ClusterStatus(config.cluster, tuple(map(NodeStatus, config.nodes)), {}, {})
         self.names = {other.node_id: other.name for other in config.nodes}
         self.events = ClusterEvents()
         self.sample_every = 1  # nodes trace one in this many entries or read rounds
         self._config = config
         self._served_by = node.name if node else "kvorum web"
         self._epoch_ms = epoch_ms
-        self._states = {other.name: _NodeState() for other in config.nodes}
-        self._member_kinds: dict[int, str] = {}
-        self._members_index = 0  # the applied index of the node that listed them
+        self._region = region
+        self._states: defaultdict[int, _NodeState] = defaultdict(_NodeState)
         self._announced_kinds: dict[int, str] = {}  # as of the last membership event
         self._matcher = MessageMatcher()
         self._votes: deque[Message] = deque(maxlen=VOTES_MAX)
@@ -187,20 +148,31 @@ class ClusterModel:
         paused_at = self._polling.last_frame_at
         self._polling = _Polling(paused_at, paused_at, now, is_settling=paused_at is not None)
 
-    def on_raft_view(self, name: str, view: RaftView, requested_at: int, now: int) -> None:
+    def on_status(self, status: ClusterStatus) -> None:
+        """Record the cluster's status. The last member list stays until a node has caught up."""
+        last = self.status
+        if status.listed_index < last.listed_index:
+            status = status._replace(listed=last.listed, listed_index=last.listed_index)
+        self.status = status
+        for node in status.nodes:
+            self.names[node.id], state = node.name, self._states[node.id]
+            if report := node.report:
+                state.report = report
+                if report.counters and report.counters is not state.counters:
+                    self._on_counters(node, report.counters, round(report.received_at * 1e6))
+
+    def on_raft_view(self, node: int, view: RaftView, requested_at: int, now: int) -> None:
         """Record a node's Raft state and the messages that it recently sent and received."""
-        state = self._states[name]
+        state = self._states[node]
         offset = state.estimate_offset(view.clock_us, requested_at, now)
-        state.on_response(now)
-        state.raft = dict(view.state)
+        state.raft, state.viewed_at = dict(view.state), now
         state.terms, state.snapshots = view.terms, view.snapshots
-        self._check_snapshot(name, self.unix_ms(now))
-        node_id = self.address(name).node_id
+        self._check_snapshot(node, self.unix_ms(now))
         for row in view.trace:
             time_us, kind, *_ = row
             state.trace_cursor = max(state.trace_cursor, time_us)
             if kind == ROLE_CHANGED:
-                self._on_role_change(name, row, offset)
+                self._on_role_change(node, row, offset)
                 continue
             _, _, peer, tag, _, term, *fields = row
             rpc = RPCS[tag]
@@ -208,125 +180,48 @@ class ClusterModel:
                 *_, is_granted = fields
                 if is_granted:
                     state.votes.setdefault(term, set()).add(node_of(peer))
-            self._matcher.add(node_id, row, now, offset)
-        if state.role == LEADER:
+            self._matcher.add(node, row, now, offset)
+        if state.raft and ROLES[state.raft["role"]] == LEADER:
             self._lag.on_commit(now, state.raft["commit"])
             self._adjust_sampling(now, state.raft["last"] + state.raft["rounds"])
 
-    def on_bootstrapping(self, name: str, now: int) -> None:
-        """Record that a node responded but has no Raft state yet."""
-        self._states[name].on_response(now)
-
-    def on_status(self, name: str, status: Status, now: int) -> None:
-        """Record the status that node `name` reported, and when it was last seen."""
-        state = self._states[name]
-        state.on_response(now)
-        state.status = status
-
-    def on_counters(self, name: str, counters: dict[str, int], now: int) -> None:
-        """Record a node's counters and update its rates."""
-        state, at = self._states[name], self.unix_ms(now)
-        state.rates = rates_between(state.counters, counters, (now - state.counters_at) / 1e6)
-        started_s = counters.get("started_s", 0)
-        # A start after polling resumed is reported as a change of state instead.
-        is_unreported = (
-            at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._polling.resumed_at)
-        )
-        if started_s != state.counters.get("started_s") and is_unreported:
-            self.events.on_started(started_s * 1000, name)
-        state.counters, state.counters_at = counters, now
-        is_full = counters.get("disk_full", 0)
-        text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
-        self.events.on_condition(self._event_time(now), name, "disk", is_full, text)
-
-    def on_members(
-        self, name: str, members: Collection[ListedMember], now: int
-    ) -> list[NodeAddress]:
-        """Update the membership from the member list that a node reported.
-
-        The leader's list is used. Without a leader, the most up-to-date node's list is.
-
-        Returns:
-            The newly discovered nodes, which the caller must start polling.
-        """
-        status = self._states[name].status
-        index = status.applied_index if status else 0
-        leaders = [each for each in self._states if self._is_leading(each, now)]
-        is_better = name in leaders or (index > self._members_index and not leaders)
-        if self._member_kinds and not (is_better and index >= self._members_index):
-            return []
-        self._member_kinds = {member.node: member.kind for member in members}
-        self._members_index = index
-        addresses = {each.node_id: each for each in map(member_address, members) if each}
-        self.nodes = [
-            addresses.get(node.node_id, node)._replace(name=node.name) for node in self.nodes
-        ]
-        added = [address for node, address in addresses.items() if node not in self.names]
-        for address in added:
-            self.names[address.node_id] = address.name
-            self._states[address.name] = _NodeState()
-        self.nodes += added
-        if not self._polling.is_settling:
-            self._announce_members(now)
-        return added
-
-    def address(self, name: str) -> NodeAddress:
-        """Return a node's current address."""
-        return next(node for node in self.nodes if node.name == name)
-
-    def on_report(self, processes: Report) -> None:
-        """Record the state of each local node's process, as reported by the supervisor."""
-        for name, state in self._states.items():
-            state.process = processes.get(name)
-
-    def catalog_version(self, now: int) -> int | None:
+    def catalog_version(self) -> int | None:
         """Return the newest version of the catalog of regions that the nodes have reported.
 
         The result is None if there is no sharded space.
         """
-        nodes = self.up_nodes(now) or self.names
-        counters = (self._states[self.names[node]].counters for node in nodes)
+        counters = (self._states[node].counters for node in self.status.up or self.names)
         versions = (each["region_catalog_version"] for each in counters if "regions" in each)
         return max(versions, default=None)
-
-    def up_nodes(self, now: int) -> list[int]:
-        """Return the IDs of the nodes that respond, and are not known to be partitioned."""
-        return [node.node_id for node in self.nodes if self._liveness(node.name, now) == "up"]
-
-    @property
-    def member_count(self) -> int:
-        """The number of nodes that have not been removed."""
-        return sum(self._member_kinds.get(node.node_id) != "removed" for node in self.nodes)
 
     def unix_ms(self, at: int) -> float:
         """Convert this process's monotonic time, in microseconds, to Unix milliseconds."""
         return round(at / 1000 + self._epoch_ms, 3)
 
-    def role(self, name: str) -> str | None:
-        """Return a node's Raft role, or None if it is unknown."""
-        return self._states[name].role
-
-    def trace_cursor(self, name: str) -> int:
+    def trace_cursor(self, node: int) -> int:
         """Return the timestamp up to which a node's trace of Raft messages has been fetched.
 
         The next poll requests only the messages after this timestamp.
         """
-        return self._states[name].trace_cursor
+        return self._states[node].trace_cursor
 
     def next_frame(self, now: int) -> dict[str, Any]:
         """Return the next update for the web page: node states and new Raft messages."""
         messages = self._matcher.take(now)
         for message in messages:
             (self._votes if message.is_vote else self._other_messages).append(message)
-        polling = self._polling
+        polling, status = self._polling, self.status
+        # A node that has stopped after its removal is no failure.
+        shown = [node for node in status.nodes if node.is_up or status.kind(node.id) != "removed"]
         if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
             self._announce_members(now)
-            self._announce_states(now)
+            self._announce_states(shown, now)
             polling.is_settling, polling.last_frame_at = False, now
-        shown = (node for node in self.nodes if not self._has_left(node, now))
         return {
             "now": self.unix_ms(now),
             "node": self._served_by,
+            "leader": leadership(filter(None, map(self._group_status, status.up))).leader,
+            "quorum": status.quorum,
             "nodes": [self._node_json(node, now) for node in shown],
             "messages": [
                 message.to_json(self.names, self._epoch_ms)
@@ -360,42 +255,66 @@ class ClusterModel:
             "states": sorted(changes, key=lambda change: float(change["at"])),
         }
 
+    def _on_counters(self, node: NodeStatus, counters: Mapping[str, int], now: int) -> None:
+        name, state, at = node.name, self._states[node.id], self.unix_ms(now)
+        state.rates = rates_between(state.counters, counters, (now - state.counters_at) / 1e6)
+        started_s = counters.get("started_s", 0)
+        # A start after polling resumed is reported as a change of state instead.
+        is_unreported = (
+            at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._polling.resumed_at)
+        )
+        if started_s != state.counters.get("started_s") and is_unreported:
+            self.events.on_started(started_s * 1000, name)
+        state.counters, state.counters_at = counters, now
+        is_full = counters.get("disk_full", 0)
+        text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
+        self.events.on_condition(self._event_time(now), name, "disk", is_full, text)
+
+    def _group_status(self, node: int) -> Status | None:
+        """Return a node's last status, with its Raft state in the region that the page shows."""
+        report, raft = self._states[node].report, self._states[node].raft
+        if not (report and self._region):
+            return report.status if report else None
+        if not raft:
+            return None
+        role, term, leader = ROLES[raft["role"]], raft["term"], node_of(raft["leader"])
+        status = report.status._replace(role=role, term=term, leader=leader)
+        return status._replace(commit_index=raft["commit"], applied_index=raft["applied"])
+
     def _announce_members(self, now: int) -> None:
-        previous, self._announced_kinds = self._announced_kinds, self._member_kinds
-        for node, kind in self._member_kinds.items():
+        kinds = {node: member.kind for node, member in self.status.listed.items()}
+        previous, self._announced_kinds = self._announced_kinds, kinds
+        for node, kind in kinds.items():
             if previous and node in self.names and previous.get(node) != kind:
-                when = self._event_time(now, self._reported_times(f"member_{node}", now))
+                when = self._event_time(now, self._reported_times(f"member_{node}"))
                 self.events.on_member(when, self.names[node], kind)
 
-    def _announce_states(self, now: int) -> None:
-        committed = max(state.raft.get("commit", 0) for state in self._states.values())
-        for node in self.nodes:
-            state, liveness = self._states[node.name], self._liveness(node.name, now)
-            if self._has_left(node, now):
-                continue  # its removal is the event
-            if liveness == "unreachable":
-                times = self._reported_times(f"lost_{node.node_id}", now)
-            elif state.process and "since_ms" in state.process:
-                times = [state.process["since_ms"]]
+    def _announce_states(self, nodes: list[NodeStatus], now: int) -> None:
+        statuses = {node: status for node in self.names if (status := self._group_status(node))}
+        committed = max((status.commit_index for status in statuses.values()), default=0)
+        for node in nodes:
+            state = self._shown_state(node, now)
+            if state == "unreachable":
+                times = self._reported_times(f"lost_{node.id}")
             else:
-                times = [state.counters.get("started_s", 0) * 1000]
-            behind = max(0, committed - state.raft.get("applied", 0))
-            self.events.on_state(self._event_time(now, times), node.name, liveness, behind)
+                times = [node.since_ms or self._states[node.id].counters.get("started_s", 0) * 1000]
+            behind = committed - statuses[node.id].applied_index if node.id in statuses else 0
+            self.events.on_state(self._event_time(now, times), node.name, state, max(0, behind))
 
-    def _reported_times(self, name: str, now: int) -> list[float]:
+    def _reported_times(self, name: str) -> list[float]:
         """Return when each responding node observed an event, in Unix milliseconds.
 
         `name` is the event's field in a node's Raft status, such as `lost_2`. Nodes that do not
         report the field are skipped.
         """
-        times = (self._states[self.names[node]].time_of(name) for node in self.up_nodes(now))
+        times = (self._states[node].time_of(name) for node in self.status.up)
         return [self.unix_ms(at) for at in times if at is not None]
 
     def _event_time(self, now: int, reported: Collection[float] = ()) -> EventTime:
         """Return the time of a newly noticed change, preferring the times that nodes reported."""
         polling, at = self._polling, self.unix_ms(now)
         if polling.is_settling and polling.paused_at is not None:
-            since = self.unix_ms(polling.paused_at - UNREACHABLE_US)
+            since = self.unix_ms(polling.paused_at - FIRST_RESPONSE_US)
         elif polling.paused_at is None and now - polling.resumed_at < SETTLE_US:
             since = at - RECENT_START_MS
         else:
@@ -404,45 +323,38 @@ class ClusterModel:
             return EventTime(min(times), is_reported=True)
         return EventTime(at, is_dated=not polling.is_settling)
 
-    def _is_leading(self, name: str, now: int) -> bool:
-        return self.role(name) == LEADER and self._liveness(name, now) == "up"
-
-    def _liveness(self, name: str, now: int) -> str:
-        """Return "up", or the reason why a node does not respond."""
-        state = self._states[name]
-        if state.process and state.process["state"] in NODE_STATES:
-            return NODE_STATES[state.process["state"]]
-        if state.is_responding(now):
+    def _shown_state(self, node: NodeStatus, now: int) -> str:
+        """Return "up", or the reason why a node is not."""
+        if node.is_up:
             return "up"
-        has_restarted = state.process and state.status and state.process["pid"] != state.status.pid
-        is_starting = has_restarted or now - self._polling.resumed_at < UNREACHABLE_US
+        if node.state and node.state is not ChildState.RUNNING:
+            return RENAMED_STATES.get(node.state.value, node.state.value)
+        last = self._states[node.id].report
+        has_restarted = node.state and last and node.pid != last.status.pid
+        is_starting = has_restarted or now - self._polling.resumed_at < FIRST_RESPONSE_US
         return "starting" if is_starting else "unreachable"
 
-    def _has_left(self, node: NodeAddress, now: int) -> bool:
-        is_removed = self._member_kinds.get(node.node_id) == "removed"
-        return is_removed and self._liveness(node.name, now) != "up"
-
-    def _node_json(self, node: NodeAddress, now: int) -> dict[str, Any]:
+    def _node_json(self, node: NodeStatus, now: int) -> dict[str, Any]:
         """Return one node's state as JSON for the web page. docs/web.md describes the fields."""
-        state = self._states[node.name]
-        status, raft, counters = state.status, state.raft, state.counters
-        lag_us = self._lag.lag(state.seen_at or now, raft["applied"]) if raft else None
+        state, status = self._states[node.id], self._group_status(node.id)
+        last, raft, counters = state.report, state.raft, state.counters
+        lag_us = self._lag.lag(state.viewed_at, raft["applied"]) if raft else None
         indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
         writes, reads, write_ms = state.rates
         # Several nodes apply each write, so count it only at its leader.
-        is_leader = state.role == LEADER or "leader_operations" in counters
+        is_leader = (status and status.role == LEADER) or "leader_operations" in counters
         return {
             "name": node.name,
-            "address": node.client,
-            "web": self._config.page_address(node),
-            "member": self._member_kinds.get(node.node_id, "unknown"),
-            "state": self._liveness(node.name, now),
-            "last_seen_ms": None if state.seen_at is None else (now - state.seen_at) // 1000,
-            "pid": state.process["pid"] if state.process else status.pid if status else None,
-            "reason": state.reason,
-            "role": state.role,
-            "term": raft.get("term"),
-            "leader": self.names.get(node_of(raft.get("leader", 0))),
+            "address": node.endpoint,
+            "web": self._config.page_address(node.address),
+            "member": self.status.kind(node.id) if node.id in self.status.listed else "unknown",
+            "state": self._shown_state(node, now),
+            "last_seen_ms": last and round(now / 1000 - last.received_at * 1000),
+            "pid": node.pid if node.state else last and last.status.pid,
+            "reason": node.reason,
+            "role": status and status.role,
+            "term": status and status.term,
+            "leader": status and self.names.get(status.leader),
             "voted_for": self.names.get(node_of(raft.get("voted_for", 0))),
             "timeout": raft["timeout_permille"] / 1000 if raft else None,
             "log": {**indexes, "terms": state.terms} if raft else None,
@@ -466,14 +378,18 @@ class ClusterModel:
         peer, sent, total = state.snapshots[0]
         return {"to": self.names.get(node_of(peer)), "sent": sent, "total": total or None}
 
-    def _check_snapshot(self, name: str, at: float) -> None:
-        target = (self._snapshot_json(self._states[name]) or {}).get("to")
+    def _check_snapshot(self, node: int, at: float) -> None:
+        name, target = self.names[node], (self._snapshot_json(self._states[node]) or {}).get("to")
         text = f"{target} is receiving a snapshot; {name} has compacted the entries it needs"
         self.events.on_condition(EventTime(at), name, "snapshot", target, text if target else "")
 
-    def _on_role_change(self, name: str, row: TraceRow, offset: int) -> None:
+    def _on_role_change(self, node: int, row: TraceRow, offset: int) -> None:
         node_time, _, role, term, _, voted_for, commit, last = row
-        at, votes = self.unix_ms(node_time + offset), self._states[name].votes
+        name, at, votes = (
+            self.names[node],
+            self.unix_ms(node_time + offset),
+            self._states[node].votes,
+        )
         voters = {self.names.get(voter, "") for voter in votes.get(term, ())}
         votes.clear()
         self.events.on_role(at, name, is_leader=ROLES[role] == LEADER, term=term, voters=voters)

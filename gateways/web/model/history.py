@@ -28,7 +28,7 @@ class Rates(NamedTuple):
 NO_RATES = Rates()
 
 
-def rates_between(before: dict[str, int], after: dict[str, int], seconds: float) -> Rates:
+def rates_between(before: Mapping[str, int], after: Mapping[str, int], seconds: float) -> Rates:
     """Compute a node's throughput and write latency from two readings of its counters.
 
     Return `NO_RATES` if the node restarted between the readings. In a sharded cluster, a write is

@@ -10,8 +10,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from ....client import PeerReport, RegionInfo
-from ....client.regions import describe_region, describe_unlisted
-from ....kv.clerk.op.results import CatalogPage
+from ....client.regions import describe_region, describe_unlisted, is_short_of_replicas, quorum
+from ....messages.regions import RegionRecord, ShardedSpace
+
+Catalog = tuple[Mapping[bytes, ShardedSpace], Sequence[RegionRecord]]
 
 PROBLEM_MS = 2_000
 """A region's problem is shown only after this long, which hides normal elections and splits."""
@@ -32,7 +34,7 @@ class RegionMap:
 
     def __init__(self, names: Mapping[int, str]) -> None:
         self._names = names
-        self._pages: Sequence[CatalogPage] | None = None  # None if the page may not read them
+        self._catalog: Catalog | None = None  # None if the page may not read it
         self._version: int | None = None  # None if the catalog must be read
         self._read_at = 0.0
         self._reports: dict[int, Sequence[PeerReport]] = {}  # by node
@@ -58,7 +60,7 @@ class RegionMap:
         """
         if version != self._version or now - self._read_at >= CATALOG_MS:
             return True
-        records = {record.id: record for page in self._pages or () for record in page.regions}
+        records = {record.id: record for record in self._catalog[1]} if self._catalog else {}
         return any(
             report.generation > records[report.region].generation
             for reports in self._reports.values()
@@ -66,29 +68,29 @@ class RegionMap:
             if report.region in records
         )
 
-    def on_catalog(self, pages: Sequence[CatalogPage] | None, version: int, now: float) -> None:
-        """Cache the list of regions (the catalog), which was read from the cluster as `pages`.
+    def on_catalog(self, catalog: Catalog | None, version: int, now: float) -> None:
+        """Cache the list of regions (the catalog).
 
-        `pages` is None if permission to read it was denied. `version` and `now` are stored to
+        `catalog` is None if permission to read it was denied. `version` and `now` are stored to
         decide when the list must be read again.
         """
-        if (pages is None) != (self._pages is None):
+        if (catalog is None) != (self._catalog is None):
             self._previous = None
-        self._pages, self._version, self._read_at = pages, version, now
+        self._catalog, self._version, self._read_at = catalog, version, now
 
     def on_reports(self, node: int, reports: Sequence[PeerReport]) -> None:
         """Store the latest status reports of a node's peers."""
         self._reports[node] = reports
 
-    def update(self, up: Collection[int], members: int, now: float) -> dict[str, Any]:
+    def update(self, up: Collection[int], stores: int, now: float) -> dict[str, Any]:
         """Return the region map as a JSON object, and add recent changes to its change list.
 
         Args:
             up: The IDs of the nodes that respond. The reports of other nodes are out of date.
-            members: The number of nodes, which limits the replicas that a region can have.
+            stores: The number of nodes that may host replicas.
             now: The current time.
         """
-        inputs = self._pages, dict(self._reports), set(up), members
+        inputs = self._catalog, dict(self._reports), set(up), stores
         if inputs == self._settled_on:
             return self._map
         reports = {each.peer: each for node in up for each in self._reports.get(node, ())}
@@ -104,7 +106,7 @@ class RegionMap:
         self._problems_since = {
             (region.id, problem): self._problems_since.get((region.id, problem), now)
             for region in regions
-            if (problem := _problem(region, members))
+            if (problem := _problem(region, stores))
         }
         problems = {
             region: problem
@@ -113,19 +115,18 @@ class RegionMap:
         }
         self._settled_on = inputs if len(problems) == len(self._problems_since) else None
         self._map = {
-            "restricted": self._pages is None,
+            "restricted": self._catalog is None,
             "items": [self._to_json(each, problems.get(each.id), up) for each in regions],
             "changes": list(self._changes),
         }
         return self._map
 
     def _describe(self, reports: Mapping[int, PeerReport]) -> list[RegionInfo]:
-        if self._pages is None:
+        if self._catalog is None:
             # Only the catalog lists the peers on nodes that are down, so use their last reports.
             known = [report for each in self._reports.values() for report in each]
             return describe_unlisted(known, reports)
-        spaces = {space.name: space for page in self._pages for space in page.spaces}
-        records = [record for page in self._pages for record in page.regions]
+        spaces, records = self._catalog
         return [describe_region(record, spaces[record.space], reports) for record in records]
 
     def _changes_to(self, region: RegionInfo, before: RegionInfo | None) -> Iterator[str]:
@@ -147,10 +148,11 @@ class RegionMap:
     def _to_json(
         self, region: RegionInfo, problem: str | None, up: Collection[int]
     ) -> dict[str, Any]:
+        starting = [peer for peer in region.peers if peer.state == "down" and peer.node in up]
         peers = [
             {
                 "node": self._name(peer.node),
-                "state": "starting" if peer.state == "down" and peer.node in up else peer.state,
+                "state": "starting" if peer in starting else peer.state,
                 "votes": peer.votes,
             }
             for peer in region.peers
@@ -165,6 +167,7 @@ class RegionMap:
             "leader": self._name(region.leader) if region.leader else None,
             "term": max((peer.term for peer in region.peers), default=0),
             "peers": peers,
+            "quorum": quorum(peer for peer in region.peers if peer not in starting),
             "size": region.size,
             "keys": region.keys,
             "load": region.load,
@@ -176,13 +179,12 @@ class RegionMap:
         }
 
 
-def _problem(region: RegionInfo, members: int) -> str | None:
+def _problem(region: RegionInfo, stores: int) -> str | None:
     if not region.is_serving:
         return None
     if not region.leader:
         return "no leader"
-    voters = sum(peer.votes for peer in region.peers)
-    return "short of replicas" if voters < min(region.replicas, members) else None
+    return "short of replicas" if is_short_of_replicas(region, stores) else None
 
 
 def _describe_step(region: RegionInfo, before: RegionInfo) -> str:

@@ -17,7 +17,16 @@ export const node = (name, changes = {}) => ({
 
 export const leader = (name, changes = {}) => node(name, { role: "leader", ...changes });
 
-export const frame = (now, ...nodes) => ({ now, node: "node1", nodes, messages: [], events: [] });
+/** The first node with the leader's role leads. */
+export const frame = (now, ...nodes) => ({
+  now,
+  node: "node1",
+  leader: nodes.find(({ role }) => role === "leader")?.name ?? null,
+  quorum: Math.floor(nodes.filter(({ member }) => member === "voter").length / 2) + 1,
+  nodes,
+  messages: [],
+  events: [],
+});
 
 export const message = (rpc, from, to, at, changes = {}) => ({
   rpc,

@@ -23,6 +23,7 @@ const region = (id, changes = {}) => ({
   problem: null,
   leader: "node1",
   peers: [peer(1), peer(2), peer(3)],
+  quorum: 2,
   children: [],
   parents: [],
   ...changes,
@@ -86,6 +87,6 @@ test("a region's Raft view has only the nodes that host its peers", () => {
     shown.nodes.map(({ name, member, state }) => `${name} ${member} ${state}`),
     ["node1 voter up", "node2 voter up", "node4 joining starting"],
   );
-  assert.equal(shown.messages.length, 1);
+  assert.deepEqual([shown.messages.length, shown.quorum], [1, 2]);
   assert.deepEqual(notes(moving), ["moving from node2 to node4"]);
 });

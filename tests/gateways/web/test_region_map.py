@@ -1,7 +1,6 @@
 """Building the region map from the catalog and the nodes' reports."""
 
 from kvorum.gateways.web.model.regions import CATALOG_MS, PROBLEM_MS, RegionMap
-from kvorum.kv.clerk.op.results import CatalogPage
 from kvorum.messages.regions import (
     LEADS,
     SEALED,
@@ -40,7 +39,7 @@ def new_map(*records: RegionRecord):
 
 
 def set_catalog(regions, *records: RegionRecord):
-    regions.on_catalog([CatalogPage([SPACE], list(records), has_more=False)], 1, 0)
+    regions.on_catalog(({SPACE.name: SPACE}, records), 1, 0)
 
 
 def problem(regions, up, now, members=4):
@@ -75,6 +74,7 @@ def test_the_steps_of_a_move_are_shown_and_listed():
     set_catalog(regions, record(1, nodes=NODES, leaving=1))
     (region,) = regions.update(NODES, 4, 0)["items"]
     assert [peer["state"] for peer in region["peers"]] == ["leaving", "voter", "voter", "starting"]
+    assert region["quorum"] == 2
     set_catalog(regions, record(1, nodes=(2, 3, 4)))
     regions.update(NODES, 4, 0)
     regions.on_reports(4, [report(1, 4, leader=4)])

@@ -181,7 +181,7 @@ export class ClusterView {
     this.#events.add(frame.events);
     this.#updateRegions(frame);
     this.#replayAfterRedirect(frame.now);
-    if (findLeader(frame.nodes)) this.#leaderSeenAt = frame.now;
+    if (findLeader(frame)) this.#leaderSeenAt = frame.now;
     const unseen = frame.nodes.filter((node) => node.last_seen_ms === null).length;
     const isIncomplete = unseen || frame.nodes.some((node) => node.member === "unknown");
     if (isIncomplete && frame.now < this.#firstAt + WAITING_MS) return;

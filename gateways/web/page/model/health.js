@@ -14,11 +14,8 @@ const STATE_LABELS = {
   damaged: "damaged",
 };
 
-/** The leader, or null. If several nodes claim to lead, the one with the highest term. */
-export function findLeader(nodes) {
-  const leaders = nodes.filter((node) => node.role === "leader" && node.state === "up");
-  return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
-}
+/** The node that the frame names as the leader, or null. */
+export const findLeader = ({ nodes, leader }) => nodes.find(({ name }) => name === leader) ?? null;
 
 /** The status line, as {sign, headline, rest, warning}. `sign` is healthy, degraded or down.
     `map` is the region map, if there are sharded spaces. */
@@ -27,7 +24,7 @@ export function summary(frame, leaderlessMs, map = null) {
   const spare = Math.min(...regions.filter((region) => region.leader).map(spareVoters));
   const system = groupSummary(frame, leaderlessMs, spare);
   if (!regions.length) return system;
-  if (system.sign === "down" && !findLeader(frame.nodes)) {
+  if (system.sign === "down" && !findLeader(frame)) {
     const hasLeader = regions.some((region) => region.leader);
     return { ...system, warning: hasLeader ? "Regions with a leader keep running." : "" };
   }
@@ -46,8 +43,8 @@ export function summary(frame, leaderlessMs, map = null) {
 function groupSummary(frame, leaderlessMs, spareMax) {
   const voters = frame.nodes.filter((node) => node.member === "voter");
   const up = voters.filter((node) => node.state === "up");
-  const quorum = Math.floor(voters.length / 2) + 1;
-  const leader = findLeader(frame.nodes);
+  const { quorum } = frame;
+  const leader = findLeader(frame);
   if (up.length < quorum) return noQuorum(voters, up, quorum);
   if (!leader) return noLeader(voters, leaderlessMs);
 

@@ -32,7 +32,7 @@ export class History {
   }
 
   add(frame) {
-    const leader = findLeader(frame.nodes);
+    const leader = findLeader(frame);
     this.#onLeader(frame.now, leader?.name ?? null, leader?.term ?? 0);
     for (const node of frame.nodes) this.#onState(frame.now, node);
     if (frame.now - (this.points.at(-1)?.at ?? 0) < STEP_MS) return;

@@ -14,19 +14,14 @@ export const countProblem = (map, problem) =>
   servingRegions(map).filter((region) => region.problem === problem).length;
 
 /** How many more of a region's voters can fail before it loses its quorum. */
-export function spareVoters(region) {
-  const voters = region.peers.filter((peer) => peer.votes).length;
-  const members = region.peers.filter(
-    (peer) => peer.votes || ["down", "damaged"].includes(peer.state),
-  ).length;
-  return voters - Math.floor(members / 2) - 1;
-}
+export const spareVoters = ({ peers, quorum }) =>
+  peers.filter((peer) => peer.votes).length - quorum;
 
 /** The names of the nodes without which the system region or another one would lose its quorum. */
 export function criticalNodes(frame, map) {
   const voters = frame.nodes.filter((node) => node.member === "voter");
   const up = voters.filter((node) => node.state === "up");
-  const hasSpare = up.length > Math.floor(voters.length / 2) + 1;
+  const hasSpare = up.length > frame.quorum;
   const peers = servingRegions(map)
     .filter((region) => spareVoters(region) === 0)
     .flatMap((region) => region.peers.filter((peer) => peer.votes));
@@ -103,5 +98,5 @@ export function peersOnly(frame, region) {
   });
   const names = new Set(nodes.map((node) => node.name));
   const messages = frame.messages.filter(({ from, to }) => names.has(from) && names.has(to));
-  return { ...frame, nodes, messages };
+  return { ...frame, nodes, messages, quorum: region?.quorum ?? 1 };
 }

@@ -80,7 +80,7 @@ export class Selection {
     const frame = peersOnly(normalizeFrame(rawFrame), this.#region);
     this.events.add(frame.events);
     if (this.#firstAt === null) this.#firstAt = this.#leaderSeenAt = frame.now;
-    if (findLeader(frame.nodes)) this.#leaderSeenAt = frame.now;
+    if (findLeader(frame)) this.#leaderSeenAt = frame.now;
     const isIncomplete = frame.nodes.some((node) => !node.log);
     if (!isIncomplete || frame.now >= this.#firstAt + WAITING_MS)
       this.live.add(frame, performance.now());
