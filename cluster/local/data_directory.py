@@ -51,11 +51,11 @@ class LauncherRecord(NamedTuple):
     """The saved options of the last `kvorum up`, so that later commands need not repeat them."""
 
     pid: int  # the supervisor's process ID
-    namespace: str  # the PID namespace in which `pid` is valid
-    config: str | None  # the config file; None for the defaults
-    nodes: int | None
-    base_port: int | None
-    etcd_port: int | None
+    namespace: str = ""  # the PID namespace in which `pid` is valid
+    config: str | None = None  # the config file; None for the defaults
+    nodes: int | None = None
+    base_port: int | None = None
+    etcd_port: int | None = None
     client_endpoints: Sequence[str] = ()  # where a `Clerk()` without arguments connects
     variables: Mapping[str, str] | None = None  # the KVORUM_* variables that overrode settings
     is_daemon: bool = False  # started by `kvorum.open`, and not by `kvorum up`
@@ -185,9 +185,14 @@ def write_record(data: Path, record: LauncherRecord) -> None:
 
 
 def read_record(data: Path) -> LauncherRecord | None:
-    """Return the saved options of the last `kvorum up`, or None if missing or corrupt."""
+    """Return the saved options of the last `kvorum up`, or None if missing or corrupt.
+
+    Another version may have written them, so unknown fields are ignored, and missing ones have
+    defaults. Otherwise a command would look for that version's nodes on the wrong ports.
+    """
     try:
-        return LauncherRecord(**json.loads((data / LAUNCHER_RECORD).read_text()))
+        saved = json.loads((data / LAUNCHER_RECORD).read_text())
+        return LauncherRecord(**{key: saved[key] for key in LauncherRecord._fields if key in saved})
     except (OSError, ValueError, TypeError):
         return None
 

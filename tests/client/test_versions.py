@@ -1,5 +1,6 @@
 """Clients and commands name both versions when they cannot talk to a node."""
 
+import json
 import threading
 from collections.abc import Iterator
 
@@ -70,6 +71,18 @@ def test_command_names_both_versions(future_node, command, tmp_path, capsys):
         output = " ".join("".join(capsys.readouterr()).split())
         assert BOTH in output
         assert "firewall" not in output
+
+
+@pytest.mark.slow
+def test_command_finds_a_cluster_that_another_version_started(future_node, tmp_path, capsys):
+    """That version's record of its options has a field that this one lacks, and lacks others."""
+    base_port = int(future_node.split(":")[1]) - 1
+    record = {"pid": 0, "endpoint": "", "config": None, "nodes": 1, "base_port": base_port}
+    (tmp_path / "launcher.json").write_text(json.dumps(record))
+
+    assert main(["status", "--data", str(tmp_path)]) == 1
+
+    assert f"{future_node} {BOTH}" in " ".join(capsys.readouterr().out.split())
 
 
 def test_node_tells_a_client_of_another_protocol_its_version(cluster, monkeypatch):
