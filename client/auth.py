@@ -22,6 +22,7 @@ from ..messages.client import ListedMember, Status
 from ..messages.codec import INTEGER_MAX
 from .errors import NoSuchSpace, OutcomeUnknown
 from .nodes import known_members, read_statuses
+from .status import leadership
 from .steps import POLL_S, Sleep, Steps, call
 
 T = TypeVar("T")
@@ -375,9 +376,8 @@ def _current_leader(members: list[ListedMember], statuses: dict[int, Status]) ->
     voters = {member.node for member in members if member.kind == "voter"}
     if 2 * len(voters & statuses.keys()) < len(voters):
         return None
-    term = max((status.term for status in statuses.values()), default=0)
-    leaders = (each for each in statuses.values() if each.role == "leader" and each.term == term)
-    return next(leaders, None)
+    leader = leadership(statuses.values()).leader
+    return next((each for each in statuses.values() if each.name == leader), None)
 
 
 def _key(prefix: bytes, name: str) -> bytes:

@@ -205,6 +205,10 @@ class ClusterStatus(NamedTuple):
         """Return the `host:port` on which one of `nodes` serves clients."""
         return next(each.endpoint for each in self.nodes if each.id == node)
 
+    def counters(self, node: int) -> Mapping[str, int]:
+        """Return a node's counters. They are empty if it is down, or was not asked for them."""
+        return next((n.report.counters for n in self.nodes if n.id == node and n.report), {})
+
     def lag(self, node: NodeStatus) -> int | None:
         """Return how many committed entries a node has not applied, or None if it is down."""
         return max(0, self.commit_index - node.report.status.applied_index) if node.report else None

@@ -48,20 +48,46 @@ A silence above SLOW_S_MAX was an outage, and does not count.
 COUNTERS_INTERVAL_S = 1.0
 """The interval between polls of a node's counters, which cost more to produce than its status."""
 
-SMOOTHING = 0.3
-"""The weight of the newest sample in the exponential moving average of a node's write rate."""
-
 _ANY_READ = (encode(op.get("-").command),)
 
 
+class Rates(NamedTuple):
+    """A node's throughput and write latency. None means unknown."""
+
+    writes_per_s: float | None = None
+    reads_per_s: float | None = None
+    write_ms: float | None = None  # only the leader measures this
+
+
+NO_RATES = Rates()
+
+
+def rates_between(before: Mapping[str, int], after: Mapping[str, int], seconds: float) -> Rates:
+    """Compute a node's throughput and write latency from two readings of its counters.
+
+    Return `NO_RATES` if the node restarted between the readings. In a sharded cluster, a write is
+    counted only on the node that leads its region, not on the followers.
+    """
+
+    def delta(name: str) -> int:
+        return after.get(name, 0) - before.get(name, 0)
+
+    if not before or delta("operations") < 0 or delta("kvserver_turns") < 0:
+        return NO_RATES
+    batches = delta("batch_answers")
+    write_ms = delta("batch_answers_ns") / batches / 1e6 if batches > 0 else None
+    writes = delta("leader_operations" if "leader_operations" in before else "operations")
+    return Rates(max(0, writes) / seconds, delta("reads") / seconds, write_ms)
+
+
 class NodeReport(NamedTuple):
-    """A node's latest status, write rate, member list and counters, as collected by polling."""
+    """A node's latest status, member list, counters and rates, as collected by polling."""
 
     status: Status
     received_at: float
-    writes_per_s: float | None  # None in the first report of a process
     members: tuple[ListedMember, ...] = ()  # empty while the node is bootstrapping
     counters: Mapping[str, int] = MappingProxyType({})
+    rates: Rates = NO_RATES  # between the last two readings of `counters`
 
 
 class Patience:
@@ -122,7 +148,7 @@ class StatusPoller:
         self.is_adaptive = False
         self._encryption = encryption
         self._operator_secret = operator.secret if operator else b""
-        self._with_counters = with_counters
+        self.with_counters = with_counters
         self._nodes: dict[str, _PolledNode] = {}
         self.set_endpoints(endpoints)
         poll = self._poll = select.poll()
@@ -217,7 +243,7 @@ class StatusPoller:
         node.polled_at = now
         node.patience.on_request(now - self.interval_s)  # a longer gap is the poller's own delay
         self._send(node, "members", MembersRequest)
-        if self._with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
+        if self.with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
             node.counted_at = now
             self._send(node, "counters", CountersRequest)
         self._send(node, "status", StatusRequest)  # last, so that its report includes the others
@@ -255,10 +281,11 @@ class _PolledNode:
         self.has_served_read = self.has_rejected_secret = False
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
+        self._counters_at, self._rates = -NEVER, NO_RATES
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
-        response = outcome.value if isinstance(outcome, Ok) else None
+        response, now = outcome.value if isinstance(outcome, Ok) else None, time.monotonic()
         if kind == "bootstrap":
             self.has_rejected_secret = outcome == Failed(ErrorCode.UNAUTHENTICATED)
         elif isinstance(response, ReadResponse):
@@ -266,21 +293,14 @@ class _PolledNode:
         elif isinstance(response, MemberList):
             self._members = response.members
         elif isinstance(response, Counters):
-            self._counters = dict(response.counters)
-            self.report = self.report and self.report._replace(counters=self._counters)
+            before, self._counters = self._counters, dict(response.counters)
+            self._rates = rates_between(before, self._counters, now - self._counters_at)
+            self._counters_at = now
+            if self.report:
+                self.report = self.report._replace(counters=self._counters, rates=self._rates)
         elif isinstance(response, Status):
-            now = time.monotonic()
             self.patience.on_response(now)
-            rate = _write_rate(response, self.report, now)
-            self.report = NodeReport(response, now, rate, self._members, self._counters)
-
-
-def _write_rate(status: Status, previous: NodeReport | None, now: float) -> float | None:
-    if previous is None or previous.status.pid != status.pid or now <= previous.received_at:
-        return None
-    latest = max(0, status.writes - previous.status.writes) / (now - previous.received_at)
-    rate = latest if previous.writes_per_s is None else previous.writes_per_s
-    return rate + SMOOTHING * (latest - rate)
+            self.report = NodeReport(response, now, self._members, self._counters, self._rates)
 
 
 def poll_once(

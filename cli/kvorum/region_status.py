@@ -1,38 +1,29 @@
 """The parts of `kvorum status` that appear only if a sharded space exists."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from rich.text import Text
 
+from ...client.monitor import ClusterStatus
 from ...client.regions import RegionInfo
-from ...client.status import NodeReport
 from ...cluster.status.regions import RegionMap, has_lost_quorum, name_regions
 from ..output import format_bytes
 
 COLUMNS = ("regions", "leaders", "size")
 
 
-def summary(regions: RegionMap) -> Text:
-    """Render the number of regions, and how many of them are unavailable."""
-    return _summary(len(regions.serving), len(regions.leaderless))
+def summary(view: ClusterStatus, regions: RegionMap | None) -> Text | None:
+    """Render the number of regions and how many are unavailable, or None if there are none.
 
-
-def summary_from_counters(reports: Iterable[NodeReport]) -> Text | None:
-    """Render the number of regions, and how many are unavailable, from the nodes' metrics.
-
-    Metrics can be read without logging in. Returns None if they report no regions.
+    Without `regions`, which need a login, the numbers come from the nodes' counters.
     """
-    latest = max(
-        (each for each in reports if each.counters),
-        key=lambda each: (each.status.term, each.status.role == "leader"),
-        default=None,
-    )
-    if latest is None or not (total := latest.counters.get("regions")):
+    if regions and regions.regions:
+        total, leaderless = len(regions.serving), len(regions.leaderless)
+    else:
+        counters = view.counters(view.leader or min(view.statuses, default=0))
+        total, leaderless = counters.get("regions", 0), counters.get("regions_without_leader", 0)
+    if not total:
         return None
-    return _summary(total, latest.counters.get("regions_without_leader", 0))
-
-
-def _summary(total: int, leaderless: int) -> Text:
     count = f"{total:,} region{'s' * (total != 1)}"
     return Text(f"{leaderless:,} of {count} unavailable", "red") if leaderless else Text(count)
 

@@ -151,21 +151,16 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     """Render the headline, the table of nodes, and warnings about nodes that need attention."""
     names_by_reason: dict[str, list[str]] = {}
     for node in view.nodes:
-        if node.report and node.report.status.reason:
-            names_by_reason.setdefault(node.report.status.reason, []).append(node.name)
-    waiting = [f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items()]
-    failures = [
-        f"{node.name} refused to start: {node.exit_reason}"
-        for node in view.nodes
-        if node.state is ChildState.REFUSED
-    ]
-    failures += [node.incompatibility for node in view.nodes if node.incompatibility]
+        if node.reason:
+            refusal = " refused to start" * (node.state is ChildState.REFUSED)
+            names_by_reason.setdefault(f"{refusal}: {node.reason}", []).append(node.name)
+    reasons = [", ".join(names) + reason for reason, names in names_by_reason.items()]
     slow = [
         f"{node.name} has slowed down: {node.report.status.slowness}"
         for node in view.nodes
         if node.report and node.report.status.slowness
     ]
-    lines = (*waiting, *failures, *slow, *config_differences(view))
+    lines = (*reasons, *slow, *config_differences(view))
     warnings = [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
@@ -214,14 +209,8 @@ def headline(view: ClusterStatus, regions: RegionMap | None = None) -> Text:
     state = (f"leader {leader}, term {term}", "green") if leader else ("no leader", "yellow")
     up = sum(1 for node in view.members if node.report)
     count = f"{up} of {len(view.members)} nodes up"
-    parts = [Text.assemble((view.name, "bold"), "   ", state, "   ", count)]
-    if regions and regions.regions:
-        parts.append(region_status.summary(regions))
-    elif summary := region_status.summary_from_counters(
-        node.report for node in view.members if node.report
-    ):
-        parts.append(summary)
-    return Text("   ").join(parts)
+    parts = Text(view.name, "bold"), Text(*state), Text(count), region_status.summary(view, regions)
+    return Text("   ").join(filter(None, parts))
 
 
 class FirstThatFits:

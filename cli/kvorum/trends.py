@@ -78,9 +78,9 @@ def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]
     down.
     """
     samples: dict[int, dict[str, float]] = defaultdict(dict)
-    for node, (status, _, writes_per_s, _, counters) in responses.items():
-        if writes_per_s is not None:
-            samples[node]["writes/s"] = writes_per_s
+    for node, (status, _, _, counters, rates) in responses.items():
+        if rates.writes_per_s is not None:
+            samples[node]["writes/s"] = rates.writes_per_s
         for metric in ("memory", "disk"):
             if f"{metric}_bytes" in counters:
                 samples[node][metric] = counters[f"{metric}_bytes"]

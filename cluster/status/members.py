@@ -2,16 +2,12 @@
 
 import shutil
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from ...client import Clerk, NotApplied, Target
 from ...client.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
-from ...client.status import (
-    NodeReport,
-    poll_once,
-)
+from ...client.status import NodeReport, poll_once
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
 from ...host.processes import ChildState
@@ -29,7 +25,6 @@ STALL_TIMEOUT_S = 60.0
 """Stop waiting for a node to catch up once it has made no progress for this long."""
 
 SNAPSHOT_CHECK_S = 1.0
-COUNTERS_TIMEOUT_S = 0.3
 
 
 class CatchUpProgress(NamedTuple):
@@ -86,6 +81,7 @@ class LocalMonitor(ClusterMonitor):
         Raises:
             ConfigError: The node refused to start.
         """
+        self.poller.with_counters = True
         applied, received, obstacle = 0, 0, ""
         progressed_at = checked_at = time.monotonic()
         while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
@@ -97,9 +93,8 @@ class LocalMonitor(ClusterMonitor):
             if now - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = now
                 self._check_started(node)
-                counters = self._counters(node) if status else {}
-                received = counters.get("snapshot_bytes", received)
-                obstacle = self._full_disk(node, counters, snapshot)
+                received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
+                obstacle = self._full_disk(node, snapshot)
             if (applied, received) != before:
                 progressed_at = now
             on_progress(
@@ -116,17 +111,10 @@ class LocalMonitor(ClusterMonitor):
         self.configure(self._cluster.known_members().nodes(self._configured))
         return self._cluster.reports()
 
-    def _counters(self, node: NodeAddress) -> dict[str, int]:
-        with Clerk(Target([node.client], None, self._encryption)) as clerk, suppress(NotApplied):
-            return clerk.admin.counters(node.client, timeout=COUNTERS_TIMEOUT_S)
-        return {}
-
-    def _full_disk(
-        self, node: NodeAddress, counters: Mapping[str, int], snapshot: ClusterStatus
-    ) -> str:
+    def _full_disk(self, node: NodeAddress, snapshot: ClusterStatus) -> str:
         """Return a message if the node's or the leader's disk is full, or else ""."""
         data, reserve = self._cluster.data, self._cluster.config.storage.disk_reserve_bytes
-        if counters.get("disk_full"):
+        if (counters := snapshot.counters(node.node_id)).get("disk_full"):
             return f"the disk of {node.name} is full: free space on {node.host}"
         if not counters and is_local(node.host):  # it may lack the space even to start
             with suppress(OSError):
@@ -134,7 +122,7 @@ class LocalMonitor(ClusterMonitor):
                 if shutil.disk_usage(directory).free < reserve:
                     return f"the disk of {node.name} is full: free space in {directory}"
         leader = snapshot.addresses.get(snapshot.leader)
-        if leader and self._counters(leader).get("disk_full"):
+        if leader and snapshot.counters(leader.node_id).get("disk_full"):
             return f"the disk of the leader, {leader.name}, is full: delete keys or free space"
         return ""
 

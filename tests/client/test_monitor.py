@@ -1,6 +1,12 @@
 """How the monitor follows a cluster's members, and tells slow nodes from dead ones."""
 
-from kvorum.actors.clerk.poller import PATIENCE_S_MIN, SLOW_MEMORY_S, Patience
+from kvorum.actors.clerk.poller import (
+    NO_RATES,
+    PATIENCE_S_MIN,
+    SLOW_MEMORY_S,
+    Patience,
+    rates_between,
+)
 from kvorum.client.monitor import ClusterMonitor
 from kvorum.client.status import NodeReport
 from kvorum.config import local_nodes
@@ -26,6 +32,14 @@ def test_a_slow_node_stays_up_until_it_is_silent_for_much_longer():
     assert patience.has_run_out(now + 1.1 * PATIENCE_S_MIN)
 
 
+def test_rates_come_from_counter_deltas_and_reset_on_restart():
+    first = {"operations": 100, "reads": 50, "batch_answers": 10, "batch_answers_ns": 0}
+    later = {"operations": 300, "reads": 60, "batch_answers": 20, "batch_answers_ns": 20_000_000}
+
+    assert rates_between(first, later, 2) == (100, 5, 2)
+    assert rates_between({}, first, 2) == rates_between(later, first, 2) == NO_RATES
+
+
 def test_the_members_and_their_addresses_come_from_the_most_up_to_date_node(monkeypatch):
     nodes = local_nodes(7100, 3)
     old = [ListedMember(node.node_id, "voter", "", node.client, "") for node in nodes]
@@ -33,7 +47,7 @@ def test_the_members_and_their_addresses_come_from_the_most_up_to_date_node(monk
 
     def report(node, index, members):
         status = Status(1, "kvorum", node.node_id, node.name, "", 0, 1, 9, index, 9, 0, 0, 7)
-        return {node.client: NodeReport(status, 0, None, tuple(members))}
+        return {node.client: NodeReport(status, 0, tuple(members))}
 
     with ClusterMonitor("kvorum", nodes, None, WITHOUT_KEY) as monitor:
         reports = report(nodes[0], 8, old) | report(nodes[1], 9, new)

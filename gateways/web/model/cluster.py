@@ -18,7 +18,7 @@ from ....client.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node
 from ....config import Config, NodeAddress
 from ....host.processes import ChildState
 from .events import ClusterEvents, EventTime
-from .history import NO_RATES, LagTracker, Rates, rates_between
+from .history import LagTracker
 from .messages import Message, MessageMatcher
 
 FIRST_RESPONSE_US = 500_000
@@ -72,11 +72,12 @@ class _NodeState:
     trace_cursor: int = 0  # time of the last trace row, on the node's clock
     clock_offset: int | None = None  # converts the node's clock to the gateway's
     clock_error: int = 0
-    counters: Mapping[str, int] = field(default_factory=dict)
-    counters_at: int = 0
-    rates: Rates = NO_RATES
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
+
+    @property
+    def counters(self) -> Mapping[str, int]:
+        return self.report.counters if self.report else {}
 
     def time_of(self, name: str) -> int | None:
         """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
@@ -157,9 +158,9 @@ class ClusterModel:
         for node in status.nodes:
             self.names[node.id], state = node.name, self._states[node.id]
             if report := node.report:
-                state.report = report
-                if report.counters and report.counters is not state.counters:
-                    self._on_counters(node, report.counters, round(report.received_at * 1e6))
+                if report.counters:
+                    self._on_counters(node.name, state.counters, report)
+                state.report = report._replace(counters=report.counters or state.counters)
 
     def on_raft_view(self, node: int, view: RaftView, requested_at: int, now: int) -> None:
         """Record a node's Raft state and the messages that it recently sent and received."""
@@ -255,17 +256,16 @@ class ClusterModel:
             "states": sorted(changes, key=lambda change: float(change["at"])),
         }
 
-    def _on_counters(self, node: NodeStatus, counters: Mapping[str, int], now: int) -> None:
-        name, state, at = node.name, self._states[node.id], self.unix_ms(now)
-        state.rates = rates_between(state.counters, counters, (now - state.counters_at) / 1e6)
+    def _on_counters(self, name: str, before: Mapping[str, int], report: NodeReport) -> None:
+        counters, now = report.counters, round(report.received_at * 1e6)
+        at = self.unix_ms(now)
         started_s = counters.get("started_s", 0)
         # A start after polling resumed is reported as a change of state instead.
         is_unreported = (
             at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._polling.resumed_at)
         )
-        if started_s != state.counters.get("started_s") and is_unreported:
+        if started_s != before.get("started_s") and is_unreported:
             self.events.on_started(started_s * 1000, name)
-        state.counters, state.counters_at = counters, now
         is_full = counters.get("disk_full", 0)
         text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
         self.events.on_condition(self._event_time(now), name, "disk", is_full, text)
@@ -340,7 +340,7 @@ class ClusterModel:
         last, raft, counters = state.report, state.raft, state.counters
         lag_us = self._lag.lag(state.viewed_at, raft["applied"]) if raft else None
         indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
-        writes, reads, write_ms = state.rates
+        writes, reads, write_ms = last.rates if last else (None, None, None)
         # Several nodes apply each write, so count it only at its leader.
         is_leader = (status and status.role == LEADER) or "leader_operations" in counters
         return {
@@ -352,7 +352,8 @@ class ClusterModel:
             "last_seen_ms": last and round(now / 1000 - last.received_at * 1000),
             "pid": node.pid if node.state else last and last.status.pid,
             "reason": node.reason,
-            "role": status and status.role,
+            # A Raft role is shown together with its log.
+            "role": status.role if status and (raft or status.role not in ROLES) else None,
             "term": status and status.term,
             "leader": status and self.names.get(status.leader),
             "voted_for": self.names.get(node_of(raft.get("voted_for", 0))),

@@ -1,4 +1,4 @@
-"""Rates and replication lag for the page's graphs, both live and for the last ten minutes."""
+"""Replication lag for the page's graphs, and their metrics for the last ten minutes."""
 
 from bisect import bisect_right
 from collections import defaultdict, deque
@@ -15,35 +15,6 @@ COMMITS_MAX = 600
 
 At ten samples per second they cover one minute, which is the longest lag that can be reported.
 """
-
-
-class Rates(NamedTuple):
-    """A node's throughput and write latency. None means unknown."""
-
-    writes_per_s: float | None = None
-    reads_per_s: float | None = None
-    write_ms: float | None = None  # only the leader measures this
-
-
-NO_RATES = Rates()
-
-
-def rates_between(before: Mapping[str, int], after: Mapping[str, int], seconds: float) -> Rates:
-    """Compute a node's throughput and write latency from two readings of its counters.
-
-    Return `NO_RATES` if the node restarted between the readings. In a sharded cluster, a write is
-    counted only on the node that leads its region, not on the followers.
-    """
-
-    def delta(name: str) -> int:
-        return after.get(name, 0) - before.get(name, 0)
-
-    if not before or delta("operations") < 0 or delta("kvserver_turns") < 0:
-        return NO_RATES
-    batches = delta("batch_answers")
-    write_ms = delta("batch_answers_ns") / batches / 1e6 if batches > 0 else None
-    writes = delta("leader_operations" if "leader_operations" in before else "operations")
-    return Rates(max(0, writes) / seconds, delta("reads") / seconds, write_ms)
 
 
 class _Commit(NamedTuple):

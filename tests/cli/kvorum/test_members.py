@@ -170,7 +170,7 @@ def snapshot(voters: int, *responding: int) -> ClusterStatus:
 
 
 def with_statuses(cluster: ClusterStatus, statuses: dict[int, Status]) -> ClusterStatus:
-    reports = {number: NodeReport(status, 0.0, None) for number, status in statuses.items()}
+    reports = {number: NodeReport(status, 0.0) for number, status in statuses.items()}
     nodes = (NodeStatus(node, reports.get(number)) for number, node in cluster.addresses.items())
     return cluster._replace(nodes=tuple(nodes))
 

@@ -48,7 +48,7 @@ def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(co
     def node(index: int, role: str, counters: dict[str, int]) -> NodeStatus:
         address = VIEW.nodes[index].address
         status = Status(1, "kvorum", address.node_id, address.name, role, 2, 3, 4, 4, 4, 0, 0, 9)
-        return NodeStatus(address, NodeReport(status, 0, None, (), counters), ChildState.RUNNING, 9)
+        return NodeStatus(address, NodeReport(status, 0, (), counters), ChildState.RUNNING, 9)
 
     nodes = node(0, "follower", {"regions": 3}), node(1, "leader", counters), VIEW.nodes[2]
 
@@ -59,7 +59,7 @@ def test_nodes_that_wait_for_the_same_reason_share_one_warning():
     def waiting(node: NodeStatus) -> NodeStatus:
         address = node.address
         status = Status(1, "kvorum", address.node_id, address.name, "", 0, 0, 0, 0, 0, 0, 0, 0)
-        report = NodeReport(status._replace(reason="waiting for node3"), 0, None, (), {})
+        report = NodeReport(status._replace(reason="waiting for node3"), 0, (), {})
         return NodeStatus(address, report, ChildState.RUNNING, 9)
 
     console = Console(width=80)

@@ -2,6 +2,7 @@
 
 from rich.console import Console
 
+from kvorum.actors.clerk.poller import Rates
 from kvorum.cli.kvorum.trends import (
     POINT_S,
     POINTS_MAX,
@@ -41,7 +42,10 @@ def test_values_are_abbreviated():
 
 def test_lag_of_a_dead_node_comes_from_the_leader():
     counters = {"behind_1": 0, "behind_3": 70, "memory_bytes": 5}
-    answers = {1: NodeReport(FOLLOWER, 0.0, 4.0), 2: NodeReport(LEADER, 0.0, None, (), counters)}
+    answers = {
+        1: NodeReport(FOLLOWER, 0.0, rates=Rates(4.0)),
+        2: NodeReport(LEADER, 0.0, (), counters),
+    }
 
     assert samples_by_node(answers) == {
         1: {"writes/s": 4.0, "lag": 0},

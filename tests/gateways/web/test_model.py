@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvorum.actors.clerk.poller import NO_RATES, Rates
 from kvorum.client.monitor import ClusterStatus, NodeStatus
 from kvorum.client.status import NodeReport
 from kvorum.config import load, local_nodes
@@ -31,11 +32,11 @@ def view(role=FOLLOWER, term=1, applied=9, commit=9, trace=(), clock=0) -> RaftV
     return RaftView(1, clock, tuple(numbers.items()), ((1, 1),), (), trace)
 
 
-def up(number, now=SECOND, counters=None, **changes: object) -> NodeStatus:
+def up(number, now=SECOND, counters=None, rates=NO_RATES, **changes: object) -> NodeStatus:
     """Return a responding node of a cluster that node2 leads."""
     role = "leader" if number == 2 else "follower"
     status = Status(1, "kvorum", number, f"node{number}", role, 2, 1, 9, 9, 9, 0, 0, 7)
-    report = NodeReport(status._replace(**changes), now / SECOND, None, (), counters or {})
+    report = NodeReport(status._replace(**changes), now / SECOND, (), counters or {}, rates)
     return NodeStatus(NODES[number - 1], report)
 
 
@@ -215,22 +216,19 @@ def test_recent_starts_before_the_first_viewer_are_reported(model):
     now = 5_000 * SECOND
     model.resume(now)
     starts = enumerate((500, 4_900, 5_000), 1)
-    show(model, *(up(node, now, {"started_s": started}) for node, started in starts))
+    nodes = [up(node, now, {"started_s": started}) for node, started in starts]
+    for reported in nodes, [up(2, now)], nodes:  # a new monitor's first report may lack counters
+        show(model, *reported)
 
     assert event_texts(model) == ["node2 was started"]
 
 
-def test_rates_come_from_counter_deltas_and_reset_on_restart(model):
-    counters = {"operations": 100, "reads": 50, "kvserver_turns": 9, "batch_answers": 10}
-    later = {"operations": 300, "reads": 60, "kvserver_turns": 99, "batch_answers": 20}
+def test_writes_are_counted_at_the_leader_and_a_full_disk_is_listed(model):
     all_respond(model, SECOND)
-    first = counters | {"batch_answers_ns": 0, "disk_full": 0}
-    show(model, up(1, SECOND, first), up(2, SECOND, first), up(3))
-    assert {node["writes_per_s"] for node in model.next_frame(SECOND)["nodes"]} == {None}
-    later |= {"batch_answers_ns": 20_000_000, "disk_full": 1, "memory_bytes": 5}
-    for now in 3 * SECOND, 3 * SECOND + 1:  # several statuses carry one reading of the counters
-        show(model, up(1, now, later), up(2, now, later), up(3))
+    show(model, *(up(node, SECOND, {"disk_full": 0}) for node in (1, 2, 3)))
     all_respond(model, 3 * SECOND, commit=20)
+    later = 3 * SECOND, {"disk_full": 1, "memory_bytes": 5}, Rates(100, 5, 2)
+    show(model, up(1, *later), up(2, *later), up(3))
     model.on_raft_view(1, view(), 3 * SECOND + 70_000, 3 * SECOND + 70_000)
 
     node1, node2, _ = model.next_frame(3 * SECOND + 70_000)["nodes"]
@@ -238,8 +236,7 @@ def test_rates_come_from_counter_deltas_and_reset_on_restart(model):
     assert (node1["lag_ms"], node1["memory"], node1["disk"]) == (70, 5, None)
     assert (node2["writes_per_s"], node2["reads_per_s"], node2["write_ms"]) == (100, 5, 2)
     assert event_texts(model) == ["node1's disk is full", "node2's disk is full"]
-    show(model, up(1), up(2, 4 * SECOND, counters))
-    assert model.next_frame(4 * SECOND)["nodes"][1]["writes_per_s"] is None
+    show(model, up(1), up(2, 4 * SECOND, {"disk_full": 0}))
     assert "node2's disk has free space again" in event_texts(model)
 
 
