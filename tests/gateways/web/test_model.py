@@ -32,11 +32,11 @@ def view(role=FOLLOWER, term=1, applied=9, commit=9, trace=(), clock=0) -> RaftV
     return RaftView(1, clock, tuple(numbers.items()), ((1, 1),), (), trace)
 
 
-def up(number, now=SECOND, counters=None, rates=NO_RATES, **changes: object) -> NodeStatus:
+def up(number, now=SECOND, counters=None, rates=NO_RATES, applied=9, pid=7) -> NodeStatus:
     """Return a responding node of a cluster that node2 leads."""
     role = "leader" if number == 2 else "follower"
-    status = Status(1, "kvorum", number, f"node{number}", role, 2, 1, 9, 9, 9, 0, 0, 7)
-    report = NodeReport(status._replace(**changes), now / SECOND, (), counters or {}, rates)
+    status = Status(1, "kvorum", number, f"node{number}", role, 2, 1, 9, applied, 9, 0, 0, pid)
+    report = NodeReport(status, now / SECOND, (), counters or {}, rates)
     return NodeStatus(NODES[number - 1], report)
 
 
@@ -159,7 +159,7 @@ def test_a_silent_node_becomes_unreachable_and_recovers(model):
     late = SECOND + FIRST_RESPONSE_US
     show(model, up(1), up(2), down(3))
     assert model.next_frame(late)["nodes"][2]["state"] == "unreachable"
-    show(model, up(1), up(2), up(3, applied_index=4))
+    show(model, up(1), up(2), up(3, applied=4))
     model.next_frame(late)
 
     assert event_texts(model) == ["node3 is unreachable", "node3 is back up; 5 entries behind"]
