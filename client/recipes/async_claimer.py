@@ -54,6 +54,9 @@ class AsyncClaimer(BaseClaimer):
             revision, (taken, _, ended, look), is_full = await self._write(partial(build, offer))
             self._unconfirmed = [offer.prefix] if taken.succeeded else []
         except BaseException as error:
+            if isinstance(error, TooLarge) and endings:
+                await self.finish(endings)
+                return await self.claim(limit, free, is_shared=is_shared)
             if not isinstance(error, NotApplied):
                 self._on_uncertain(offer)
             raise
@@ -74,15 +77,15 @@ class AsyncClaimer(BaseClaimer):
         return claims
 
     async def finish(self, endings: Sequence[Ending]) -> None:
-        """End attempts in one write. Repeating this does no harm."""
-        now_ms = await self._now_for(endings)
-        _, (ended,), _ = await self._write(partial(self._end, endings, now_ms))
-        self._on_ended(ended)
+        """End attempts. Repeating this does no harm."""
+        build = partial(self._end, now_ms=await self._now_for(endings))
+        for ended in await self._write_all(build, endings):
+            self._on_ended(ended)
 
-    async def apply(self, steps: Sequence[Step], *others: Request[Any]) -> list[bool]:
-        """Take steps with any jobs, in one write. Return whether each job was still there."""
-        _, results, _ = await self._write(partial(self._apply, steps, others))
-        return [result.succeeded for result in results[: len(steps)]]
+    async def apply(self, steps: Sequence[Step]) -> list[bool]:
+        """Take steps with any jobs. Return whether each job was still there."""
+        results = await self._write_all(self._apply, steps)
+        return [result.succeeded for result in results if isinstance(result, op.TxnResult)]
 
     async def leave(self) -> None:
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
@@ -137,8 +140,9 @@ class AsyncClaimer(BaseClaimer):
             elif latest and latest[0].key >= start:
                 read = op.sort(start=start, end=end, limit=tickets.batch_max)
                 starts = await self._clerk.call(read)
-                steps = [tickets.restart(item, self.look.wall_ms) for item in starts]
-                await self.apply(steps, *(op.delete(item.key) for item in starts))  # also if taken
+                await self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
+                # The steps do nothing for jobs that are taken.
+                await self._clerk.txn(then=[op.delete(item.key) for item in starts])
             else:
                 self._surveyed_at = self.look.seen_at
                 return
@@ -184,6 +188,15 @@ class AsyncClaimer(BaseClaimer):
             response = await self._clerk.call(op.with_revision(op.txn(then=build(is_full=True))))
             return response[0], response[1].results, True
         return response[0], response[1].results, False
+
+    async def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:
+        """Change jobs in one write, or in several if their values are too large for one."""
+        try:
+            return (await self._write(partial(build, jobs)))[1]
+        except TooLarge:
+            if not (half := len(jobs) // 2):  # the last part has several jobs, as `recover` needs
+                raise
+        return await self._write_all(build, jobs[:half]) + await self._write_all(build, jobs[half:])
 
     async def _wait(self, deadline: float) -> set[bytes]:
         """Wait until the idle key, the timer or a worker's key is deleted, and return which."""

@@ -55,6 +55,9 @@ class Claimer(BaseClaimer):
             revision, (taken, _, ended, look), is_full = self._write(partial(build, offer))
             self._unconfirmed = [offer.prefix] if taken.succeeded else []
         except BaseException as error:
+            if isinstance(error, TooLarge) and endings:
+                self.finish(endings)
+                return self.claim(limit, free, is_shared=is_shared)
             if not isinstance(error, NotApplied):
                 self._on_uncertain(offer)
             raise
@@ -75,15 +78,15 @@ class Claimer(BaseClaimer):
         return claims
 
     def finish(self, endings: Sequence[Ending]) -> None:
-        """End attempts in one write. Repeating this does no harm."""
-        now_ms = self._now_for(endings)
-        _, (ended,), _ = self._write(partial(self._end, endings, now_ms))
-        self._on_ended(ended)
+        """End attempts. Repeating this does no harm."""
+        build = partial(self._end, now_ms=self._now_for(endings))
+        for ended in self._write_all(build, endings):
+            self._on_ended(ended)
 
-    def apply(self, steps: Sequence[Step], *others: Request[Any]) -> list[bool]:
-        """Take steps with any jobs, in one write. Return whether each job was still there."""
-        _, results, _ = self._write(partial(self._apply, steps, others))
-        return [result.succeeded for result in results[: len(steps)]]
+    def apply(self, steps: Sequence[Step]) -> list[bool]:
+        """Take steps with any jobs. Return whether each job was still there."""
+        results = self._write_all(self._apply, steps)
+        return [result.succeeded for result in results if isinstance(result, op.TxnResult)]
 
     def leave(self) -> None:
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
@@ -138,8 +141,9 @@ class Claimer(BaseClaimer):
             elif latest and latest[0].key >= start:
                 read = op.sort(start=start, end=end, limit=tickets.batch_max)
                 starts = self._clerk.call(read)
-                steps = [tickets.restart(item, self.look.wall_ms) for item in starts]
-                self.apply(steps, *(op.delete(item.key) for item in starts))  # also if taken
+                self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
+                # The steps do nothing for jobs that are taken.
+                self._clerk.txn(then=[op.delete(item.key) for item in starts])
             else:
                 self._surveyed_at = self.look.seen_at
                 return
@@ -185,6 +189,15 @@ class Claimer(BaseClaimer):
             response = self._clerk.call(op.with_revision(op.txn(then=build(is_full=True))))
             return response[0], response[1].results, True
         return response[0], response[1].results, False
+
+    def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:
+        """Change jobs in one write, or in several if their values are too large for one."""
+        try:
+            return (self._write(partial(build, jobs)))[1]
+        except TooLarge:
+            if not (half := len(jobs) // 2):  # the last part has several jobs, as `recover` needs
+                raise
+        return self._write_all(build, jobs[:half]) + self._write_all(build, jobs[half:])
 
     def _wait(self, deadline: float) -> set[bytes]:
         """Wait until the idle key, the timer or a worker's key is deleted, and return which."""

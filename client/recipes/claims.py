@@ -262,12 +262,10 @@ class BaseClaimer:
         if any(isinstance(each, op.TxnResult) and not each.succeeded for each in ended.results):
             logger.warning("a worker has lost its lease, so some of its jobs will run again")
 
-    def _apply(
-        self, steps: Sequence[Step], others: Sequence[Request[Any]], *, is_full: bool
-    ) -> list[Request[Any]]:
+    def _apply(self, steps: Sequence[Step], *, is_full: bool) -> list[Request[Any]]:
         now_ms = self.look.now_ms if any(step.wait_ms for step in steps) else 0
         requests = [self.tickets.apply(step, now_ms, is_full=is_full) for step in steps]
-        return [*requests, *others, *self.tickets.wake_for(steps, is_full=is_full)]
+        return [*requests, *self.tickets.wake_for(steps, is_full=is_full)]
 
     # Looking and waiting
 

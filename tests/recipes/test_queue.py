@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
+from kvorum.client.recipes.claims import Ending
 from kvorum.client.recipes.tickets import Ticket
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
@@ -299,6 +300,31 @@ def test_values_of_the_largest_size_need_no_history(clerk):
     queue.take().fail()
     with queue.take() as job:
         assert job.value == value
+
+
+@pytest.mark.slow
+def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
+    queue, value = clerk.queue("heavy", max_attempts=1), bytes(1_536 * 1024)
+    ids = [queue.put(value) for _ in range(9)]
+    claimer, tickets = queue._claimer(), queue._tickets
+
+    def claim_all():
+        return [claim for _ in ids for claim in claimer.claim(256, 0)]
+
+    assert len(claim_all()) == queue.counts().running == len(ids)
+    claimer.revoke()
+    claimer.survey()
+    assert queue.counts() == (len(ids), 0, 0, 0), "claims that are lost together do not count"
+
+    error = "boom " * 100 + "end"
+    endings = [Ending(each.lease.id, tickets.fail(each.key, error)) for each in claim_all()]
+    last = queue.put(value)
+    (claim,) = claimer.claim(256, 0, endings)
+    assert claim.ticket.id.decode() == last
+    assert [(each.id, each.error) for each in queue.dead_letters()] == [(i, error) for i in ids]
+    assert queue.retry(ids[0])
+    assert queue.purge() == len(ids)
+    claimer.revoke()
 
 
 def test_a_dropped_job_returns_and_a_fence_ends_with_its_attempt(clerk):
