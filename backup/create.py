@@ -134,6 +134,7 @@ class Backup:
         self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
+        self._nodes = list(nodes)
         self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
         self._lease_ttls_ms: dict[int, int] = {}
 
@@ -144,6 +145,7 @@ class Backup:
         names: list[bytes] = []
         timeout = CUT_S
         while True:
+            retain_unsharded(clerk, 0)  # a full disk could discard the revision within moments
             requests = [*reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
             try:
                 result = clerk.txn(then=requests, timeout=timeout if names else None)
@@ -208,7 +210,7 @@ class Backup:
             items = pages.take(self._read_page(clerk, space, request))
             yield from self._to_entries(clerk, items, self._clock_ms)
             if clerk.revision > revision:
-                self._throttle(started)
+                self._throttle(clerk, started)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
         """Yield the keys of a sharded space, and save its layout for the backup's summary.
@@ -241,7 +243,7 @@ class Backup:
             latest, page = space.call(op.with_revision(request))
             yield from self._to_entries(space, pages.take(page), region.clock_ms)
             if latest > previous:
-                self._throttle(started)
+                self._throttle(space, started)
 
     def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
         ttls_ms = self._lease_ttls_ms
@@ -259,10 +261,15 @@ class Backup:
             remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
 
-    def _throttle(self, started: float) -> None:
+    def _throttle(self, clerk: Clerk, started: float) -> None:
         delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
         self._throttle_budget_s -= delay
-        time.sleep(delay)
+        # On a full disk, writes wait for the backup, so a pause would only delay them.
+        try:
+            if delay and not any(clerk.admin.counters(each)["disk_full"] for each in self._nodes):
+                time.sleep(delay)
+        except Unavailable:  # asking again would make every page wait for the timeout
+            self._nodes = []
 
     def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
         deadline = time.monotonic() + CATCH_UP_S

@@ -7,7 +7,7 @@ from ..kv.clerk.explain import REVISION_ADVICE, ranges_of, show_crossing, show_k
 from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.clerk.router import Router
-from ..kv.commands.command import Command
+from ..kv.commands.command import REWRITTEN_BYTES_MAX, Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.members import SetLearner, SetMember
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
@@ -286,6 +286,9 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
     An example result is `("key", "1024 bytes")`. The argument `limit` is the number that the server
     reported. If it is 0, the command is compared with `limits` instead.
     """
+    if limit == REWRITTEN_BYTES_MAX and isinstance(command, Transaction):
+        subject = "total size of the stored values that the transaction rewrites"
+        return subject, f"twice the largest plus {limit} bytes, or less in a full store; split it"
     if limit:
         is_result = limit == 2 * RESULT_BYTES_MAX and isinstance(command, Transaction)
         return "result" if is_result else "value", f"{limit} bytes"

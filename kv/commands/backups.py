@@ -29,9 +29,10 @@ class Cut(NamedTuple):
 
     def apply(self, view: View) -> tuple[tuple[bytes, bytes, int, int]]:
         keys = view.keys(self.space)
-        # This checks the user's permission, and that the revision is still readable.
+        view.authorize(self)
+        # This checks that the revision is still readable.
         keys.scan((self.start, self.end), self.revision, self.offset, values=False, limit=1)
-        keys.retain(revision := self.revision or keys.revision)
+        keys.retain(revision := self.revision or keys.revision, is_backup=True)
         return ((self.start, self.end, revision, view.now_ms),)
 
 

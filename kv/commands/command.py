@@ -56,7 +56,13 @@ HISTORY_STEPS = 50
 """Reading a key at a past revision costs as much as visiting this many current keys."""
 
 REWRITTEN_BYTES_PER_STEP = 256
-"""Changing a key's expiry rewrites its value, which costs one work step per this many bytes."""
+"""To *rewrite* a value is to store it again, which costs one work step per this many bytes."""
+
+REWRITTEN_BYTES_MAX = 2_000_000
+"""How much one write may rewrite besides twice its largest value: about as much as it can carry.
+
+A full store allows a quarter of it.
+"""
 
 DEADLINE_MS_MAX = 2**62
 
@@ -115,8 +121,8 @@ class KeyReader(Protocol):
         unread.
         """
 
-    def retain(self, revision: int) -> None:
-        """Ask to delay compacting `revision`, because a paginated scan still needs it."""
+    def retain(self, revision: int, *, is_backup: bool = False) -> None:
+        """Ask to delay compacting `revision`, because a paginated scan or a backup needs it."""
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         """Count the keys in a range as of `revision`, stopping early if that takes too much work.
@@ -323,6 +329,9 @@ class Txn(View, Protocol):
 
     def keys(self, space: bytes | None) -> Keys:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
+
+    def charge_rewrite(self, size: int) -> None:
+        """Pay for storing a value that the request does not carry, or reject the command."""
 
     def leases(self) -> Leases:
         """Return the interface for granting, renewing and revoking leases in this transaction."""

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
-from .command import REWRITTEN_BYTES_PER_STEP, Key, Rejected, SpaceName, Txn, Value, expiry_after
+from .command import Key, Rejected, SpaceName, Txn, Value, expiry_after
 
 KEEP_VALUE, KEEP_LEASE, MUST_EXIST = 1, 2, 4
 """The option bits of PutWithOptions. KEEP_VALUE implies MUST_EXIST; KEEP_LEASE also keeps a TTL."""
@@ -47,7 +47,7 @@ class PutWithOptions(NamedTuple):
         expiry = expiry_after(txn, ttl_ms) or lease
         if record is not None and options & KEEP_VALUE:
             value = Value(record.value)
-            txn.steps += len(value) // REWRITTEN_BYTES_PER_STEP
+            txn.charge_rewrite(len(value))
         if record is not None and options & KEEP_LEASE:
             expiry, pin = record.expiry, 0
         if record is not None and options & KEEP_EARLIER and expiry < record.expiry < 0:

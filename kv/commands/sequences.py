@@ -6,16 +6,7 @@ All keys of such a command must have the same shard key.
 from typing import NamedTuple
 
 from ...messages.history import KEY, VALUE, KeyRange, Row, prefix_end
-from .command import (
-    REWRITTEN_BYTES_PER_STEP,
-    Bound,
-    Key,
-    KeyReader,
-    Sliced,
-    SpaceName,
-    Txn,
-    Value,
-)
+from .command import Bound, Key, KeyReader, Sliced, SpaceName, Txn, Value
 from .scan import PAGE_KEYS
 
 STAMP = b"%012x%016x%012x"
@@ -90,7 +81,8 @@ class MoveFirst(NamedTuple):
             size += len(key) + len(value)
             if moved and size > MOVED_BYTES_MAX:
                 break
-            txn.steps += 2 + len(value) // REWRITTEN_BYTES_PER_STEP
+            txn.steps += 2
+            txn.charge_rewrite(len(value))
             keys.delete(row[KEY])
             keys.put(key, value)
             moved.append((key, value if self.with_values and size <= MOVED_BYTES_MAX else None))

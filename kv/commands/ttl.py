@@ -6,7 +6,7 @@ through log entries, so that all replicas agree on when a key expires.
 
 from typing import NamedTuple
 
-from .command import REWRITTEN_BYTES_PER_STEP, Key, SpaceName, Txn, View, expiry_after
+from .command import Key, SpaceName, Txn, View, expiry_after
 
 
 class Expire(NamedTuple):
@@ -25,7 +25,7 @@ class Expire(NamedTuple):
         record = keys.record(self.key)
         if record is None or not (self.ttl_ms or record.deadline_ms):
             return False
-        txn.steps += len(record.value) // REWRITTEN_BYTES_PER_STEP
+        txn.charge_rewrite(len(record.value))
         keys.put(self.key, record.value, expiry_after(txn, self.ttl_ms))
         return True
 

@@ -7,8 +7,9 @@ from . import COMMANDS, OPCODE, decode, operations_in, specs_in
 from .delete import Delete, DeleteRange
 from .leases import Grant, Revoke
 from .pins import PinLease, PutPinned
-from .put import KEEP_LEASE, NO_HEADROOM, PutWithOptions
+from .put import KEEP_LEASE, KEEP_VALUE, NO_HEADROOM, Append, PutWithOptions
 from .sequences import MoveFirst
+from .ttl import Expire
 
 
 def may_run_when_full(operation: Operation) -> bool:
@@ -31,6 +32,16 @@ def deletes_keys(operation: Operation) -> bool:
     """Return whether a write contains a command that deletes keys."""
     deleting = Delete, DeleteRange, Revoke, MoveFirst
     return any(spec.command in deleting for spec in specs_in(operation))
+
+
+def may_rewrite(operation: Operation) -> bool:
+    """Return whether a write may store values that it does not carry."""
+    commands = map(decode, operations_in(operation))
+    return any(
+        isinstance(each, MoveFirst | Expire | Append)
+        or (isinstance(each, PutWithOptions | PutPinned) and each.options & KEEP_VALUE)
+        for each in commands
+    )
 
 
 def fits_full_disk(operation: Operation) -> bool:

@@ -20,6 +20,12 @@ FULL_HISTORY_MS = 2_000
 FULL_RESERVE_SHARE, FULL_SCAN_FACTOR = 32, 8
 """The fraction of the disk's reserve that a full region spends on history, and more for a scan."""
 
+BACKUP_PACE_MS = 10_000
+"""A backup may keep as much history as a scan, and up to half as much again as time passes.
+
+After this long, half of that addition is available. It keeps growing, so writes keep going.
+"""
+
 
 class Checkpoint(NamedTuple):
     """The store's revision and the total bytes of history written, at one point in time.
@@ -57,6 +63,7 @@ class AutoCompaction:
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
         self._is_full = False
         self._scans: deque[tuple[int, int]] = deque()  # (expiry, revision), ascending in both
+        self._backups: deque[tuple[int, int]] = deque()  # likewise
 
     @property
     def is_scanned(self) -> bool:
@@ -68,11 +75,20 @@ class AutoCompaction:
         self._applied_bytes += size
         self._full_bytes += stored * self._is_full
 
-    def on_scan(self, now_ms: int, revision: int) -> None:
-        """Keep `revision` readable for a client that is in the middle of a scan."""
-        while self._scans and self._scans[-1][1] >= revision:
-            self._scans.pop()
-        self._scans.append((now_ms + SCAN_IDLE_MS, revision))
+    def on_scan(self, now_ms: int, revision: int, *, is_backup: bool = False) -> None:
+        """Keep `revision` readable for a client that is in the middle of a scan or a backup."""
+        scans = self._backups if is_backup else self._scans
+        while scans and scans[-1][1] >= revision:
+            scans.pop()
+        scans.append((now_ms + SCAN_IDLE_MS, revision))
+
+    def backup_load(self, now_ms: int) -> float:
+        """Return the history that a full region keeps for a backup, relative to what it may."""
+        if not (self._checkpoints and self._is_backed_up(oldest := self._checkpoints[0], now_ms)):
+            return 0
+        age_ms, scan_bytes = now_ms - oldest.at_ms, self._full_bytes_max * FULL_SCAN_FACTOR
+        allowed_bytes = scan_bytes * (1 + age_ms / (age_ms + BACKUP_PACE_MS) / 2)
+        return (self._full_bytes - oldest.full_bytes) / allowed_bytes
 
     def update(self, now_ms: int, revision: int, *, is_full: bool = False) -> None:
         """Recompute `self.revision`, the revision up to which the history can be compacted.
@@ -80,8 +96,9 @@ class AutoCompaction:
         The `revision` argument is the store's current revision.
         """
         checkpoints, self._is_full = self._checkpoints, is_full
-        while self._scans and self._scans[0][0] <= now_ms:
-            self._scans.popleft()
+        for scans in self._scans, self._backups:
+            while scans and scans[0][0] <= now_ms:
+                scans.popleft()
         while checkpoints and self._is_due(checkpoints[0], now_ms):
             # A watch may start with that revision's events, which need the state before it.
             # A full region cannot keep that, because it holds the values that were deleted last.
@@ -95,12 +112,17 @@ class AutoCompaction:
         ):
             checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes, self._full_bytes))
 
+    def _is_backed_up(self, checkpoint: Checkpoint, now_ms: int) -> bool:
+        is_needed = bool(self._backups) and self._backups[0][1] < checkpoint.revision
+        return is_needed and now_ms - checkpoint.at_ms <= self._history_ms
+
     def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
         is_scanned = self._scans and self._scans[0][1] < checkpoint.revision
         bytes_max = self._history_bytes * (SCAN_BYTES_FACTOR if is_scanned else 1)
         age_ms_max = min(self._history_ms, FULL_HISTORY_MS) if self._is_full else self._history_ms
         is_old = not is_scanned and now_ms - checkpoint.at_ms > age_ms_max
         full_bytes_max = self._full_bytes_max * (FULL_SCAN_FACTOR if is_scanned else 1)
-        if self._is_full and self._full_bytes - checkpoint.full_bytes > full_bytes_max:
+        is_over = self._is_full and self._full_bytes - checkpoint.full_bytes > full_bytes_max
+        if is_over and not self._is_backed_up(checkpoint, now_ms):
             return True
         return is_old or self._applied_bytes - checkpoint.applied_bytes > bytes_max

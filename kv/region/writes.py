@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
+from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
@@ -11,13 +11,14 @@ from ...messages.peer import SYSTEM_REGION
 from ..commands import Cost, cost_of, encode, specs_in
 from ..commands.alarms import SetAlarm
 from ..commands.command import Signed
+from ..commands.when_full import may_rewrite
 from ..state.machine import Response
 from ..timers import NEVER_MS
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
 from .fullness import Fullness
 from .host import Host
-from .proposals import Batch, Pending, Proposals
+from .proposals import BATCH_COST_MAX, Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
 
@@ -30,6 +31,9 @@ fixed interval would keep every region with a long TTL from being suspended.
 
 PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
 """After a long command has made others wait, its account's next one waits about as long."""
+
+BACKUP_LOAD_MAX = 9 / 8
+"""At a `backup_load` of 1 the writes that fill a batch wait, and at this load all writes do."""
 
 RECOVERED_SHARE = 15 / 16
 """The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
@@ -75,6 +79,9 @@ class Writes:
         The client gets an error instead if this node is not the leader, its disk is full, or too
         many requests are pending.
         """
+        if self._fullness.is_disk_full and _may_rewrite(pending.request):
+            # What it stores is known only afterwards, and several might not fit the reserve.
+            pending.cost = max(pending.cost, BATCH_COST_MAX)
         if not self._replica.is_leader:
             self._replica.redirect(pending.client, pending.session, pending.number)
         elif not self._fullness.accepts(pending.request):
@@ -96,6 +103,14 @@ class Writes:
         if self._fullness.lifts_alarm and self._replica.state.data_bytes <= recovered_bytes:
             kind, member = QUOTA_ALARM
             self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
+
+    def yield_to_backup(self, now_ms: int) -> bool:
+        """Delay writes so that a full disk can keep a backup's history. Return whether all wait."""
+        if (load := self.compaction.backup_load(now_ms)) > 1:
+            large = self.proposals.drop_queued(lambda each: each.cost >= BATCH_COST_MAX)
+            self._host.outbox.replies += [(one.client, Busy(0, self._replica.id)) for one in large]
+            self._refuse(large, ErrorCode.OVERLOADED)
+        return load > BACKUP_LOAD_MAX
 
     def propose(self, now_ms: int, *, is_blocked: bool) -> int:
         """Propose the entries that are due, and return in how many ms another may become due."""
@@ -152,7 +167,8 @@ class Writes:
             self._paused_until_ms.clear()
         if now_ms >= self._paused_until_ms.get(pending.account, 0):
             return False
-        return isinstance(request, SessionWrite) and Cost.HEAVY in map(cost_of, request.operations)
+        operations = request.operations if isinstance(request, SessionWrite) else ()
+        return Cost.HEAVY in map(cost_of, operations) or _may_rewrite(request)
 
     def on_deposed(self) -> None:
         """Refuse all pending requests.
@@ -256,6 +272,10 @@ class Writes:
     def _refuse(self, batch: Batch, code: int) -> None:
         for pending in batch:
             self._replica.refuse(pending.client, pending.session, pending.number, code)
+
+
+def _may_rewrite(request: LogRequest) -> bool:
+    return isinstance(request, SessionWrite) and any(map(may_rewrite, request.operations))
 
 
 def _adds_data(request: LogRequest) -> bool:

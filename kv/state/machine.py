@@ -77,6 +77,9 @@ SESSION_STEPS_MAX = 20_000
 The operation that exceeds the limit still completes.
 """
 
+FULL_SESSION_STEPS_MAX = 1_000
+"""The same in a full store, whose reserve has to hold what the session rewrites."""
+
 EXPIRED_KEYS_MAX = 1_000
 """The maximum number of keys with an expired TTL that one log entry deletes.
 
@@ -131,6 +134,8 @@ class StateMachine:
             in a new replica that has yet to receive a snapshot.
         is_sealed: Whether the region has been split or dropped, so that its state is final.
         long_writes: The steps of each session that exceeded its budget in the last entry.
+        appended: The space IDs and keys whose values an append has copied in this entry. Further
+            appends share that copy.
         trail: The audit records that the owner has yet to take. They are not part of the state.
 
     Raises:
@@ -167,10 +172,11 @@ class StateMachine:
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = self.puts_executed = self.deletes_executed = 0
         self.long_writes: dict[int, int] = {}
+        self.appended: set[tuple[int, bytes]] = set()
         self.trail = AuditTrail()
         self._committing: SessionWrite | None = None  # whose transaction is being published
         self._transfer_to: int | None = None
-        self._scanned_revision: int | None = None
+        self._scanned: dict[bool, int] = {}
         self._queued_puts: list[KeyWrite] = []
         self._queued_space = DEFAULT_SPACE
         if meta:
@@ -378,18 +384,17 @@ class StateMachine:
         target, self._transfer_to = self._transfer_to, None
         return target
 
-    def take_unfinished_scan(self) -> int | None:
-        """Return the oldest revision that paginated scans have reported needing, and reset it.
+    def take_unfinished_scans(self) -> dict[bool, int]:
+        """Return the oldest revisions that were reported since the last call, by `is_backup`.
 
-        The leader uses this to delay compaction. The result is None if no scan has reported a
-        revision since the last call.
+        The leader uses this to delay compaction.
         """
-        revision, self._scanned_revision = self._scanned_revision, None
-        return revision
+        scanned, self._scanned = self._scanned, {}
+        return scanned
 
-    def on_unfinished_scan(self, revision: int) -> None:
+    def on_unfinished_scan(self, revision: int, *, is_backup: bool = False) -> None:
         """Record that a paginated scan still needs `revision`, so that compaction is delayed."""
-        self._scanned_revision = min(revision, self._scanned_revision or revision)
+        self._scanned[is_backup] = min(revision, self._scanned.get(is_backup, revision))
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
         """Apply the next log entry without pausing, and return one response per request in it."""
@@ -429,6 +434,7 @@ class StateMachine:
                 for each in payload.requests
             ]
         self.feature_level = max(self.feature_level, payload.feature_level)
+        self.appended.clear()  # a flush may have come between the entries
         self.settings = LeaderSettings(
             payload.value_bytes_max,
             payload.quotas,
@@ -439,7 +445,8 @@ class StateMachine:
         )
         yield from self.advance_clock(payload.elapsed_ms, payload.lease_grace_ms, payload.renewed)
         self._apply_flags(payload)
-        budget, deadlines_before = EntryBudget(), self.deadlines.added
+        session_max = FULL_SESSION_STEPS_MAX if payload.full else SESSION_STEPS_MAX
+        budget, deadlines_before = EntryBudget(session_max), self.deadlines.added
         responses: list[Response] = []
         for request in payload.requests:
             if isinstance(request, SessionWrite):
@@ -800,6 +807,7 @@ class EntryBudget(Struct):
     of keys. Simple puts are not counted, since their work is bounded by their size.
     """
 
+    session_max: int
     total: int = 0
     _beyond_limit: int = 0
     _by_session: dict[int, int] = field(default_factory=dict)
@@ -820,7 +828,7 @@ class EntryBudget(Struct):
         Applying a log entry has two budgets, roughly in keys visited: one for each client session,
         and one for the whole entry. Clients resend the skipped operations.
         """
-        if self._by_session.get(session_id, 0) >= SESSION_STEPS_MAX:
+        if self._by_session.get(session_id, 0) >= self.session_max:
             return True
         # If long commands used up the share of light ones, they could starve lease renewals.
         return self.total >= ENTRY_STEPS_MAX and (

@@ -33,6 +33,8 @@ from ..auth import Guard
 from ..commands import encode, specs_in
 from ..commands.command import (
     HISTORY_STEPS,
+    REWRITTEN_BYTES_MAX,
+    REWRITTEN_BYTES_PER_STEP,
     STEP_BYTES,
     Attachment,
     Command,
@@ -307,7 +309,7 @@ class WriteTxn(ReadView):
     # Most writes change only one key, so the rarely used attributes have class-level defaults.
     has_limits = True
     dropped_databases: tuple[int, ...] = ()
-    appended: tuple[tuple[Keyspace, bytes], ...] = ()
+    _rewritten_bytes = _largest_rewrite = 0
     _deferred: tuple[Callable[[], None], ...] = ()
     _leases: "LeaseWriter | None" = None
     _loans: Mapping[bytes, Loan] = {}
@@ -398,8 +400,15 @@ class WriteTxn(ReadView):
         for keyspace, counter in self.written.items():
             while keyspace.undo(self.machine.last_revision(counter) + 1):
                 yield UNDO_STEPS
-        # The first append to a key copies its value. After a rollback, the next one does so again.
-        self.steps += sum(keyspace.size(key) for keyspace, key in self.appended) // STEP_BYTES
+        self.machine.appended.clear()  # the next append may have to copy its key's value again
+
+    def charge_rewrite(self, size: int) -> None:
+        self.steps += size // REWRITTEN_BYTES_PER_STEP
+        self._rewritten_bytes += size
+        self._largest_rewrite = largest = max(self._largest_rewrite, size)
+        limit = REWRITTEN_BYTES_MAX // (4 if self.machine.settings.full else 1) + 2 * largest
+        if self.has_limits and self._rewritten_bytes > limit:
+            raise Rejected(ErrorCode.TOO_LARGE, REWRITTEN_BYTES_MAX)
 
     def lift_limits(self) -> None:
         """Ignore the leader's settings, which may have changed since the writes were prepared."""
@@ -532,9 +541,12 @@ class SpaceReader:
         before = self._position(revision, offset)
         return self._keyspace.scan(*keys, before, reverse=reverse, values=values, limit=limit)
 
-    def retain(self, revision: int) -> None:
-        if self._space.name != USERS:  # it has its own revisions
-            self._view.machine.on_unfinished_scan(revision)
+    def retain(self, revision: int, *, is_backup: bool = False) -> None:
+        machine, name = self._view.machine, self._space.name
+        if name != USERS:  # it has its own revisions
+            machine.on_unfinished_scan(revision)
+        if is_backup and (machine.shard or not name):  # a tenant must not delay the other spaces
+            machine.on_unfinished_scan(revision, is_backup=True)
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)
@@ -645,8 +657,10 @@ class SpaceWriter(SpaceReader):
 
     def append(self, key: bytes, value: bytes) -> None:
         self._check_may_add_data(key)
+        if (self._space.id, key) not in self._view.machine.appended:
+            self._view.charge_rewrite(self._keyspace.size(key))
+            self._view.machine.appended.add((self._space.id, key))
         self._keyspace.append(self.revision + 1, key, value)
-        self._view.appended += ((self._keyspace, key),)
         self._on_written()
 
     def delete(self, key: bytes) -> bool:

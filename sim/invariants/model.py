@@ -106,6 +106,9 @@ class Model:
         """Execute a read and return its result."""
         return complete(execute(decode(operation), self))
 
+    def charge_rewrite(self, size: int) -> None:
+        pass  # simulated values are too small to reach the limit
+
     def do(self, operation: Operation, actual: Result | None = None) -> Result:
         """Execute a write and return its result. A rejected write is rolled back.
 
@@ -495,7 +498,7 @@ class ModelKeys:
         ]
         return Chunk(rows, None, 1)
 
-    def retain(self, revision: int) -> None:
+    def retain(self, revision: int, *, is_backup: bool = False) -> None:
         pass
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, None, int]:

@@ -1,6 +1,9 @@
 """However a store is full, new workers can empty it, and producers are then accepted again."""
 
 import io
+import os
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -12,7 +15,10 @@ import pytest
 import kvorum
 from kvorum import Clerk, DiskFull, OutcomeUnknown, op
 from kvorum.backup.create import Backup
+from kvorum.backup.cut import retaining
+from kvorum.backup.file import BackupReader
 from kvorum.cluster.local.data_directory import has_supervisor
+from kvorum.cluster.local.handle import LAUNCHER
 from tests.cluster.harness.cluster import until
 from tests.smalldisk import mounted
 
@@ -22,6 +28,7 @@ MIB = 2**20
 RESERVE_BYTES = 16 * MIB
 JOB = bytes(200_000)
 PATIENT = {"election_timeout_ms_min": 1_000, "election_timeout_ms_max": 2_000}
+REFUSED = "refused_overloaded"
 
 Connect = Callable[[], Clerk]
 
@@ -73,13 +80,16 @@ def fill_and_empty(connect: Connect) -> None:
         queue = worker.queue("jobs", max_attempts=2, backoff=0.001)
         backlog = queue.length()
         assert backlog >= 30
-        with worker.lock("lock"), worker.election("election", "me"):
+        with worker.lock("lock"), worker.election("election", "me"), ExitStack() as running:
             backup = Backup(worker, fast=True)
+            # As `write` does. A silent backup counts as dead after ten seconds.
+            running.enter_context(retaining(worker, backup.header.revision, backup._unread))
             # The store stays full while every job fails until it is a dead letter.
             for attempt in range(2 * backlog):
                 queue.take(timeout=30).fail("boom " * 100)
-                if attempt == 4:  # each rewrites JOB twice, and a backup outlasts 4 MiB of that
+                if attempt == 10:
                     backup.write(io.BytesIO(), lambda _: None)
+                    running.close()
                     backup.record(worker)
         letters = [(letter.id, letter.error[:9]) for letter in queue.dead_letters()]
         assert [error for _, error in letters] == ["boom boom"] * backlog
@@ -113,6 +123,51 @@ def test_a_full_disk_can_be_emptied(make_cluster, nodes, is_sharded):
         with Clerk(cluster.endpoints(), timeout=30) as clerk:
             clerk.admin.transfer_leadership(cluster.ids[0])
         fill_and_empty(connector(cluster.endpoints(), is_sharded=is_sharded))
+
+
+@pytest.mark.parametrize(
+    ("job_bytes", "reserve_bytes", "is_sharded"),
+    [(MIB, 64 * MIB, False), (8_000, RESERVE_BYTES, True)],
+    ids=["large", "small"],
+)
+def test_a_slow_backup_command_and_workers_share_a_full_disk(
+    make_cluster, caplog, job_bytes, reserve_bytes, is_sharded
+):
+    cluster = make_cluster(1, start=False, disk_reserve_bytes=reserve_bytes, **PATIENT)
+    command = [sys.executable, str(LAUNCHER), "backup", "create", "-"]
+    command += "--config", str(cluster.config_file(1)), "--data", str(cluster.directory)
+    attempts, jobs, backlog = [], [os.urandom(job_bytes)] * (MIB // job_bytes), 0
+
+    def try_again(job) -> None:
+        attempts.append(job.id)
+        job.requeue(delay=0.001)
+
+    def wait_for_attempts() -> None:
+        before = len(attempts)
+        until(lambda: len(attempts) > before)
+
+    with ExitStack() as stack:
+        stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 4 * reserve_bytes))
+        stack.callback(cluster.kill)
+        cluster.start()
+        clerk = stack.enter_context(connector(cluster.endpoints(), is_sharded=is_sharded)())
+        queue = clerk.queue("jobs")
+        with suppress(DiskFull):
+            while True:
+                backlog += len(queue.put_many(jobs))
+        stack.enter_context(queue.work(try_again, concurrency=4, background=True))
+        wait_for_attempts()
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as backup:
+            assert backup.stdout is not None
+            start, refused = backup.stdout.read(1), clerk.admin.counters(1)[REFUSED]
+            # The pipe holds up the backup until the workers have used up the spare history.
+            until(lambda: clerk.admin.counters(1)[REFUSED] > refused, 60)
+            wait_for_attempts()
+            data = io.BytesIO(start + backup.stdout.read())
+        assert backup.returncode == 0
+        assert not caplog.records, "the workers have had no error"
+    entries = (entry for block in BackupReader(data).blocks() for entry in block.items)
+    assert sum(entry.value == jobs[0] for entry in entries) == backlog
 
 
 def test_an_embedded_node_starts_on_a_disk_that_other_files_have_filled(tmp_path):
