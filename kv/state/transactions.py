@@ -65,6 +65,9 @@ An honest reader on a busy node thus loses little.
 BARRIER_MS_MAX = 10_000
 """After this, a barrier ends without its decider. Its backup gets no result, and starts again."""
 
+BARRIER_PLACE_MS_MAX = 5_000
+"""The longest that a barrier keeps its place, and so refuses writers, without being repeated."""
+
 RESULT_MS = 60_000
 """How long the result of a part that was applied without its clerk is kept."""
 
@@ -372,11 +375,12 @@ class Transactions:
 
         They last for at least two commits, so however slow those are, it can return in time.
         """
-        for owner, waiter in self.waiters.items():
-            for lock in self.locks.values() if waiter.footprint.is_barrier else ():
-                if lock.footprint.writes and (age_ms := now_ms - lock.since_ms) < BARRIER_MS_MAX:
-                    until_ms = max(self.waiters[owner].until_ms, now_ms + age_ms)
-                    self.waiters[owner] = waiter._replace(until_ms=until_ms)
+        if barriers := [each for each in self.waiters.items() if each[1].footprint.is_barrier]:
+            ages = [now_ms - lock.since_ms for lock in self.locks.values() if lock.footprint.writes]
+            for_ms = max(ages, default=0)
+            for owner, waiter in barriers:
+                until_ms = min(now_ms + for_ms, waiter.locked_ms + BARRIER_PLACE_MS_MAX)
+                self.waiters[owner] = waiter._replace(until_ms=max(until_ms, waiter.until_ms))
 
     def _expire_waiters(self, now_ms: int) -> None:
         self._keep_barriers(now_ms)

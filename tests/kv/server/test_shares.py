@@ -320,6 +320,39 @@ def test_a_barrier_keeps_its_place_although_each_commit_is_slow(commit_ms):
     assert node.write(b"reader", prepare) == OK
 
 
+def test_an_abandoned_barrier_does_not_wait_for_as_long_as_a_stuck_lock_lasts():
+    node, write = Sharded(), op.put("other", "")
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    node.write(b"writer", Prepare(1_000, OTHERS[0], 1, (), part(op.put("k", ""))))
+    assert node.write(b"reader", Prepare(1_001, SYSTEM, 1, (), barrier)) == ErrorCode.LOCKED
+    started_ms = node.now_ms
+
+    while node.prepare(b"writer", write) != OK:
+        node.run(100)
+
+    assert node.now_ms - started_ms < 5_500
+
+
+def test_waiting_barriers_and_locks_do_not_multiply_the_cost_of_an_entry(monkeypatch):
+    node = Sharded()
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    for number in range(30):
+        node.write(
+            b"writer", Prepare(next(node.ids), OTHERS[0], 1, (), part(op.put(f"{number}", "")))
+        )
+    for _ in range(30):
+        assert (
+            node.write(b"reader", Prepare(next(node.ids), SYSTEM, 1, (), barrier))
+            == ErrorCode.LOCKED
+        )
+    visits = count()
+    counted = property(lambda lock: (next(visits), lock[0])[1])
+    monkeypatch.setattr(transactions.Lock, "footprint", counted)
+
+    assert node.put() == OK
+    assert 30 <= next(visits) < 10 * 30
+
+
 def test_waiters_that_never_take_their_turn_do_not_block_a_key_for_long():
     node = Sharded(has_auth=False)
     node.write(b"reader", Prepare(1_000, SYSTEM, 1, (), part(op.put("a", ""))))
