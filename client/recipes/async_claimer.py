@@ -1,5 +1,6 @@
 """Claims a queue's jobs under one lease, waits for more, and recovers those of dead workers."""
 
+import asyncio
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -15,6 +16,11 @@ from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, is_sharded, random_lease_id, read_clock, read_together
 from .claims import SURVEY_S, BaseClaimer, Claim, Ending
 from .tickets import TIMER_MS, Step, Tickets
+
+FALSE_ALARM_S = 0.1
+"""An idle worker's pause after a compaction. Without history, every write of the region is one."""
+
+_COMPACTED = b"compacted"
 
 
 class AsyncClaimer(BaseClaimer):
@@ -114,6 +120,8 @@ class AsyncClaimer(BaseClaimer):
             if time.monotonic() >= alarm_at:
                 return
             await self.survey()
+            if woken_by == {_COMPACTED} and self._idle_since and not self.look.next:
+                await asyncio.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
         """End `sleep`, now and in future."""
@@ -211,5 +219,5 @@ class AsyncClaimer(BaseClaimer):
                     if keys := {key for key in keys if key == own or key >= tickets.timer}:
                         return keys
             except Compacted:
-                return {tickets.timer}
+                return {_COMPACTED}
         return set()

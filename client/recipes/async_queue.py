@@ -215,7 +215,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
             concurrency: How many jobs may run at the same time.
             grace: After a signal, running jobs get this long to finish, and then go back to the
                 queue. A second signal ends the grace period.
-            background: Return the running worker at once, and leave the signals alone.
+            background: Return the running worker at once, and leave the signals alone. Use this
+                outside the main thread, which alone can handle them.
 
         Raises:
             PermissionDenied: The user cannot read and write the queue's keys.

@@ -23,6 +23,7 @@ from .async_job import AsyncJob
 from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import AsyncGroup, stopping_on_signals
 from .claims import SURVEY_S, Ending
+from .tickets import Ticket
 
 logger = logging.getLogger("kvorum")
 
@@ -94,18 +95,20 @@ class AsyncWorker(ProcessLocal):
                 await self.stop(grace=0)
 
     async def _claim_jobs(self) -> None:
+        head = None
         while self.is_running:
             try:
-                await self._claim_or_wait()
+                await self._claim_or_wait(head if head and head.is_solo else None)
+                head = self._claimer.look.next
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
+                head = None  # or the process's other workers would make way for it meanwhile
                 self._on_error("claim", error)
                 await self._claimer.leave()
                 await self._load.for_claims.wait(RETRY_S)
         await self._claimer.leave()
 
-    async def _claim_or_wait(self) -> None:
+    async def _claim_or_wait(self, suspect: Ticket | None) -> None:
         claimer, load = self._claimer, self._load
-        suspect = ticket if (ticket := claimer.look.next) and ticket.is_solo else None
         if (is_held_off := load.is_held_off) or not load.free:
             await claimer.leave()
             await load.for_claims.wait(HOLD_OFF_POLL_S if is_held_off else None)
@@ -134,6 +137,8 @@ class AsyncWorker(ProcessLocal):
             if (claim := load.next_claim()) is None:
                 await load.for_runners.wait()
                 continue
+            if claim.ticket.is_solo:  # a crash must not count against one that is only passing by
+                await self._send([claim.mark()])
             job = AsyncJob(self._clerk, self._claimer, claim, load.time_limit)
             if load.start(job) and not await self._run(job):
                 return

@@ -205,13 +205,15 @@ class Workload:
         """Return whether a job that must run alone could start, once the unsent endings are sent.
 
         Before its last attempt, the other workers of the process must finish their jobs too.
+        Otherwise it waits only for their suspects, and not for long, as they may be waiting for it.
         """
-        others = self._others()
+        now, others = time.monotonic(), self._others()
         if not self._busy.isdisjoint(self.held.copy()) or self.is_held_off:
             return False
-        if is_last := self._tickets.is_last_attempt(suspect):
-            self._reserved_until = time.monotonic() + HOLD_OFF_S
-        return not any(each._solo in each.held or (is_last and each._busy) for each in others)  # noqa: SLF001
+        if self._tickets.is_last_attempt(suspect):
+            self._reserved_until = now + HOLD_OFF_S
+            return not any(each._solo in each.held or each._busy for each in others)  # noqa: SLF001
+        return not any(o._solo in o.held and now < o._claimed_at + HOLD_OFF_S for o in others)  # noqa: SLF001
 
     def accept(self, claims: list[Claim]) -> list[Ending]:
         """Pass claims to the runners, up to the first job that must run alone and would not.
@@ -219,7 +221,7 @@ class Workload:
         Return the endings that put back the others.
         """
         count = next((at for at, claim in enumerate(claims) if claim.ticket.is_solo), len(claims))
-        is_alone = len(claims) == 1 and not self.held
+        is_alone, self._claimed_at = len(claims) == 1 and not self.held, time.monotonic()
         self.held.update({claim.key: claim for claim in claims})
         if self._is_claiming_alone:
             self._unshared.update([claim.key for claim in claims])
@@ -235,7 +237,6 @@ class Workload:
         if self.is_held_off:
             self._busy.difference_update(keys)
             count = 0
-        self._claimed_at = time.monotonic()
         self._unstarted += claims[:count]
         if count:
             self.for_runners.wake(min(len(self._unstarted), self.concurrency))
@@ -254,8 +255,7 @@ class Workload:
 
     def _mark_as_shared(self) -> None:
         claims = filter(None, map(self.held.get, self._unshared.copy()))
-        marks = [Ending(c.lease.id, Step(c.key, c.ticket, is_mark=True)) for c in claims]
-        self.send_later(marks, 0)
+        self.send_later([claim.mark() for claim in claims], 0)
 
     # Running
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import signal
 import threading
 import time
@@ -14,6 +15,8 @@ from typing import Any
 
 from ...actors.clerk.forks import Process, current_process
 from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
+
+logger = logging.getLogger("kvorum")
 
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
@@ -164,6 +167,8 @@ def stopping_on_signals(stop: Callable[[], bool]) -> Iterator[None]:
         threading.current_thread() is threading.main_thread(),
     )
     _stoppers.append(stopper)
+    if not (is_main or _replaced_handlers):
+        logger.warning("only `work` in the main thread handles signals; use background=True here")
     if is_main and not _replaced_handlers:
         for number in signal.SIGTERM, signal.SIGINT:
             _replaced_handlers[number] = signal.signal(number, _on_signal) or signal.SIG_DFL

@@ -17,6 +17,11 @@ from .base import ClerkLike, is_sharded, random_lease_id, read_clock, read_toget
 from .claims import SURVEY_S, BaseClaimer, Claim, Ending
 from .tickets import TIMER_MS, Step, Tickets
 
+FALSE_ALARM_S = 0.1
+"""An idle worker's pause after a compaction. Without history, every write of the region is one."""
+
+_COMPACTED = b"compacted"
+
 
 class Claimer(BaseClaimer):
     """Sends a worker's requests, through a clerk with the bytes codec.
@@ -115,6 +120,8 @@ class Claimer(BaseClaimer):
             if time.monotonic() >= alarm_at:
                 return
             self.survey()
+            if woken_by == {_COMPACTED} and self._idle_since and not self.look.next:
+                time.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
         """End `sleep`, now and in future."""
@@ -212,5 +219,5 @@ class Claimer(BaseClaimer):
                     if keys := {key for key in keys if key == own or key >= tickets.timer}:
                         return keys
             except Compacted:
-                return {tickets.timer}
+                return {_COMPACTED}
         return set()

@@ -42,6 +42,10 @@ class Claim(NamedTuple):
     value: bytes
     lease: Lease | AsyncLease
 
+    def mark(self) -> "Ending":
+        """Record that a job which must run alone starts, or that another job is no longer alone."""
+        return Ending(self.lease.id, Step(self.key, None, is_mark=True))
+
 
 class Ending(NamedTuple):
     """How an attempt ends, provided that the lease of its claim still exists."""
@@ -250,7 +254,7 @@ class BaseClaimer:
         for lease, group in groupby(endings, attrgetter("lease")):
             requests: list[Request[Any]] = []
             for _, step in group:
-                if step.new is None:  # while the lease exists, only its worker moves the job
+                if step.new is None and not step.is_mark:  # only the lease's worker moves the job
                     requests += tickets.remove(step.key)
                 else:
                     requests.append(tickets.apply(step, now_ms, is_full=is_full))

@@ -159,7 +159,7 @@ class Step(NamedTuple):
     wait_ms: int = 0  # a delay that begins when the step is sent
     error: str | None = None  # None keeps the last one
     is_dead: bool = False
-    is_mark: bool = False  # the job stays taken, but its process has started another worker
+    is_mark: bool = False  # the job stays taken; see `Claim.mark`
 
 
 def default_backoff(failures: int) -> float:
@@ -263,8 +263,10 @@ class Tickets:
     def recover(self, jobs: list[Item]) -> list[Step]:
         """Return one batch of a dead worker's jobs. Others may be doing the same."""
         keys = [job.key for job in jobs]
-        is_shared = jobs[0].version > 1 or int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
-        if len(keys) == 1 and (not is_shared or self.ticket_of(keys[0]).is_solo):
+        is_shared = int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
+        is_marked, is_solo = jobs[0].version > 1, self.ticket_of(keys[0]).is_solo
+        is_alone = (is_marked or not is_shared) if is_solo else not (is_marked or is_shared)
+        if len(keys) == 1 and is_alone:
             return [self.fail(keys[0], CLAIM_EXPIRED)]
         # Nobody knows which job has killed the process. A batch never leaves just one behind.
         keys = keys[: len(keys) % self.batch_max or self.batch_max]

@@ -34,6 +34,14 @@ def wait_for_idle(clerk: Clerk, name: str, workers: int) -> None:
     until(lambda: clerk.count(f"{name}//queue/wake/idle/") == workers)
 
 
+def put_suspect(queue) -> None:
+    """Add a job to an empty queue, and lose its claim as a process with two workers would."""
+    queue.put("suspect")
+    claimer = queue._claimer()
+    claimer.claim(limit=1, free=1, is_shared=lambda: True)
+    claimer.revoke()
+
+
 @pytest.fixture(scope="module")
 def sharded(cluster):
     with cluster.clerk(timeout=30) as clerk:
@@ -184,6 +192,14 @@ def test_sigterm_lets_running_jobs_finish_within_the_grace_period(clerk, run, ta
     assert b"wait" not in [job.value for job in left]
 
 
+def test_work_warns_that_another_thread_gets_no_signals(cluster, caplog):
+    with cluster.clerk(timeout=30) as db:
+        thread = threading.Thread(target=db.queue("threaded").work, args=(print,))
+        thread.start()
+        wait_for_idle(db, "threaded", 1)
+    assert "main thread" in caplog.text
+
+
 @pytest.mark.slow
 def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk, run):
     def is_drained():
@@ -248,10 +264,7 @@ def test_the_workers_of_a_process_make_way_only_for_the_last_attempt_of_a_suspec
     name, events = f"way{max_attempts}", list[str]()
     may_end = {"suspect": threading.Event(), "other": threading.Event()}
     queue, other = clerk.queue(name, max_attempts=max_attempts), clerk.queue(f"{name}/other")
-    queue.put("job")
-    claimer = queue._claimer()
-    claimer.claim(limit=1, free=1, is_shared=lambda: True)
-    claimer.revoke()
+    put_suspect(queue)
     other.put_many(["first", "second"])
     with other.work(run_other, background=True):
         until(lambda: events)
@@ -263,6 +276,73 @@ def test_the_workers_of_a_process_make_way_only_for_the_last_attempt_of_a_suspec
             assert ("second" in events) == (max_attempts == 2)
             may_end["suspect"].set()
             until(lambda: not any(queue.counts() + other.counts()))
+
+
+def test_a_suspect_that_was_claimed_only_to_be_returned_loses_no_attempt(clerk, monkeypatch):
+    def crash(endings):
+        monkeypatch.undo()
+        clerk.call(op.revoke(endings[0].lease))
+        crashed.set()
+
+    queue, other = clerk.queue("unstarted", max_attempts=1), clerk.queue("unstarted/other")
+    running, crashed, done = threading.Event(), threading.Event(), list[object]()
+    put_suspect(queue)
+    with other.work(lambda _: (running.set(), crashed.wait(30)), background=True):
+        other.put("poison")
+        assert running.wait(30)
+        claimer = queue._claimer()
+        monkeypatch.setattr(claimer, "finish", crash)
+        monkeypatch.setattr(queue, "_claimer", lambda: claimer)
+        with queue.work(done.append, background=True):
+            until(lambda: done or queue.counts().dead)
+    assert len(done) == 1 and not any(queue.counts())
+
+
+def test_a_suspect_can_wait_for_a_suspect_of_another_worker(clerk, monkeypatch):
+    monkeypatch.setattr("kvorum.client.recipes.attempts.HOLD_OFF_S", 0.2)
+    parents, children = clerk.queue("parents"), clerk.queue("children")
+    running, has_child_run = threading.Event(), threading.Event()
+    put_suspect(parents)
+    put_suspect(children)
+    with parents.work(lambda _: (running.set(), has_child_run.wait(30)), background=True):
+        assert running.wait(30)
+        with children.work(lambda _: has_child_run.set(), background=True):
+            assert has_child_run.wait(10)
+
+
+def test_a_worker_that_cannot_claim_its_suspect_does_not_stop_the_others(clerk, monkeypatch):
+    def refuse(*_: object, **__: object):
+        refusals.append(None)
+        raise Unavailable("its region has no leader")
+
+    monkeypatch.setattr("kvorum.client.recipes.attempts.HOLD_OFF_S", 0.5)
+    monkeypatch.setattr("kvorum.client.recipes.worker.RETRY_S", 0.05)
+    queue, other = clerk.queue("refused", max_attempts=1), clerk.queue("refused/other")
+    put_suspect(queue)
+    broken, refusals, done = queue._claimer(), list[None](), threading.Event()
+    broken.survey()
+    monkeypatch.setattr(broken, "claim", refuse)
+    monkeypatch.setattr(queue, "_claimer", lambda: broken)
+    with queue.work(print, background=True), other.work(lambda _: done.set(), background=True):
+        until(lambda: refusals)
+        other.put("job")
+        assert done.wait(10)
+
+
+def test_without_history_idle_workers_do_not_read_after_every_write(cluster, clerk):
+    clerk.create_space("forgetful", history=0)
+    space, counts, done = clerk.space("forgetful"), Counter[str](), threading.Event()
+    with cluster.clerk(timeout=30) as other:
+        queue = count_requests(other, counts).space("forgetful").queue("idle")
+        with queue.work(lambda _: done.set(), background=True):
+            wait_for_idle(space, "idle", 1)
+            counts.clear()
+            began = time.monotonic()
+            for _ in range(100):
+                space.put("unrelated", "")
+            assert counts["reads"] <= 4 + 20 * (time.monotonic() - began)
+            queue.put("job")
+            assert done.wait(30)
 
 
 def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
