@@ -42,6 +42,14 @@ def put_suspect(queue) -> None:
     claimer.revoke()
 
 
+def hold(running: threading.Event, may_end: threading.Event):
+    def handle(_job):
+        running.set()
+        may_end.wait(30)
+
+    return handle
+
+
 @pytest.fixture(scope="module")
 def sharded(cluster):
     with cluster.clerk(timeout=30) as clerk:
@@ -287,7 +295,7 @@ def test_a_suspect_that_was_claimed_only_to_be_returned_loses_no_attempt(clerk, 
     queue, other = clerk.queue("unstarted", max_attempts=1), clerk.queue("unstarted/other")
     running, crashed, done = threading.Event(), threading.Event(), list[object]()
     put_suspect(queue)
-    with other.work(lambda _: (running.set(), crashed.wait(30)), background=True):
+    with other.work(hold(running, crashed), background=True):
         other.put("poison")
         assert running.wait(30)
         claimer = queue._claimer()
@@ -304,7 +312,7 @@ def test_a_suspect_can_wait_for_a_suspect_of_another_worker(clerk, monkeypatch):
     running, has_child_run = threading.Event(), threading.Event()
     put_suspect(parents)
     put_suspect(children)
-    with parents.work(lambda _: (running.set(), has_child_run.wait(30)), background=True):
+    with parents.work(hold(running, has_child_run), background=True):
         assert running.wait(30)
         with children.work(lambda _: has_child_run.set(), background=True):
             assert has_child_run.wait(10)
