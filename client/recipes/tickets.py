@@ -30,7 +30,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Duration, Item, Request
 from ...kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound, Key, Value
-from ...kv.commands.put import KEEP_EARLIER, KEEP_VALUE, PutWithOptions
+from ...kv.commands.put import KEEP_EARLIER, KEEP_LEASE, KEEP_VALUE, PutWithOptions
 from ...kv.commands.sequences import (
     STAMP,
     STAMP_BYTES,
@@ -327,7 +327,7 @@ class Tickets:
         """Take a step if the job is still under its key. On a full store, it must not grow."""
         key, new, wait_ms, error, is_dead, is_mark = step
         if is_mark:  # only the version changes, because the job's fence names its key
-            touch = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE)
+            touch = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE | KEEP_LEASE)
             return op.txn([op.exists(key)], [Request(touch)])
         if new is None:
             return op.txn([op.exists(key)], self.remove(key))
