@@ -14,13 +14,8 @@ from ..errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ..lease import Terms
 from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, is_sharded, random_lease_id, read_clock, read_together
-from .claims import SURVEY_S, BaseClaimer, Claim, Ending
+from .claims import FALSE_ALARM_S, SURVEY_S, BaseClaimer, Claim, Ending
 from .tickets import TIMER_MS, Step, Tickets
-
-FALSE_ALARM_S = 0.1
-"""An idle worker's pause after a compaction. Without history, every write of the region is one."""
-
-_COMPACTED = b"compacted"
 
 
 class AsyncClaimer(BaseClaimer):
@@ -120,7 +115,7 @@ class AsyncClaimer(BaseClaimer):
             if time.monotonic() >= alarm_at:
                 return
             await self.survey()
-            if woken_by == {_COMPACTED} and self._idle_since and not self.look.next:
+            if woken_by == {self.tickets.timer} and self._idle_since and not self.look.next:
                 await asyncio.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
@@ -219,5 +214,5 @@ class AsyncClaimer(BaseClaimer):
                     if keys := {key for key in keys if key == own or key >= tickets.timer}:
                         return keys
             except Compacted:
-                return {_COMPACTED}
+                return {tickets.timer}
         return set()

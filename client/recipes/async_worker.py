@@ -23,7 +23,6 @@ from .async_job import AsyncJob
 from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import AsyncGroup, stopping_on_signals
 from .claims import SURVEY_S, Ending
-from .tickets import Ticket
 
 logger = logging.getLogger("kvorum")
 
@@ -95,20 +94,19 @@ class AsyncWorker(ProcessLocal):
                 await self.stop(grace=0)
 
     async def _claim_jobs(self) -> None:
-        head = None
         while self.is_running:
             try:
-                await self._claim_or_wait(head if head and head.is_solo else None)
-                head = self._claimer.look.next
+                await self._claim_or_wait()
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
-                head = None  # or the process's other workers would make way for it meanwhile
+                self._claimer.forget_head()  # or other workers would keep making way for it
                 self._on_error("claim", error)
                 await self._claimer.leave()
                 await self._load.for_claims.wait(RETRY_S)
         await self._claimer.leave()
 
-    async def _claim_or_wait(self, suspect: Ticket | None) -> None:
+    async def _claim_or_wait(self) -> None:
         claimer, load = self._claimer, self._load
+        suspect = ticket if (ticket := claimer.look.next) and ticket.is_solo else None
         if (is_held_off := load.is_held_off) or not load.free:
             await claimer.leave()
             await load.for_claims.wait(HOLD_OFF_POLL_S if is_held_off else None)

@@ -28,6 +28,9 @@ logger = logging.getLogger("kvorum")
 SURVEY_S = 1.0
 """How often a busy worker looks for the jobs of dead ones."""
 
+FALSE_ALARM_S = 0.1
+"""An idle worker's pause after it was woken in vain. Without history, every write wakes it."""
+
 TIMER_ERROR_MS = 300
 """How much later than intended the timer may expire, because workers estimate the time."""
 
@@ -285,6 +288,10 @@ class BaseClaimer:
         timer_ms = -math.inf if timer_s is None else wall_ms + 1000 * timer_s
         self.look = Look(wall_ms, time.monotonic(), next(iter(ready), None), delayed, timer_ms)
         self._idle_key, self._idle_since = (idle_key, revision) if is_idle else (b"", 0)
+
+    def forget_head(self) -> None:
+        """Know of no waiting job until the next look."""
+        self.look = self.look._replace(ready=None, delayed=())
 
     def _alarm_at(self) -> float:
         """Return when an idle worker claims the next delayed job."""

@@ -264,8 +264,8 @@ class Tickets:
         """Return one batch of a dead worker's jobs. Others may be doing the same."""
         keys = [job.key for job in jobs]
         is_shared = int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
-        is_marked, is_solo = jobs[0].version > 1, self.ticket_of(keys[0]).is_solo
-        is_alone = (is_marked or not is_shared) if is_solo else not (is_marked or is_shared)
+        # A mark overrides what was known at the time of the claim.
+        is_alone = self.ticket_of(keys[0]).is_solo if jobs[0].version > 1 else not is_shared
         if len(keys) == 1 and is_alone:
             return [self.fail(keys[0], CLAIM_EXPIRED)]
         # Nobody knows which job has killed the process. A batch never leaves just one behind.
@@ -326,7 +326,7 @@ class Tickets:
     def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
         """Take a step if the job is still under its key. On a full store, it must not grow."""
         key, new, wait_ms, error, is_dead, is_mark = step
-        if is_mark:  # only the version changes, because the job's fence names its key
+        if is_mark:  # only the version changes, as the fence names the key; a full store allows it
             touch = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE | KEEP_LEASE)
             return op.txn([op.exists(key)], [Request(touch)])
         if new is None:

@@ -377,9 +377,9 @@ class Transactions:
         """
         if barriers := [each for each in self.waiters.items() if each[1].footprint.is_barrier]:
             ages = [now_ms - lock.since_ms for lock in self.locks.values() if lock.footprint.writes]
-            for_ms = max(ages, default=0)
+            age_ms = max(ages, default=0)
             for owner, waiter in barriers:
-                until_ms = min(now_ms + for_ms, waiter.locked_ms + BARRIER_PLACE_MS_MAX)
+                until_ms = min(now_ms + age_ms, waiter.locked_ms + BARRIER_PLACE_MS_MAX)
                 self.waiters[owner] = waiter._replace(until_ms=max(until_ms, waiter.until_ms))
 
     def _expire_waiters(self, now_ms: int) -> None:
