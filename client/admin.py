@@ -4,6 +4,7 @@
 from collections.abc import Iterable
 from typing import TypeVar
 
+from ..actors.clerk.threaded import Transport
 from ..kv.clerk.op import Consistency, Request, Text
 from ..kv.clerk.op.admin import (
     compact,
@@ -19,8 +20,9 @@ from ..messages.client import Counters, CountersRequest, ListedMember, Status, S
 from ..messages.meta import Alarm
 from . import auth, nodes, region_admin
 from .auth import Access, Permissions, UserInfo
+from .base import Linked
 from .errors import CrossShard, InvalidRequest
-from .link import Linked, perform
+from .link import perform
 from .nodes import STATUS_TIMEOUT_S, Node
 from .region_admin import REGION_TIMEOUT_S
 from .regions import RegionInfo
@@ -29,7 +31,7 @@ from .status import leadership
 T = TypeVar("T")
 
 
-class Admin(Linked):
+class Admin(Linked[Transport]):
     """The administrative API, available as `clerk.admin`.
 
     Monitoring calls, such as `status`, go to one specific node and work without a leader. They

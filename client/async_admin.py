@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Iterable
 from typing import TypeVar
 
+from ..actors.clerk.aio import AsyncTransport
 from ..kv.clerk.op import Consistency, Request, Text
 from ..kv.clerk.op.admin import (
     compact,
@@ -17,8 +18,9 @@ from ..kv.clerk.op.values import BYTES
 from ..messages.client import Counters, CountersRequest, ListedMember, Status, StatusRequest
 from ..messages.meta import Alarm
 from . import auth, nodes, region_admin
-from .async_link import AsyncLinked, perform
+from .async_link import perform
 from .auth import Access, Permissions, UserInfo
+from .base import Linked
 from .errors import CrossShard, InvalidRequest
 from .nodes import STATUS_TIMEOUT_S, Node
 from .region_admin import REGION_TIMEOUT_S
@@ -28,7 +30,7 @@ from .status import leadership
 T = TypeVar("T")
 
 
-class AsyncAdmin(AsyncLinked):
+class AsyncAdmin(Linked[AsyncTransport]):
     """The administrative API, available as `clerk.admin`.
 
     Monitoring calls, such as `status`, go to one specific node and work without a leader. They

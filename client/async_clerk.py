@@ -7,13 +7,10 @@ from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from copy import copy
-from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Literal, Self, SupportsIndex, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
-from ..actors.clerk.connections import Target
 from ..kv.clerk import op
-from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
 from ..kv.clerk.op.pagination import Paginator
 from ..kv.clerk.op.requests import bind, check_request, list_leases
@@ -24,7 +21,6 @@ from ..kv.clerk.op.values import (
     consistency_code,
     decode_value,
     encode_key,
-    space_name,
     to_seconds,
 )
 from ..kv.clerk.txn import ATTEMPTS_MAX, TxnBuffer
@@ -38,21 +34,16 @@ from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from ..messages.regions import Sharding
 from . import hints
 from .async_admin import AsyncAdmin
-from .async_link import AsyncLink, AsyncLinked, default_links, drive, perform
+from .async_link import AsyncLink, drive, perform
 from .async_txn import AsyncTransaction
+from .base import BaseClerk, default_links
 from .codecs import resolve_codec
-from .errors import (
-    BatchFailed,
-    Compacted,
-    Conflict,
-    DecodeError,
-    KvorumError,
-)
+from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
-from .lease import AsyncLeaseGrant
+from .lease import AsyncLease
+from .opening import Opening
 from .recipes.async_cache import AsyncCache
 from .recipes.async_election import AsyncElection
 from .recipes.async_lock import AsyncLock, AsyncSemaphore
@@ -72,7 +63,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
+class AsyncClerk(BaseClerk[AsyncTransport, V]):
     """A client for a Kvorum cluster.
 
     Example:
@@ -119,6 +110,8 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         ValueError: The URL, an address, the codec or the timeout is invalid.
         ConfigError: A config file, a key file or the public key is invalid.
     """
+
+    _link: AsyncLink
 
     @overload
     def __init__(
@@ -170,7 +163,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None:
-        self._codec: Codec[V] = resolve_codec(codec)
+        self._codec = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
         seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         if not seconds > 0:
@@ -598,10 +591,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         except BatchFailed as failure:
             raise next(one for one in failure.results if isinstance(one, Exception)) from None
 
-    def _sharding_of(self, space: bytes) -> Sharding | None:
-        router = self._transport.router
-        return router.shards.sharding_of(space) if router else None
-
     async def put_many(
         self,
         items: Mapping[str, V | Text] | Mapping[bytes, V | Text],
@@ -933,7 +922,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
     # Leases
 
-    def lease(self, ttl: Duration, *, time_limit: Duration | None = None) -> AsyncLeaseGrant:
+    def lease(self, ttl: Duration, *, time_limit: Duration | None = None) -> Opening[AsyncLease]:
         """Grant a lease that the clerk renews in the background until it is revoked.
 
         If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
@@ -1205,17 +1194,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
 
     # Derived clerks
 
-    def space(self, name: Text) -> Self:
-        """Return a client whose requests use a named keyspace; "" is the default keyspace.
-
-        The new client shares this client's connections, so closing it does nothing. Its requests
-        raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
-
-        Raises:
-            ValueError: The name is longer than 64 bytes.
-        """
-        return self._derive(space_name(name) if name else b"", self._codec)
-
     @overload
     def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerk[bytes]": ...
     @overload
@@ -1315,55 +1293,7 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
         return AsyncAdmin(self._link, self._chosen_space)
 
-    @property
-    def revision(self) -> int:
-        """The highest revision that this clerk has seen in a response, or 0 if it has seen none.
-
-        Sharded spaces count their revisions separately, and those are not included. To get a
-        revision in a sharded space, use the one that a write returns, or `op.with_revision`.
-        """
-        router = self._transport.router
-        return router.revision if router else 0
-
-    @property
-    def codec(self) -> Codec[V]:
-        """The codec for values."""
-        return self._codec
-
-    @property
-    def target(self) -> Target:
-        """The resolved connection settings. Pass them as `endpoints` to create another client."""
-        return self._transport.target._replace(space=self._space)
-
-    @property
-    def _credentials(self) -> Credentials | None:
-        """The user name, and the password or login key, that this client logs in with.
-
-        After the first successful login, a password is replaced by the secret derived from it.
-        """
-        credentials, router = self._transport.target.credentials, self._transport.router
-        if credentials and router and router.secret:
-            return credentials._replace(password="", secret=router.secret)
-        return credentials
-
-    def close(self) -> None:
-        """Close the connections. Pending requests raise `ClerkClosed` or `OutcomeUnknown`.
-
-        Leases are no longer renewed and will expire. Closing twice is harmless.
-        """
-        if self._owns_transport:
-            self._link.close()
-
     # async-only: begin
-    @property
-    def _value_bytes_max(self) -> int:
-        """The cluster's size limit for values, in bytes.
-
-        Until the client has connected, this is the highest limit that a cluster can be configured
-        with.
-        """
-        router = self._transport.router
-        return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
 
     async def aclose(self) -> None:
         """Close the connections, like `close`."""
@@ -1380,18 +1310,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
     # sync-only:     """Return whether a key exists, like `exists`."""
     # sync-only:     return self.exists(key)
 
-    def __getstate__(self) -> dict[str, Any]:
-        """Make copies share their process's connections, so that closing one does nothing."""
-        return vars(self) | {"_owns_transport": False}
-
-    def __repr__(self) -> str:
-        endpoints, credentials, _, space, *_ = self.target
-        user = f"{credentials.user}@" if credentials and credentials.user else ""
-        path = f"/{space.decode(errors='replace')}" if space else ""
-        state = " closed" if self._transport.is_closed else ""
-        url = f"kvorum://{user}{','.join(endpoints)}{path}"
-        return f"<{type(self).__name__} {url} codec={self._codec.name}{state}>"
-
     def _call(self, request: Request[T]) -> Awaitable[T]:
         return self._transport.call(bind(request, self._space, self._codec))
 
@@ -1400,11 +1318,6 @@ class AsyncClerk(AsyncLinked, hints.ClerkHints, Generic[V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
-
-    def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
-        derived = copy(self)
-        derived._chosen_space, derived._codec = space, codec  # noqa: SLF001
-        return derived
 
 
 class AsyncPipeline(hints.AttributeHints, hints.ProcessLocal):

@@ -1,32 +1,22 @@
 """Interactive transactions: read, decide, and commit all writes or none."""
 
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Self, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncTransport
-from ..kv.clerk import op
-from ..kv.clerk.op import Duration, Text
-from ..kv.clerk.op.requests import bind
-from ..kv.clerk.op.values import UNSET, Codec, V, decode_value, encode_key, space_name
+from ..kv.clerk.op import Text
+from ..kv.clerk.op.values import UNSET, V, decode_value, encode_key
 from ..kv.clerk.outcomes import rejected
-from ..kv.clerk.txn import Steps, TxnBuffer
+from ..kv.clerk.txn import Steps
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from .async_link import drive
-from .errors import (
-    Compacted,
-    Conflict,
-    KvorumError,
-    OutcomeUnknown,
-    TransactionClosed,
-    Unavailable,
-    make_error,
-)
-from .hints import ProcessLocal
+from .base import BaseTransaction
+from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, Unavailable, make_error
 
 T = TypeVar("T")
 
 
-class AsyncTransaction(ProcessLocal, Generic[V]):
+class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
     """An optimistic transaction; see `AsyncClerk.transact` and `AsyncClerk.transaction`.
 
     Reads see the transaction's own writes. Writes are buffered until the
@@ -36,23 +26,6 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
     All reads see one revision, except that each shard key of a sharded space has its own. If such
     reads were inconsistent, the transaction ends with a conflict, even if its code raised an error.
     """
-
-    def __init__(
-        self, transport: AsyncTransport, buffer: TxnBuffer, space: bytes, codec: Codec[V]
-    ) -> None:
-        self._transport = transport
-        self._buffer = buffer
-        self._space = space
-        self._codec = codec
-
-    def space(self, name: Text) -> "AsyncTransaction[V]":
-        """Return a view of this transaction on another named keyspace; "" is the default one.
-
-        Raises:
-            ValueError: The name is longer than 64 bytes.
-        """
-        space = space_name(name) if name else b""
-        return AsyncTransaction(self._transport, self._buffer, space, self._codec)
 
     @overload
     async def get(self: "AsyncTransaction[bytes]", key: Text) -> bytes: ...
@@ -92,33 +65,6 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
         pairs = await self._run(self._buffer.scan(prefix, start, end, self._space))
         return [(key, decode_value(self._codec, key, value)) for key, value in pairs]
 
-    def put(self, key: Text, value: V | Text, *, ttl: Duration | None = None) -> None:
-        """Set a key's value. The key expires after `ttl` (seconds or a timedelta), if given."""
-        self._write(op.put(key, value, ttl=ttl))
-
-    def append(self, key: Text, value: Text) -> None:
-        """Append to a key's value. A missing key counts as empty.
-
-        Raises:
-            TypeError: The codec is neither bytes nor text.
-        """
-        self._write(op.append(key, value))
-
-    def increment(self, key: Text, amount: int = 1) -> None:
-        """Add to a counter. A missing key counts as 0.
-
-        The increment is buffered until the commit. If the value is not a 64-bit integer, or the
-        result would overflow, `NotANumber` is raised when the key is next read or at the commit.
-
-        Raises:
-            TypeError: The codec does not support counters, as with msgpack.
-        """
-        self._write(op.increment(key, amount))
-
-    def delete(self, key: Text) -> None:
-        """Delete a key."""
-        self._write(op.delete(key))
-
     async def commit(self) -> bool:
         """Apply all writes atomically. Return False, and write nothing, on a conflict.
 
@@ -152,9 +98,6 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
         if self._buffer.committed is False:
             raise Conflict("a key that the transaction read has changed; nothing was written")
 
-    def __repr__(self) -> str:
-        return f"<AsyncTransaction {'open' if self._buffer.is_open else 'closed'}>"
-
     async def _discard(self, error_type: type[BaseException]) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""
         buffer = self._buffer
@@ -172,15 +115,6 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
         except Compacted:
             return False
 
-    def _include(self, request: op.Request[Any]) -> None:
-        self._check_open()
-        self._buffer.include(request)
-
-    def _write(self, request: op.Request[Any]) -> None:
-        self._check_open()
-        command: Any = bind(request, b"", self._codec).command
-        self._buffer.write(command, self._space)
-
     async def _run(self, steps: Steps[T]) -> T:
         self._check_open()
         return await self._drive(steps)
@@ -190,9 +124,3 @@ class AsyncTransaction(ProcessLocal, Generic[V]):
             return await drive(steps, self._transport.call)
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None
-
-    def _check_open(self) -> None:
-        if not self._buffer.is_open:
-            raise TransactionClosed(
-                "this transaction has already been committed or discarded; start a new one"
-            )

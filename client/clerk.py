@@ -8,13 +8,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from copy import copy
-from typing import Any, Generic, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Literal, Self, SupportsIndex, TypeVar, overload
 
-from ..actors.clerk.connections import Target
 from ..actors.clerk.threaded import PendingCall, Transport
 from ..kv.clerk import op
-from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
 from ..kv.clerk.op.pagination import Paginator
 from ..kv.clerk.op.requests import bind, check_request, list_leases
@@ -25,7 +22,6 @@ from ..kv.clerk.op.values import (
     consistency_code,
     decode_value,
     encode_key,
-    space_name,
     to_seconds,
 )
 from ..kv.clerk.txn import ATTEMPTS_MAX, TxnBuffer
@@ -39,20 +35,14 @@ from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from ..messages.regions import Sharding
 from . import hints
 from .admin import Admin
+from .base import BaseClerk, default_links
 from .codecs import resolve_codec
-from .errors import (
-    BatchFailed,
-    Compacted,
-    Conflict,
-    DecodeError,
-    KvorumError,
-)
+from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
 from .lease import Lease
-from .link import Link, Linked, default_links, drive, perform
+from .link import Link, drive, perform
 from .recipes.cache import Cache
 from .recipes.election import Election
 from .recipes.lock import Lock, Semaphore
@@ -73,7 +63,7 @@ TRANSACT_BACKOFF_S = 0.002
 """The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
 
 
-class Clerk(Linked, hints.ClerkHints, Generic[V]):
+class Clerk(BaseClerk[Transport, V]):
     """A client for a Kvorum cluster.
 
     Example:
@@ -120,6 +110,8 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         ValueError: The URL, an address, the codec or the timeout is invalid.
         ConfigError: A config file, a key file or the public key is invalid.
     """
+
+    _link: Link
 
     @overload
     def __init__(
@@ -171,7 +163,7 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         login: LoginArgument = None,
         public_key: str | None = None,
     ) -> None:
-        self._codec: Codec[V] = resolve_codec(codec)
+        self._codec = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
         seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         if not seconds > 0:
@@ -596,10 +588,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             return self.batch(requests)
         except BatchFailed as failure:
             raise next(one for one in failure.results if isinstance(one, Exception)) from None
-
-    def _sharding_of(self, space: bytes) -> Sharding | None:
-        router = self._transport.router
-        return router.shards.sharding_of(space) if router else None
 
     def put_many(
         self,
@@ -1203,17 +1191,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
 
     # Derived clerks
 
-    def space(self, name: Text) -> Self:
-        """Return a client whose requests use a named keyspace; "" is the default keyspace.
-
-        The new client shares this client's connections, so closing it does nothing. Its requests
-        raise `NoSuchSpace` until the keyspace has been created. Keyspaces do not nest.
-
-        Raises:
-            ValueError: The name is longer than 64 bytes.
-        """
-        return self._derive(space_name(name) if name else b"", self._codec)
-
     @overload
     def with_codec(self, codec: Literal["bytes"]) -> "Clerk[bytes]": ...
     @overload
@@ -1313,45 +1290,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
         return Admin(self._link, self._chosen_space)
 
-    @property
-    def revision(self) -> int:
-        """The highest revision that this clerk has seen in a response, or 0 if it has seen none.
-
-        Sharded spaces count their revisions separately, and those are not included. To get a
-        revision in a sharded space, use the one that a write returns, or `op.with_revision`.
-        """
-        router = self._transport.router
-        return router.revision if router else 0
-
-    @property
-    def codec(self) -> Codec[V]:
-        """The codec for values."""
-        return self._codec
-
-    @property
-    def target(self) -> Target:
-        """The resolved connection settings. Pass them as `endpoints` to create another client."""
-        return self._transport.target._replace(space=self._space)
-
-    @property
-    def _credentials(self) -> Credentials | None:
-        """The user name, and the password or login key, that this client logs in with.
-
-        After the first successful login, a password is replaced by the secret derived from it.
-        """
-        credentials, router = self._transport.target.credentials, self._transport.router
-        if credentials and router and router.secret:
-            return credentials._replace(password="", secret=router.secret)
-        return credentials
-
-    def close(self) -> None:
-        """Close the connections. Pending requests raise `ClerkClosed` or `OutcomeUnknown`.
-
-        Leases are no longer renewed and will expire. Closing twice is harmless.
-        """
-        if self._owns_transport:
-            self._link.close()
-
     def __enter__(self) -> Self:
         return self
 
@@ -1362,18 +1300,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
         """Return whether a key exists, like `exists`."""
         return self.exists(key)
 
-    def __getstate__(self) -> dict[str, Any]:
-        """Make copies share their process's connections, so that closing one does nothing."""
-        return vars(self) | {"_owns_transport": False}
-
-    def __repr__(self) -> str:
-        endpoints, credentials, _, space, *_ = self.target
-        user = f"{credentials.user}@" if credentials and credentials.user else ""
-        path = f"/{space.decode(errors='replace')}" if space else ""
-        state = " closed" if self._transport.is_closed else ""
-        url = f"kvorum://{user}{','.join(endpoints)}{path}"
-        return f"<{type(self).__name__} {url} codec={self._codec.name}{state}>"
-
     def _call(self, request: Request[T]) -> T:
         return self._transport.call(bind(request, self._space, self._codec))
 
@@ -1382,11 +1308,6 @@ class Clerk(Linked, hints.ClerkHints, Generic[V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
-
-    def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
-        derived = copy(self)
-        derived._chosen_space, derived._codec = space, codec  # noqa: SLF001
-        return derived
 
 
 class Pipeline(hints.AttributeHints, hints.ProcessLocal):

@@ -5,9 +5,9 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Coroutine, Generator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.forks import Process, current_process
@@ -17,6 +17,7 @@ from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
+from .opening import Opening
 
 logger = logging.getLogger("kvorum")
 
@@ -335,35 +336,6 @@ class AsyncLease(BaseLease):
         await self.revoke()
 
 
-class AsyncLeaseGrant(Coroutine[Any, Any, AsyncLease]):
-    """The result of `AsyncClerk.lease()`. Use it with `await` or `async with` to get the lease."""
-
-    def __init__(self, coroutine: Coroutine[Any, Any, AsyncLease]) -> None:
-        self._coroutine = coroutine
-
-    def send(self, value: object) -> object:
-        """Resume the coroutine that grants the lease. Part of Python's coroutine protocol."""
-        return self._coroutine.send(value)
-
-    def throw(self, *args: Any) -> object:  # noqa: ANN401 - as for any coroutine
-        """Raise an exception in the coroutine that grants the lease, as `Coroutine.throw` does."""
-        return self._coroutine.throw(*args)
-
-    def close(self) -> None:
-        """Close the coroutine that grants the lease. Part of Python's coroutine protocol."""
-        self._coroutine.close()
-
-    def __await__(self) -> Generator[Any, None, AsyncLease]:
-        return self._coroutine.__await__()
-
-    async def __aenter__(self) -> AsyncLease:
-        self._lease = await self._coroutine
-        return self._lease
-
-    async def __aexit__(self, *_: object) -> None:
-        await self._lease.revoke()
-
-
 class AsyncLeaseKeeper:
     """Renews an AsyncClerk's leases, using one background task per event loop that has leases."""
 
@@ -371,9 +343,9 @@ class AsyncLeaseKeeper:
         self._transport = transport
         self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _Renewer] = {}
 
-    def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLeaseGrant:
+    def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Opening[AsyncLease]:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
-        return AsyncLeaseGrant(self._grant(ttl, time_limit))
+        return Opening(self._grant(ttl, time_limit))
 
     async def _grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLease:
         terms = Terms.starting_now(ttl, time_limit)

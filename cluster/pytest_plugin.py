@@ -66,7 +66,8 @@ def kvorum_cluster(
     from ..platforms import check_platform  # noqa: PLC0415
 
     check_platform()
-    from ..client import Target, async_link, link  # noqa: PLC0415
+    from ..client import Target  # noqa: PLC0415
+    from ..client.base import default_links  # noqa: PLC0415
     from .embedded.api import TEST_ENDPOINTS  # noqa: PLC0415
     from .testing import Cluster  # noqa: PLC0415
 
@@ -76,9 +77,8 @@ def kvorum_cluster(
     monkeypatch.setenv(TEST_ENDPOINTS, " ".join(cluster.endpoints))
     for name in ("KVORUM_USER", "KVORUM_PASSWORD", "KVORUM_PUBLIC_KEY"):  # of the real cluster
         monkeypatch.delenv(name, raising=False)
-    links: list[link.Link | async_link.AsyncLink] = [*link.default_links, *async_link.default_links]
     with ExitStack() as redirections:
-        for each in links:
+        for each in list(default_links):
             if not each.transport.is_closed:
                 redirections.enter_context(each.redirect(Target(cluster.endpoints)))
         yield cluster

@@ -3,13 +3,11 @@
 import asyncio
 import logging
 import math
-from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
-from typing import Any, Self
+from typing import Self
 
-from ...actors.clerk.forks import current_process
 from ...kv.clerk.op import Text
-from ...kv.clerk.op.values import V, decode_value, to_bytes
+from ...kv.clerk.op.values import V
 from ...kv.clerk.watch import encode_cursor
 from ..async_link import drive
 from ..errors import (
@@ -21,11 +19,9 @@ from ..errors import (
     Unavailable,
     UsageError,
 )
-from ..hints import ProcessLocal
-from ..watch import AsyncWatch
 from .async_base import AsyncClerkLike, check_clerk
 from .background import AsyncGroup
-from .snapshot import Contents
+from .snapshot import BaseCache, BaseMirror
 
 logger = logging.getLogger("kvorum")
 
@@ -33,23 +29,12 @@ RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
 
 
-class _Mirror:
-    """Keeps a snapshot up to date, in one process and from one cluster."""
+class _Mirror(BaseMirror):
+    """Keeps a snapshot up to date with a watch."""
 
     def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
-        self.contents = Contents(prefix)
-        self.stop_reason = ""
+        super().__init__(clerk._link, prefix)  # noqa: SLF001
         self._clerk = clerk
-        self._prefix = prefix
-        self._watch: AsyncWatch | None = None
-        self._process = current_process()
-        self._link = clerk._link  # noqa: SLF001
-        self._generation = self._link.generation
-
-    @property
-    def is_outdated(self) -> bool:
-        """Whether the process has forked, or a pytest fixture has redirected the clerk."""
-        return not self._process.is_current or self._generation != self._link.generation
 
     async def start(self) -> Self:
         await drive(self.contents.load(), self._clerk.call)
@@ -58,11 +43,6 @@ class _Mirror:
 
     async def refresh(self) -> None:
         await drive(self.contents.refresh(), self._clerk.call)
-
-    def stop(self) -> None:
-        self.stop_reason = self.stop_reason or "the cache is closed"
-        if self._watch is not None and self._process.is_current:
-            self._watch.close()
 
     async def _follow(self) -> None:
         try:
@@ -89,28 +69,19 @@ class _Mirror:
                 self.contents.publish(watch._loop.positions, events)  # noqa: SLF001
 
 
-class AsyncCache(ProcessLocal, Mapping[Any, V]):
+class AsyncCache(BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
     stopped raises `ClerkClosed`, instead of returning stale data.
     """
 
+    _mirror: _Mirror | None
+
     def __init__(self, clerk: AsyncClerkLike[V], prefix: Text = "") -> None:
         check_clerk(clerk, "cache")
+        super().__init__(clerk.codec, prefix)
         self._clerk = clerk.with_codec("bytes")
-        self._codec = clerk.codec
-        self._prefix = prefix
-        self._mirror: _Mirror | None = None
-        self._is_closed = False
-
-    @property
-    def revision(self) -> int:
-        """The cache reflects every change up to this revision, and none after it.
-
-        It is 0 if the keys are in several regions, which are at different revisions.
-        """
-        return self._current().contents.snapshot.revision
 
     async def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
@@ -131,43 +102,11 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
         """Wait until the cache reflects every write that completed before this call."""
         await self._current().refresh()
 
-    def close(self) -> None:
-        """Stop following changes. The clerk stays open."""
-        self._is_closed = True
-        if self._mirror is not None:
-            self._mirror.stop()
-
-    def items(self) -> ItemsView[bytes, V]:
-        """Return the cached keys and values, as of one revision per region."""
-        return self._decode_all().items()
-
-    def values(self) -> ValuesView[V]:
-        """Return the cached values, as of one revision per region."""
-        return self._decode_all().values()
-
-    def __getitem__(self, key: Text) -> V:
-        encoded = to_bytes(key)
-        return decode_value(self._codec, encoded, self._current().contents.snapshot.values[encoded])
-
-    def __iter__(self) -> Iterator[bytes]:
-        return iter(self._current().contents.snapshot.values)
-
-    def __len__(self) -> int:
-        return len(self._current().contents.snapshot.values)
-
     async def __aenter__(self) -> Self:
         return await self.open()
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
-
-    def __repr__(self) -> str:
-        mirror = self._mirror
-        contents = mirror.contents if mirror else Contents(self._prefix)
-        revision, values = contents.snapshot.revision, contents.snapshot.values
-        state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
-        name = type(self).__name__
-        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
 
     def _current(self) -> _Mirror:
         mirror = self._mirror
@@ -192,7 +131,3 @@ class AsyncCache(ProcessLocal, Mapping[Any, V]):
         if mirror.stop_reason:
             raise ClerkClosed(mirror.stop_reason)
         return mirror
-
-    def _decode_all(self) -> dict[bytes, V]:
-        values = self._current().contents.snapshot.values
-        return {key: decode_value(self._codec, key, value) for key, value in values.items()}

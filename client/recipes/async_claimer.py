@@ -13,8 +13,9 @@ from ...kv.clerk.op.values import key_range
 from ..errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ..lease import Terms
 from ..watch import AsyncWatch
-from .async_base import AsyncClerkLike, is_sharded, random_lease_id, read_clock, read_together
+from .async_base import AsyncClerkLike, is_sharded, read_clock, read_together
 from .claims import FALSE_ALARM_S, SURVEY_S, BaseClaimer, Claim, Ending
+from .common import random_lease_id
 from .tickets import TIMER_MS, Step, Tickets
 
 

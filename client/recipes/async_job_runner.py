@@ -15,18 +15,10 @@ from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
-from .async_base import (
-    AsyncClerkLike,
-    AsyncLeaseHolder,
-    abandon,
-    deadline_after,
-    describe_error,
-    is_sharded,
-    read_clock,
-    seconds_until,
-)
+from .async_base import AsyncClerkLike, AsyncLeaseHolder, abandon, is_sharded, read_clock
 from .async_job_store import AsyncJobStore
 from .background import AsyncGroup
+from .common import deadline_after, describe_error, seconds_until
 from .firings import Attempt, Definition, Draft, Outcome
 
 logger = logging.getLogger("kvorum")

@@ -14,7 +14,8 @@ from msgspec import json
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
 from ...kv.commands.transaction import Compare
-from .async_base import AsyncClerkLike, key_prefix, read_clock, read_together
+from .async_base import AsyncClerkLike, read_clock, read_together
+from .common import key_prefix
 from .firings import Attempt, Draft
 
 HISTORY_MAX = 1_000

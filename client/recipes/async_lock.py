@@ -21,14 +21,11 @@ from .async_base import (
     AsyncClerkLike,
     AsyncLeaseHolder,
     check_clerk,
-    check_count,
-    deadline_after,
     is_sharded,
-    key_prefix,
-    random_lease_id,
     read_together,
     wait_for_change,
 )
+from .common import check_count, deadline_after, key_prefix, random_lease_id
 
 
 class AsyncLock(AsyncLeaseHolder):

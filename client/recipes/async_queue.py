@@ -17,21 +17,13 @@ from ...kv.commands.sequences import DeleteFirst
 from ..async_txn import AsyncTransaction
 from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import AttributeHints
-from .async_base import (
-    AsyncClerkLike,
-    check_clerk,
-    check_count,
-    check_limits,
-    deadline_after,
-    key_prefix,
-    read_clock,
-    read_together,
-)
+from .async_base import AsyncClerkLike, check_clerk, read_clock, read_together
 from .async_claimer import AsyncClaimer
 from .async_job import AsyncJob
 from .async_worker import AsyncWorker
 from .attempts import Workload
 from .background import AsyncWakeups
+from .common import check_count, check_limits, deadline_after, key_prefix
 from .schedules import to_datetime
 from .tickets import (
     Backoff,

@@ -10,9 +10,10 @@ from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from ..hints import ProcessLocal
-from .async_base import AsyncClerkLike, check_clerk, check_limits, key_prefix
+from .async_base import AsyncClerkLike, check_clerk
 from .async_job_runner import AsyncJobRunner
 from .async_job_store import AsyncJobStore
+from .common import check_limits, key_prefix
 from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
 from .schedules import Cron, Interval, Schedule
 

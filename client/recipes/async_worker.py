@@ -17,12 +17,13 @@ from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
 from ..errors import ClerkClosed, KvorumError
 from ..hints import ProcessLocal
-from .async_base import AsyncClerkLike, deadline_after
+from .async_base import AsyncClerkLike
 from .async_claimer import AsyncClaimer
 from .async_job import AsyncJob
 from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import AsyncGroup, stopping_on_signals
 from .claims import SURVEY_S, Ending
+from .common import deadline_after
 
 logger = logging.getLogger("kvorum")
 

@@ -20,7 +20,7 @@ from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
 from ..lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms
-from .base import CLOCK_CHECK_S
+from .common import CLOCK_CHECK_S
 from .tickets import IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
 
 logger = logging.getLogger("kvorum")

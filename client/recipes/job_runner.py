@@ -16,16 +16,8 @@ from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import Lease
 from ..watch import Watch
 from .background import Group
-from .base import (
-    ClerkLike,
-    LeaseHolder,
-    abandon,
-    deadline_after,
-    describe_error,
-    is_sharded,
-    read_clock,
-    seconds_until,
-)
+from .base import ClerkLike, LeaseHolder, abandon, is_sharded, read_clock
+from .common import deadline_after, describe_error, seconds_until
 from .firings import Attempt, Definition, Draft, Outcome
 from .job_store import JobStore
 

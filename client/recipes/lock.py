@@ -22,14 +22,11 @@ from .base import (
     ClerkLike,
     LeaseHolder,
     check_clerk,
-    check_count,
-    deadline_after,
     is_sharded,
-    key_prefix,
-    random_lease_id,
     read_together,
     wait_for_change,
 )
+from .common import check_count, deadline_after, key_prefix, random_lease_id
 
 
 class Lock(LeaseHolder):

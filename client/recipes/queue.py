@@ -20,17 +20,9 @@ from ..hints import AttributeHints
 from ..txn import Transaction
 from .attempts import Workload
 from .background import Wakeups
-from .base import (
-    ClerkLike,
-    check_clerk,
-    check_count,
-    check_limits,
-    deadline_after,
-    key_prefix,
-    read_clock,
-    read_together,
-)
+from .base import ClerkLike, check_clerk, read_clock, read_together
 from .claimer import Claimer
+from .common import check_count, check_limits, deadline_after, key_prefix
 from .job import Job
 from .schedules import to_datetime
 from .tickets import (

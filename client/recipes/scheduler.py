@@ -11,7 +11,8 @@ from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from ..hints import ProcessLocal
-from .base import ClerkLike, check_clerk, check_limits, key_prefix
+from .base import ClerkLike, check_clerk
+from .common import check_limits, key_prefix
 from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
 from .job_runner import JobRunner
 from .job_store import JobStore

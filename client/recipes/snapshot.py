@@ -1,21 +1,29 @@
-"""The contents of a cache. In a sharded space, each part of its range has a revision of its own."""
+"""The contents of a cache, and how they are read.
+
+In a sharded space, each part of its range has a revision of its own.
+"""
 
 import threading
 from bisect import bisect_right
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from operator import itemgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.results import Event, ScopedWatchResponse
-from ...kv.clerk.op.values import key_range
+from ...kv.clerk.op.values import Codec, V, decode_value, key_range, to_bytes
 from ...kv.clerk.txn import Steps
 from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
 from ...kv.commands.watch import NOW, Changes
+from ..base import AnyLink
 from ..errors import Compacted
+from ..hints import ProcessLocal
+from ..watch import BaseWatch
 
 LOAD_ATTEMPTS = 10
 """How often a load starts over because the revision that it reads has been compacted."""
@@ -131,6 +139,87 @@ class Contents:
     def publish(self, positions: list[Position], events: list[Event]) -> None:
         with self._publishing:
             self.snapshot = self.snapshot.with_events(positions, events)
+
+
+class BaseMirror:
+    """The state of a snapshot that is kept up to date, in one process and from one cluster."""
+
+    def __init__(self, link: AnyLink, prefix: Text) -> None:
+        self.contents = Contents(prefix)
+        self.stop_reason = ""
+        self._prefix = prefix
+        self._watch: BaseWatch | None = None
+        self._process = current_process()
+        self._link = link
+        self._generation = link.generation
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the process has forked, or a pytest fixture has redirected the clerk."""
+        return not self._process.is_current or self._generation != self._link.generation
+
+    def stop(self) -> None:
+        self.stop_reason = self.stop_reason or "the cache is closed"
+        if self._watch is not None and self._process.is_current:
+            self._watch.close()
+
+
+class BaseCache(ProcessLocal, Mapping[Any, V]):
+    """The mapping interface of `Cache` and `AsyncCache`."""
+
+    def __init__(self, codec: Codec[V], prefix: Text) -> None:
+        self._codec = codec
+        self._prefix = prefix
+        self._mirror: BaseMirror | None = None
+        self._is_closed = False
+
+    @property
+    def revision(self) -> int:
+        """The cache reflects every change up to this revision, and none after it.
+
+        It is 0 if the keys are in several regions, which are at different revisions.
+        """
+        return self._current().contents.snapshot.revision
+
+    def close(self) -> None:
+        """Stop following changes. The clerk stays open."""
+        self._is_closed = True
+        if self._mirror is not None:
+            self._mirror.stop()
+
+    def items(self) -> ItemsView[bytes, V]:
+        """Return the cached keys and values, as of one revision per region."""
+        return self._decode_all().items()
+
+    def values(self) -> ValuesView[V]:
+        """Return the cached values, as of one revision per region."""
+        return self._decode_all().values()
+
+    def __getitem__(self, key: Text) -> V:
+        encoded = to_bytes(key)
+        return decode_value(self._codec, encoded, self._current().contents.snapshot.values[encoded])
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._current().contents.snapshot.values)
+
+    def __len__(self) -> int:
+        return len(self._current().contents.snapshot.values)
+
+    def __repr__(self) -> str:
+        mirror = self._mirror
+        contents = mirror.contents if mirror else Contents(self._prefix)
+        revision, values = contents.snapshot.revision, contents.snapshot.values
+        state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
+        name = type(self).__name__
+        return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"
+
+    def _decode_all(self) -> dict[bytes, V]:
+        values = self._current().contents.snapshot.values
+        return {key: decode_value(self._codec, key, value) for key, value in values.items()}
+
+    def _current(self) -> BaseMirror:
+        """Return the mirror, or raise the reason why it cannot be read."""
+        raise NotImplementedError
 
 
 def _revision_of(key: bytes, positions: list[Position]) -> int:

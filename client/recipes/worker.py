@@ -19,9 +19,10 @@ from ..errors import ClerkClosed, KvorumError
 from ..hints import ProcessLocal
 from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
 from .background import Group, stopping_on_signals
-from .base import ClerkLike, deadline_after
+from .base import ClerkLike
 from .claimer import Claimer
 from .claims import SURVEY_S, Ending
+from .common import deadline_after
 from .job import Job
 
 logger = logging.getLogger("kvorum")

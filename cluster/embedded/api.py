@@ -2,15 +2,15 @@
 
 import asyncio
 import os
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, overload
 
 from ...client import AsyncClerk, Clerk, Target
-from ...client.async_link import default_links as async_default_links
+from ...client.base import default_links
 from ...client.codecs import resolve_codec
-from ...client.link import default_links
+from ...client.opening import Opening
 from ...client.target import TIMEOUT_S
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
@@ -20,33 +20,6 @@ TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 """The variable by which the pytest fixtures redirect `open`, also in subprocesses."""
 
 C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
-
-
-class Opening(Coroutine[Any, Any, AsyncClerk[V]]):
-    """The result of `open_async`: a coroutine that also works in `async with`."""
-
-    def __init__(self, open_clerk: Callable[[], AsyncClerk[V]]) -> None:
-        # After a cancellation, the thread's clerk is garbage, which detaches it.
-        self._coroutine = asyncio.to_thread(open_clerk)
-
-    def send(self, value: object) -> object:
-        return self._coroutine.send(value)
-
-    def throw(self, *error: Any) -> object:  # noqa: ANN401 - either form of `Coroutine.throw`
-        return self._coroutine.throw(*error)
-
-    def close(self) -> None:
-        self._coroutine.close()
-
-    def __await__(self) -> Generator[Any, None, AsyncClerk[V]]:
-        return self._coroutine.__await__()
-
-    async def __aenter__(self) -> AsyncClerk[V]:
-        self._clerk = await self
-        return self._clerk
-
-    async def __aexit__(self, *_: object) -> None:
-        self._clerk.close()
 
 
 @overload
@@ -130,7 +103,7 @@ def open(
         UnsupportedPlatform: This is Windows.
         ValueError: An argument is invalid.
     """
-    return _open(Clerk, path, address, join, key, resolve_codec(codec), timeout)
+    return _open(Clerk, path, address, join, key, codec, timeout)
 
 
 @overload
@@ -142,7 +115,7 @@ def open_async(
     key: str | None = None,
     codec: Literal["bytes"] = "bytes",
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[bytes]: ...
+) -> Opening[AsyncClerk[bytes]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
@@ -152,7 +125,7 @@ def open_async(
     key: str | None = None,
     codec: Literal["text"],
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[str]: ...
+) -> Opening[AsyncClerk[str]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
@@ -162,7 +135,7 @@ def open_async(
     key: str | None = None,
     codec: Literal["json", "msgpack"],
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[Any]: ...
+) -> Opening[AsyncClerk[Any]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
@@ -172,7 +145,7 @@ def open_async(
     key: str | None = None,
     codec: Codec[V],
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[V]: ...
+) -> Opening[AsyncClerk[V]]: ...
 def open_async(
     path: str | os.PathLike[str],
     *,
@@ -181,7 +154,7 @@ def open_async(
     key: str | None = None,
     codec: str | Codec[Any] = "bytes",
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[Any]:
+) -> Opening[AsyncClerk[Any]]:
     """Like `open`, but return an `AsyncClerk` without blocking the event loop.
 
     Example:
@@ -189,9 +162,8 @@ def open_async(
         >>> async with kvorum.open_async("./app-data") as db:
         ...     await db.put("greeting", "hello")
     """
-    return Opening(
-        lambda: _open(AsyncClerk, path, address, join, key, resolve_codec(codec), timeout)
-    )
+    # After a cancellation, the thread's clerk is garbage, which detaches it.
+    return Opening(asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout))
 
 
 def _open(
@@ -200,19 +172,19 @@ def _open(
     address: str | None,
     join: str | Iterable[str] | None,
     key: str | None,
-    codec: Codec[Any],
+    codec: str | Codec[Any],
     timeout: Duration | None,
 ) -> C:
     check_platform()
     if not os.fspath(path):
         raise ValueError("the path is empty: pass the node's data directory")
     test_cluster = os.environ.get(TEST_ENDPOINTS, "").split()
-    clerk = clerk_type(Target(test_cluster), codec=codec, timeout=timeout)
-    link: Any = clerk._link  # noqa: SLF001 - not for applications
+    clerk = clerk_type(Target(test_cluster), codec=resolve_codec(codec), timeout=timeout)
+    link = clerk._link  # noqa: SLF001 - not for applications
     if not test_cluster:
         hosts = join if join is None or isinstance(join, str) else list(join)
         link.attach(partial(_attach, Path(path).expanduser().absolute(), address, hosts, key))
-    (default_links if clerk_type is Clerk else async_default_links).add(link)
+    default_links.add(link)
     return clerk
 
 

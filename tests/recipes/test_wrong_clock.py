@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import Cluster, op
-from kvorum.client.recipes import base, claims
+from kvorum.client.recipes import claims, common
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
 from tests.cluster.harness.cluster import until
 
@@ -43,7 +43,7 @@ def cluster(error_file):
 @pytest.fixture
 def set_error(monkeypatch, error_file):
     """Return a function that sets by how much the cluster's clock is wrong."""
-    monkeypatch.setattr(base, "CLOCK_CHECK_S", 0.05)
+    monkeypatch.setattr(common, "CLOCK_CHECK_S", 0.05)
     monkeypatch.setattr(claims, "CLOCK_CHECK_S", 0.05)
     with error_file.open("r+b", buffering=0) as file:
         yield lambda error_ms: os.pwrite(file.fileno(), struct.pack("q", error_ms), 0)

@@ -1,0 +1,71 @@
+"""The helpers of the recipes that never wait, and so need no blocking twin."""
+
+import math
+import secrets
+import time
+from traceback import format_exception_only
+
+from ...kv.clerk import op
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import to_bytes, to_milliseconds
+
+ERROR_CHARACTERS_MAX = 500
+
+RANDOM_LEASE_BITS = 62
+
+CLOCK_CHECK_S = 10.0
+"""The wall clock may jump, for example when a laptop wakes up, so no wait for it is longer."""
+
+
+def key_prefix(name: Text, kind: bytes) -> bytes:
+    """Return the key prefix under which a named recipe stores its keys.
+
+    Different names never share keys, even if one name is a prefix of the other. The keys have one
+    shard key, provided that `RECIPE_MARK` lists the kind.
+
+    Raises:
+        ValueError: The name contains `//` or ends with `/`.
+    """
+    encoded = to_bytes(name)
+    if b"//" in encoded + b"/":
+        raise ValueError(f"a name must not contain // or end with /: {name!r}")
+    return b"%s//%s/" % (encoded, kind)
+
+
+def random_lease_id() -> int:
+    """Choose a lease ID, above those that the cluster allocates, so that one write can use it."""
+    return 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
+
+
+def check_count(count: int, name: str) -> int:
+    """Return an argument, or raise ValueError unless it is a positive integer."""
+    if type(count) is not int or count < 1:
+        raise ValueError(f"{name} must be a positive integer, not {count!r}")
+    return count
+
+
+def check_limits(
+    ttl: op.Duration, max_attempts: int | None, time_limit: op.Duration | None
+) -> None:
+    """Check the options that queued and scheduled jobs share."""
+    to_milliseconds(ttl)
+    if max_attempts is not None:
+        check_count(max_attempts, "max_attempts")
+    if time_limit is not None:
+        to_milliseconds(time_limit, "time_limit")
+
+
+def describe_error(error: BaseException | str) -> str:
+    """Return a short description of a failure that is safe to store."""
+    text = error if isinstance(error, str) else "".join(format_exception_only(error)).strip()
+    return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
+
+
+def deadline_after(timeout: float | None) -> float:
+    """Convert a timeout in seconds to a deadline on the monotonic clock. None waits forever."""
+    return math.inf if timeout is None else time.monotonic() + timeout
+
+
+def seconds_until(due_ms: float, now_ms: int) -> float:
+    """Return how long to wait for a time on the cluster's wall clock before reading it again."""
+    return min((due_ms + 1 - now_ms) / 1000, CLOCK_CHECK_S)
