@@ -467,8 +467,8 @@ class Admin(Linked[Transport]):
             ValueError: `access` is invalid, "admin" was given a range or a space, or both a prefix
                 and `start` or `end` were given.
         """
-        steps = auth.grant_permission(role, access, prefix, start=start, end=end, space=space)
-        perform(self, steps)
+        permission = auth.make_permission(access, prefix, start, end, space)
+        perform(self, auth.grant_permission(role, permission))
 
     def revoke_permission(
         self,
@@ -486,8 +486,8 @@ class Admin(Linked[Transport]):
             LookupError: The role does not exist, or has no such permission.
             ValueError: `access` is invalid, or both a prefix and `start` or `end` were given.
         """
-        steps = auth.revoke_permission(role, access, prefix, start=start, end=end, space=space)
-        perform(self, steps)
+        permission = auth.make_permission(access, prefix, start, end, space)
+        perform(self, auth.revoke_permission(role, permission))
 
     def _call(self, request: Request[T]) -> T:
         return self._transport.call(request)

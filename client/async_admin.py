@@ -468,8 +468,8 @@ class AsyncAdmin(Linked[AsyncTransport]):
             ValueError: `access` is invalid, "admin" was given a range or a space, or both a prefix
                 and `start` or `end` were given.
         """
-        steps = auth.grant_permission(role, access, prefix, start=start, end=end, space=space)
-        await perform(self, steps)
+        permission = auth.make_permission(access, prefix, start, end, space)
+        await perform(self, auth.grant_permission(role, permission))
 
     async def revoke_permission(
         self,
@@ -487,8 +487,8 @@ class AsyncAdmin(Linked[AsyncTransport]):
             LookupError: The role does not exist, or has no such permission.
             ValueError: `access` is invalid, or both a prefix and `start` or `end` were given.
         """
-        steps = auth.revoke_permission(role, access, prefix, start=start, end=end, space=space)
-        await perform(self, steps)
+        permission = auth.make_permission(access, prefix, start, end, space)
+        await perform(self, auth.revoke_permission(role, permission))
 
     def _call(self, request: Request[T]) -> Awaitable[T]:
         return self._transport.call(request)

@@ -208,35 +208,16 @@ def delete_role(role: str) -> Steps[None]:
             yield from revoke_role(user.name, role)
 
 
-def grant_permission(
-    role: str,
-    access: Access,
-    prefix: Text | None = None,
-    *,
-    start: Text = b"",
-    end: Text = b"",
-    space: Text | None = None,
-) -> Steps[None]:
-    if access == "admin" and (prefix or start or end or space is not None):
+def grant_permission(role: str, added: Permission) -> Steps[None]:
+    if added.actions == records.ADMIN and added != Permission(records.ADMIN, None):
         raise ValueError(
             "admin access cannot be limited to a key range or keyspace; grant read and write"
             " access instead"
         )
-    added = make_permission(access, prefix, start, end, space)
     yield from update_role(role, lambda old: old if added in old else (*old, added))
 
 
-def revoke_permission(
-    role: str,
-    access: Access,
-    prefix: Text | None = None,
-    *,
-    start: Text = b"",
-    end: Text = b"",
-    space: Text | None = None,
-) -> Steps[None]:
-    removed = make_permission(access, prefix, start, end, space)
-
+def revoke_permission(role: str, removed: Permission) -> Steps[None]:
     def update(permissions: Permissions) -> Permissions:
         if removed not in permissions:
             raise LookupError(f"role {role} has no such permission")
