@@ -7,7 +7,7 @@ from asyncio import Future
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
 from ..kv.clerk import op
@@ -44,6 +44,7 @@ from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
 from .lease import AsyncLease
 from .opening import Opening
+from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
 from .recipes.async_cache import AsyncCache
 from .recipes.async_election import AsyncElection
 from .recipes.async_lock import AsyncLock, AsyncSemaphore
@@ -119,9 +120,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["bytes"] = "bytes",
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -129,9 +128,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["text"],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -139,9 +136,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["json", "msgpack"],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -149,9 +144,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Codec[V],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @hints.argument_hints(hints.CLERK_ARGUMENTS)
     def __init__(
@@ -176,46 +169,13 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Single keys
 
     @overload
-    async def get(
-        self: "AsyncClerk[bytes]",
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> bytes: ...
+    async def get(self: "AsyncClerk[bytes]", key: Text, **options: Unpack[GetOptions]) -> bytes: ...
     @overload
-    async def get(
-        self: "AsyncClerk[str]",
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> str: ...
+    async def get(self: "AsyncClerk[str]", key: Text, **options: Unpack[GetOptions]) -> str: ...
     @overload
-    async def get(
-        self,
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> V | None: ...
+    async def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
-    async def get(
-        self,
-        key: Text,
-        default: T,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> V | T: ...
+    async def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
     async def get(
         self,
         key: Text,
@@ -287,25 +247,12 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         key: Text,
         value: V | Text,
         *,
-        ttl: Duration | None = None,
-        lease: SupportsIndex = 0,
-        keep_lease: bool = False,
-        must_exist: bool = False,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        **options: Unpack[PutOptions],
     ) -> int: ...
     @overload
     async def put(
-        self,
-        key: Text,
-        value: V | Text,
-        *,
-        ttl: Duration | None = None,
-        lease: SupportsIndex = 0,
-        keep_lease: bool = False,
-        must_exist: bool = False,
-        previous: Literal[True],
-        timeout: float | None = None,
+        self, key: Text, value: V | Text, *, previous: Literal[True], **options: Unpack[PutOptions]
     ) -> Item[V] | None: ...
     # sync-only: @hints.argument_hints(hints.PUT_ARGUMENTS)
     async def put(
@@ -525,40 +472,19 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     @overload
     async def get_many(
-        self: "AsyncClerk[bytes]",
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self: "AsyncClerk[bytes]", keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[bytes]: ...
     @overload
     async def get_many(
-        self: "AsyncClerk[str]",
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self: "AsyncClerk[str]", keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[str]: ...
     @overload
     async def get_many(
-        self,
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self, keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[V | None]: ...
     @overload
     async def get_many(
-        self,
-        keys: Iterable[Text],
-        default: T,
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self, keys: Iterable[Text], default: T, **options: Unpack[ReadOptions]
     ) -> list[V | T]: ...
     async def get_many(
         self,

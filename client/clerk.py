@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Literal, Self, SupportsIndex, TypeVar, overload
+from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
 from ..actors.clerk.threaded import PendingCall, Transport
 from ..kv.clerk import op
@@ -43,6 +43,7 @@ from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
 from .lease import Lease
 from .link import Link, drive, perform
+from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
 from .recipes.cache import Cache
 from .recipes.election import Election
 from .recipes.lock import Lock, Semaphore
@@ -119,9 +120,7 @@ class Clerk(BaseClerk[Transport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["bytes"] = "bytes",
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -129,9 +128,7 @@ class Clerk(BaseClerk[Transport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["text"],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -139,9 +136,7 @@ class Clerk(BaseClerk[Transport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Literal["json", "msgpack"],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @overload
     def __init__(
@@ -149,9 +144,7 @@ class Clerk(BaseClerk[Transport, V]):
         endpoints: Endpoints = None,
         *,
         codec: Codec[V],
-        timeout: Duration | None = TIMEOUT_S,
-        login: LoginArgument = None,
-        public_key: str | None = None,
+        **options: Unpack[ClerkOptions],
     ) -> None: ...
     @hints.argument_hints(hints.CLERK_ARGUMENTS)
     def __init__(
@@ -176,46 +169,13 @@ class Clerk(BaseClerk[Transport, V]):
     # Single keys
 
     @overload
-    def get(
-        self: "Clerk[bytes]",
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> bytes: ...
+    def get(self: "Clerk[bytes]", key: Text, **options: Unpack[GetOptions]) -> bytes: ...
     @overload
-    def get(
-        self: "Clerk[str]",
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> str: ...
+    def get(self: "Clerk[str]", key: Text, **options: Unpack[GetOptions]) -> str: ...
     @overload
-    def get(
-        self,
-        key: Text,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> V | None: ...
+    def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
-    def get(
-        self,
-        key: Text,
-        default: T,
-        *,
-        ttl: Duration | None = None,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> V | T: ...
+    def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
     def get(
         self,
         key: Text,
@@ -285,25 +245,12 @@ class Clerk(BaseClerk[Transport, V]):
         key: Text,
         value: V | Text,
         *,
-        ttl: Duration | None = None,
-        lease: SupportsIndex = 0,
-        keep_lease: bool = False,
-        must_exist: bool = False,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        **options: Unpack[PutOptions],
     ) -> int: ...
     @overload
     def put(
-        self,
-        key: Text,
-        value: V | Text,
-        *,
-        ttl: Duration | None = None,
-        lease: SupportsIndex = 0,
-        keep_lease: bool = False,
-        must_exist: bool = False,
-        previous: Literal[True],
-        timeout: float | None = None,
+        self, key: Text, value: V | Text, *, previous: Literal[True], **options: Unpack[PutOptions]
     ) -> Item[V] | None: ...
     @hints.argument_hints(hints.PUT_ARGUMENTS)
     def put(
@@ -523,40 +470,17 @@ class Clerk(BaseClerk[Transport, V]):
 
     @overload
     def get_many(
-        self: "Clerk[bytes]",
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self: "Clerk[bytes]", keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[bytes]: ...
     @overload
     def get_many(
-        self: "Clerk[str]",
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self: "Clerk[str]", keys: Iterable[Text], **options: Unpack[ReadOptions]
     ) -> list[str]: ...
     @overload
-    def get_many(
-        self,
-        keys: Iterable[Text],
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
-    ) -> list[V | None]: ...
+    def get_many(self, keys: Iterable[Text], **options: Unpack[ReadOptions]) -> list[V | None]: ...
     @overload
     def get_many(
-        self,
-        keys: Iterable[Text],
-        default: T,
-        *,
-        revision: int = 0,
-        consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        self, keys: Iterable[Text], default: T, **options: Unpack[ReadOptions]
     ) -> list[V | T]: ...
     def get_many(
         self,

@@ -5,12 +5,13 @@ import os
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, Unpack, overload
 
 from ...client import AsyncClerk, Clerk, Target
 from ...client.base import default_links
 from ...client.codecs import resolve_codec
 from ...client.opening import Opening
+from ...client.options import OpenOptions
 from ...client.target import TIMEOUT_S
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
@@ -26,41 +27,23 @@ C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
 def open(
     path: str | os.PathLike[str],
     *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
     codec: Literal["bytes"] = "bytes",
-    timeout: Duration | None = TIMEOUT_S,
+    **options: Unpack[OpenOptions],
 ) -> Clerk[bytes]: ...
 @overload
 def open(
-    path: str | os.PathLike[str],
-    *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
-    codec: Literal["text"],
-    timeout: Duration | None = TIMEOUT_S,
+    path: str | os.PathLike[str], *, codec: Literal["text"], **options: Unpack[OpenOptions]
 ) -> Clerk[str]: ...
 @overload
 def open(
     path: str | os.PathLike[str],
     *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
     codec: Literal["json", "msgpack"],
-    timeout: Duration | None = TIMEOUT_S,
+    **options: Unpack[OpenOptions],
 ) -> Clerk[Any]: ...
 @overload
 def open(
-    path: str | os.PathLike[str],
-    *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
-    codec: Codec[V],
-    timeout: Duration | None = TIMEOUT_S,
+    path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
 ) -> Clerk[V]: ...
 def open(
     path: str | os.PathLike[str],
@@ -110,41 +93,23 @@ def open(
 def open_async(
     path: str | os.PathLike[str],
     *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
     codec: Literal["bytes"] = "bytes",
-    timeout: Duration | None = TIMEOUT_S,
+    **options: Unpack[OpenOptions],
 ) -> Opening[AsyncClerk[bytes]]: ...
 @overload
 def open_async(
-    path: str | os.PathLike[str],
-    *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
-    codec: Literal["text"],
-    timeout: Duration | None = TIMEOUT_S,
+    path: str | os.PathLike[str], *, codec: Literal["text"], **options: Unpack[OpenOptions]
 ) -> Opening[AsyncClerk[str]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
     *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
     codec: Literal["json", "msgpack"],
-    timeout: Duration | None = TIMEOUT_S,
+    **options: Unpack[OpenOptions],
 ) -> Opening[AsyncClerk[Any]]: ...
 @overload
 def open_async(
-    path: str | os.PathLike[str],
-    *,
-    address: str | None = None,
-    join: str | Iterable[str] | None = None,
-    key: str | None = None,
-    codec: Codec[V],
-    timeout: Duration | None = TIMEOUT_S,
+    path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
 ) -> Opening[AsyncClerk[V]]: ...
 def open_async(
     path: str | os.PathLike[str],
