@@ -2,7 +2,8 @@
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from threading import Thread
 from typing import Self
 
 from rich.console import Console
@@ -15,6 +16,8 @@ from rich.progress import (
     TimeElapsedColumn,
     TimeRemainingColumn,
 )
+
+from ..client.errors import KvorumError
 
 
 @contextmanager
@@ -51,10 +54,15 @@ class KeyCounter:
     def __exit__(self, *_: object) -> None:
         self._progress.__exit__(None, None, None)
 
-    @property
-    def is_visible(self) -> bool:
-        """Whether the bar is being displayed."""
-        return not self._progress.disable
+    def count_in_background(self, count: Callable[[], int]) -> None:
+        """Get the total from another thread, since counting a million keys takes a while."""
+
+        def run() -> None:
+            with suppress(KvorumError):  # the bar works without a total
+                self.set_total(count())
+
+        if not self._progress.disable:
+            Thread(target=run, daemon=True).start()
 
     def set_total(self, total: int) -> None:
         """Set the expected number of keys."""

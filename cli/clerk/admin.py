@@ -2,6 +2,7 @@
 
 import os
 import sys
+from typing import Any
 
 import click
 
@@ -64,29 +65,12 @@ def space() -> None:
 )
 @click.option("--no-split", is_flag=True, help="With --sharded: keep all keys in one region.")
 @pass_session
-def create(
-    session: CliSession,
-    name: bytes,
-    history: int,
-    value_bytes_max: int,
-    shard_separator: bytes | None,
-    replicas: int | None,
-    *,
-    sharded: bool,
-    no_split: bool,
-) -> None:
+def create(session: CliSession, name: bytes, *, no_split: bool, **options: Any) -> None:  # noqa: ANN401
     """Create a space. Other commands select it with --space."""
-    if not sharded and (no_split or (shard_separator, replicas) != (None, None)):
+    sharding = options["shard_separator"], options["replicas"]
+    if not options["sharded"] and (no_split or sharding != (None, None)):
         raise ValueError("--shard-separator, --replicas and --no-split need --sharded")
-    request = op.create_space(
-        name,
-        history=history,
-        value_bytes_max=value_bytes_max,
-        sharded=sharded,
-        shard_separator=shard_separator,
-        replicas=replicas,
-        splittable=False if no_split else None,
-    )
+    request = op.create_space(name, splittable=False if no_split else None, **options)
     if session.branch is None:
         check_same_options(request, session.clerk.spaces())
     failure = rejected(f"space {os.fsdecode(name)} already exists")

@@ -1,7 +1,7 @@
 """The arguments that select a range of keys, and the options for reading it."""
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Self, TypeVar
 
 import click
 
@@ -146,6 +146,11 @@ class Query(NamedTuple):
     keys_only: bool = False
     print_value_only: bool = False
 
+    @classmethod
+    def of(cls, prefix: bytes | None, start: bytes, end: bytes, **options: Any) -> Self:  # noqa: ANN401
+        """Build the query of a command that has `prefix_or_bounds`."""
+        return cls(*key_range(prefix, start, end), **options)
+
     @property
     def has_filters(self) -> bool:
         """Whether keys are filtered by their revisions."""
@@ -172,15 +177,7 @@ class Query(NamedTuple):
         return op.sort(by=self.sort_by, limit=self.limit or None, **self._arguments())
 
     def _arguments(self) -> dict[str, Any]:
-        return {
-            "start": self.start,
-            "end": self.end,
-            "revision": self.revision,
-            "consistency": self.consistency,
-            "min_create_revision": self.min_create_revision,
-            "max_create_revision": self.max_create_revision,
-            "min_mod_revision": self.min_mod_revision,
-            "max_mod_revision": self.max_mod_revision,
-            "reverse": self.reverse or self.order == "descend",
-            "keys_only": self.keys_only,
-        }
+        arguments = self._asdict() | {"reverse": self.reverse or self.order == "descend"}
+        for name in "limit", "sort_by", "order", "print_value_only":
+            del arguments[name]
+        return arguments

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from ...client import Consistency, Item, Request, TxnResult, op
-from ...kv.clerk.op.values import encode_key, key_range
+from ...kv.clerk.op.values import encode_key
 from ..commands import Command
 from ..output import ExitCode
 from .output import (
@@ -89,30 +89,18 @@ def get(
 @listing_options
 @snapshot_options
 @pass_session
-def scan(
-    session: CliSession,
-    prefix: bytes | None,
-    start: bytes,
-    end: bytes,
-    **options: Any,  # noqa: ANN401 - the fields of Query
-) -> None:
+def scan(session: CliSession, **options: Any) -> None:  # noqa: ANN401 - those of Query.of
     """Print all keys, or those with a prefix or in a range."""
-    _print_range(session, Query(*key_range(prefix, start, end), **options))
+    _print_range(session, Query.of(**options))
 
 
 @click.command(cls=Command, examples=["clerk count users/"])
 @prefix_or_bounds
 @snapshot_options
 @pass_session
-def count(
-    session: CliSession,
-    prefix: bytes | None,
-    start: bytes,
-    end: bytes,
-    **options: Any,  # noqa: ANN401 - the fields of Query
-) -> None:
+def count(session: CliSession, **options: Any) -> None:  # noqa: ANN401 - those of Query.of
     """Count all keys, or those with a prefix or in a range."""
-    _print_count(session, Query(*key_range(prefix, start, end), **options))
+    _print_count(session, Query.of(**options))
 
 
 @click.command(cls=Command, examples=["clerk ttl session/42"], exit_codes=MISSING_KEY)

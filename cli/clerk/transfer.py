@@ -11,13 +11,11 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from itertools import islice
 from pathlib import Path
-from threading import Thread
 from typing import Any, BinaryIO, NamedTuple
 
 import click
 
-from ...client import Clerk, Consistency, Item, KvorumError, Request, op
-from ...kv.clerk.op.values import key_range
+from ...client import Clerk, Consistency, Item, Request, op
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
@@ -59,14 +57,7 @@ class Chunk(NamedTuple):
 )
 @snapshot_options
 @pass_session
-def export_keys(
-    session: CliSession,
-    prefix: bytes | None,
-    start: bytes,
-    end: bytes,
-    output: Path,
-    **options: Any,  # noqa: ANN401 - the fields of Query
-) -> None:
+def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # noqa: ANN401
     """Export keys and values as JSON Lines.
 
     All keys are read at one revision. In a sharded space, that is guaranteed only among keys with
@@ -75,19 +66,13 @@ def export_keys(
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
-    clerk, query = session.clerk, Query(*key_range(prefix, start, end), **options)
+    clerk, query, prefix = session.clerk, Query.of(**options), options["prefix"]
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
     if looks_like_file and not query.count_keys(clerk).result:
         raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")
     started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
-
-        def count_keys() -> None:
-            with suppress(KvorumError):  # the bar works without a total
-                bar.set_total(query.count_keys(clerk).result)
-
-        if bar.is_visible:  # in the background, since counting a million keys takes a while
-            Thread(target=count_keys, daemon=True).start()
+        bar.count_in_background(lambda: query.count_keys(clerk).result)
         items = query.scan(clerk)
         remaining_ms = _ttl_reader(clerk, query.consistency)
         while batch := list(islice(items, PROGRESS_KEYS)):

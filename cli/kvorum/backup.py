@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from threading import Thread
 from types import FrameType
 from typing import BinaryIO
 
@@ -80,7 +79,7 @@ def create(
     transaction. FILE can be - for standard output.
     """
     started = time.monotonic()
-    with _as_failure(), Clerk(client_target(selector, connection)) as clerk:
+    with Clerk(client_target(selector, connection)) as clerk:
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
@@ -263,13 +262,7 @@ def _keep_running(
 
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:
     with KeyCounter() as bar:
-
-        def count_keys() -> None:
-            with suppress(KvorumError):  # the bar works without a total
-                bar.set_total(job.count())
-
-        if bar.is_visible:  # in the background, since counting a million keys takes a while
-            Thread(target=count_keys, daemon=True).start()
+        bar.count_in_background(job.count)
         try:
             with output as file:
                 return job.write(file, bar.advance)
@@ -298,7 +291,7 @@ def _add_backup(
     target: Target, start: Callable[[Clerk], Backup], path: Path, keep: int | None
 ) -> None:
     started = time.monotonic()
-    with _as_failure(), Clerk(target) as clerk:
+    with Clerk(target) as clerk:
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
         with _before_sigterm(directory.discard):
@@ -326,7 +319,7 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
         started = time.monotonic()
         try:
             back_up()
-        except (OperationError, KvorumError, ConfigError, OSError) as error:
+        except (OperationError, BackupError, KvorumError, ConfigError, OSError) as error:
             delay_s, retry_s = min(retry_s, interval_s), min(2 * retry_s, RETRY_S_MAX)
             if wants_json():
                 print_json({"done": False, "message": describe_error(error)})
@@ -374,16 +367,8 @@ def _before_sigterm(clean_up: Callable[[], None]) -> Iterator[None]:
 
 
 @contextmanager
-def _as_failure() -> Iterator[None]:
-    try:
-        yield
-    except BackupError as error:
-        raise OperationError(str(error)) from None
-
-
-@contextmanager
 def _open_backup(path: Path) -> Iterator[BackupReader]:
-    with _as_failure(), seekable_input(path) as file:
+    with seekable_input(path) as file:
         yield BackupReader(file)
 
 

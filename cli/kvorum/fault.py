@@ -7,64 +7,32 @@ from ..commands import Group
 from .actions import run_action
 from .selection import cluster_options, node_argument
 
+FAULTS = {
+    "kill": "Kill a node; the supervisor restarts it.\n\n"
+    "Sends SIGKILL. Use `kvorum fault crash` to keep the node down.",
+    "crash": "Kill a node and keep it down.\n\n"
+    "Sends SIGKILL. Bring the node back with `kvorum node start`.",
+    "pause": "Freeze a node with SIGSTOP.",
+    "resume": "Unfreeze a paused node with SIGCONT.",
+    "partition": "Isolate a node from its peers.\n\n"
+    "Clients can still reach it. `kvorum fault heal` or a restart ends the partition.",
+    "heal": "Reconnect a partitioned node.",
+}
+"""The help of each command, which is named after the supervisor's action."""
+
 
 @click.group(cls=Group)
 def fault() -> None:
     """Inject faults into a local cluster."""
 
 
-@fault.command(examples=["kvorum fault kill node2"])
-@node_argument()
-@cluster_options
-def kill(selector: Selector, name: str) -> None:
-    """Kill a node; the supervisor restarts it.
-
-    Sends SIGKILL. Use `kvorum fault crash` to keep the node down.
-    """
-    run_action(selector, "kill", name)
+def _add_command(action: str) -> None:
+    @fault.command(action, help=FAULTS[action], examples=[f"kvorum fault {action} node2"])
+    @node_argument()
+    @cluster_options
+    def command(selector: Selector, name: str) -> None:
+        run_action(selector, action, name)
 
 
-@fault.command(examples=["kvorum fault crash node2"])
-@node_argument()
-@cluster_options
-def crash(selector: Selector, name: str) -> None:
-    """Kill a node and keep it down.
-
-    Sends SIGKILL. Bring the node back with `kvorum node start`.
-    """
-    run_action(selector, "crash", name)
-
-
-@fault.command(examples=["kvorum fault pause node2"])
-@node_argument()
-@cluster_options
-def pause(selector: Selector, name: str) -> None:
-    """Freeze a node with SIGSTOP."""
-    run_action(selector, "pause", name)
-
-
-@fault.command(examples=["kvorum fault resume node2"])
-@node_argument()
-@cluster_options
-def resume(selector: Selector, name: str) -> None:
-    """Unfreeze a paused node with SIGCONT."""
-    run_action(selector, "resume", name)
-
-
-@fault.command(examples=["kvorum fault partition node2"])
-@node_argument()
-@cluster_options
-def partition(selector: Selector, name: str) -> None:
-    """Isolate a node from its peers.
-
-    Clients can still reach it. `kvorum fault heal` or a restart ends the partition.
-    """
-    run_action(selector, "partition", name)
-
-
-@fault.command(examples=["kvorum fault heal node2"])
-@node_argument()
-@cluster_options
-def heal(selector: Selector, name: str) -> None:
-    """Reconnect a partitioned node."""
-    run_action(selector, "heal", name)
+for _action in FAULTS:
+    _add_command(_action)

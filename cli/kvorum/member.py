@@ -1,7 +1,8 @@
 """`kvorum member`: list and change the members of a running cluster."""
 
 from collections.abc import Callable
-from typing import NamedTuple
+from functools import wraps
+from typing import Any, NamedTuple
 
 import click
 
@@ -19,6 +20,8 @@ from .actions import CatchUpDisplay
 from .connection import cluster_monitor
 from .selection import cluster_options, node_argument, report_node, select_existing
 
+Change = Callable[..., ChangeResult]
+
 force_option = click.option(
     "--force", is_flag=True, help="Proceed even if the cluster could lose its quorum."
 )
@@ -34,6 +37,40 @@ class MemberRow(NamedTuple):
     lag: int | None  # committed entries that it has not applied; None if it is down
     client: str
     note: str
+
+
+def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., None]]:
+    """Turn a function of `MemberChanges` into a command that reports its result.
+
+    Args:
+        needs_directory: Refuse to act on a cluster that runs in another data directory.
+    """
+
+    def decorate(change: Change) -> Callable[..., None]:
+        @cluster_options
+        @login_options
+        @wraps(change)
+        def command(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
+            if connection.endpoints:
+                # The local cluster might be a different one than `member list` shows.
+                raise ConfigError(
+                    "membership changes need every node's peer address: select the cluster with"
+                    " --config or --data instead of --endpoints or KVORUM_ENDPOINTS"
+                )
+            cluster, force = select_existing(selector), kwargs.pop("force", False)
+            if needs_directory:
+                check_directory(cluster)
+            target = connection.target(lambda: operator_target(cluster.config))
+            with (
+                status_bar("Checking the members") as update,
+                change_members(cluster, target, CatchUpDisplay(update), force=force) as changes,
+            ):
+                result = change(changes, **kwargs)
+            report_node(result.message, result.node, done=result.done)
+
+        return command
+
+    return decorate
 
 
 @click.group(cls=Group)
@@ -65,122 +102,82 @@ def list_members(selector: Selector, connection: ConnectionOptions) -> None:
 @node_argument()
 @click.option("--learner", is_flag=True, help="Keep it a non-voting learner until it is promoted.")
 @force_option
-@cluster_options
-@login_options
-def add(
-    selector: Selector, connection: ConnectionOptions, name: str, *, learner: bool, force: bool
-) -> None:
+@member_change(needs_directory=True)
+def add(changes: MemberChanges, name: str, *, learner: bool) -> ChangeResult:
     """Add a node to the cluster.
 
     The node joins as a learner and becomes a voter once it has caught up. If NODE is not in the
     config file, it gets a new ID and free ports on this machine, and the supervisor starts it.
     """
-    check_directory(select_existing(selector))
-    _change(selector, connection, lambda changes: changes.add(name, learner=learner), force=force)
+    return changes.add(name, learner=learner)
 
 
 @member.command(examples=["kvorum member remove node1"])
 @node_argument()
 @force_option
-@cluster_options
-@login_options
-def remove(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+@member_change(needs_directory=False)
+def remove(changes: MemberChanges, name: str) -> ChangeResult:
     """Remove a node from the cluster.
 
     NODE is a name or an ID. Its data directory is not deleted. If it hosts replicas of sharded
     spaces, they are first moved to other nodes.
     """
-    _change(selector, connection, lambda changes: changes.remove(name), force=force)
+    return changes.remove(name)
 
 
 @member.command(examples=["kvorum member replace node1 node4"])
 @node_argument()
 @click.argument("new")
 @force_option
-@cluster_options
-@login_options
-def replace(
-    selector: Selector, connection: ConnectionOptions, name: str, new: str, *, force: bool
-) -> None:
+@member_change(needs_directory=True)
+def replace(changes: MemberChanges, name: str, new: str) -> ChangeResult:
     """Replace NODE with the node NEW.
 
     NEW is added first, and NODE is removed once NEW has caught up.
     """
-    check_directory(select_existing(selector))
-    _change(selector, connection, lambda changes: changes.replace(name, new), force=force)
+    return changes.replace(name, new)
 
 
 @member.command(examples=["kvorum member promote node4"])
 @node_argument()
 @force_option
-@cluster_options
-@login_options
-def promote(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+@member_change(needs_directory=False)
+def promote(changes: MemberChanges, name: str) -> ChangeResult:
     """Promote a learner to a voter."""
-    _change(selector, connection, lambda changes: changes.promote(name), force=force)
+    return changes.promote(name)
 
 
 @member.command(examples=["kvorum member move node2 10.0.0.2:7101"])
 @node_argument()
 @click.argument("address", metavar="HOST:PORT")
 @force_option
-@cluster_options
-@login_options
-def move(
-    selector: Selector, connection: ConnectionOptions, name: str, address: str, *, force: bool
-) -> None:
+@member_change(needs_directory=True)
+def move(changes: MemberChanges, name: str, address: str) -> ChangeResult:
     """Change a node's address.
 
     HOST:PORT is the new client address. The peer port shifts by the same amount as the client port.
     """
-    check_directory(select_existing(selector))
-    _change(selector, connection, lambda changes: changes.move(name, address), force=force)
+    return changes.move(name, address)
 
 
 @member.command(examples=["kvorum member rebuild node2"])
 @node_argument()
 @force_option
-@cluster_options
-@login_options
-def rebuild(selector: Selector, connection: ConnectionOptions, name: str, *, force: bool) -> None:
+@member_change(needs_directory=True)
+def rebuild(changes: MemberChanges, name: str) -> ChangeResult:
     """Wipe a node and resync it from its peers.
 
     Run this on the node's machine. The node's old data directory is renamed to NODE.damaged.
     """
-    check_directory(select_existing(selector))
-    _change(selector, connection, lambda changes: changes.rebuild(name), force=force)
+    return changes.rebuild(name)
 
 
 @member.command(examples=["kvorum member transfer node3"])
 @node_argument()
-@cluster_options
-@login_options
-def transfer(selector: Selector, connection: ConnectionOptions, name: str) -> None:
+@member_change(needs_directory=False)
+def transfer(changes: MemberChanges, name: str) -> ChangeResult:
     """Transfer leadership to a node."""
-    _change(selector, connection, lambda changes: changes.transfer(name), force=False)
-
-
-def _change(
-    selector: Selector,
-    connection: ConnectionOptions,
-    operation: Callable[[MemberChanges], ChangeResult],
-    *,
-    force: bool,
-) -> None:
-    if connection.endpoints:
-        # Falling back to the local cluster would change a different one than `member list` shows.
-        raise ConfigError(
-            "membership changes need every node's peer address: select the cluster with --config or"
-            " --data instead of --endpoints or KVORUM_ENDPOINTS"
-        )
-    cluster = select_existing(selector)
-    target = connection.target(lambda: operator_target(cluster.config))
-    with (
-        status_bar("Checking the members") as update,
-        change_members(cluster, target, CatchUpDisplay(update), force=force) as changes,
-    ):
-        result = operation(changes)
-    report_node(result.message, result.node, done=result.done)
+    return changes.transfer(name)
 
 
 def _rows(view: ClusterStatus) -> list[MemberRow]:
