@@ -126,11 +126,6 @@ class AdminService:
         self._raft_view_at_ms = -RAFT_VIEW_INTERVAL_MS
         host.timers.call_within(0, self._take_sample)
 
-    @property
-    def waiting_for_raft(self) -> int:
-        """The number of status and metrics requests that are waiting for data from Raft."""
-        return sum(map(len, self._status_requests.values()))
-
     def set_key(self, generation: int, fingerprint: str) -> None:
         """Set the cluster key that status responses report."""
         self._info = self._info._replace(key_generation=generation, key_fingerprint=fingerprint)

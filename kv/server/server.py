@@ -5,7 +5,7 @@ returns everything to send. Without messages, it waits until `timers.due_ms`.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Any
 
 from ...messages.client import (
     BootstrapRequest,
@@ -84,15 +84,6 @@ _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusReques
 
 REGION_HISTORY_BYTES_MAX = 33_554_432
 """The limit on `history_bytes` for each region of a sharded space."""
-
-
-class Backlog(NamedTuple):
-    """The requests that await a response. All fields are 0 on an idle server."""
-
-    write_bytes: int
-    reads: int
-    parked: int
-    status_requests: int
 
 
 class Server:
@@ -176,13 +167,6 @@ class Server:
         self._admin = AdminService(
             info, host, endpoints, self.regions, self.metrics, probe, placement
         )
-
-    @property
-    def backlog(self) -> Backlog:
-        """The requests that await a response, in all regions."""
-        reads = sum(region.reads.waiting + region.reads.paused for region in self.regions.values())
-        parked = sum(len(region.replica.parked) for region in self.regions.values())
-        return Backlog(self._write_budget.total, reads, parked, self._admin.waiting_for_raft)
 
     @property
     def can_stop(self) -> bool:

@@ -14,6 +14,7 @@ from ...messages.peer import SYSTEM_REGION
 from ..core.simulation import settling_time
 from ..invariants.calls import ClientCall
 from ..transcript import TICK
+from .backlog import backlog
 from .clerks import Workload, was_executed
 from .cluster import UPGRADED_LEVEL, NodeCluster
 from .network import ClientNetwork
@@ -262,7 +263,7 @@ class NodeHealing:
         )
 
     def _are_backlogs_empty(self) -> bool:
-        return not any(any(node.server.backlog) for node in self._cluster.servers.values())
+        return not any(any(backlog(node.server)) for node in self._cluster.servers.values())
 
     def _are_results_released(self) -> bool:
         """Return whether the servers have freed the write results that they cache for retries.

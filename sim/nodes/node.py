@@ -44,6 +44,7 @@ from ...storage.state import StateStore
 from ..invariants.group import MachineOptions, SystemInvariants
 from ..timeline import Timeline
 from ..transcript import TICK
+from .backlog import backlog
 from .disk import LogDisk, NodeDisk
 from .network import ClientNetwork, PeerNetwork
 from .process import Handler, Process, SimulatedActor
@@ -121,7 +122,7 @@ class SimulatedNode(Process):
         env.timeline.note(number, "starts", [log.hard_state for log in disk.logs.values()])
 
     def __str__(self) -> str:
-        status = f"S{self.number}{' paused' * self.is_paused}: {self.server.backlog}"
+        status = f"S{self.number}{' paused' * self.is_paused}: {backlog(self.server)}"
         regions = [region for region in self.server.regions if region in self.raft_store.peers]
         return "\n".join([status, *map(self._describe_region, regions)])
 
@@ -485,7 +486,7 @@ class _ServerChecks:
         """Check that the server's pending writes and queued requests are within their limits."""
         largest = self._largest_write_bytes
         limit = max(self._env.plan.pending_bytes_max, largest) + (len(server.regions) - 1) * largest
-        assert server.backlog.write_bytes <= limit, "bounds: pending writes"
+        assert backlog(server).write_bytes <= limit, "bounds: pending writes"
         for region in server.regions.values():
             # Lease renewals may use as many places again.
             assert region.reads.waiting <= 2 * self._env.plan.reads_max, "bounds: waiting reads"

@@ -3,16 +3,12 @@
 from collections import Counter
 
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.region.proposals import (
-    BATCH_COST_MAX,
-    BATCH_MS_MAX,
-    Pending,
-    Proposals,
-)
+from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Pending, Proposals
 from kvorum.kv.shares import Shares
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, SessionWrite, decode_payload
+from kvorum.sim.nodes.backlog import backlog
 from tests.kv.conftest import FOLLOWER, LEADER, LIMITS, Node, get, put, refusals
 
 WRITE = SessionWrite(1, 1, 1, ())
@@ -148,7 +144,7 @@ def test_the_cost_in_flight_is_limited():
     while node.log:
         node.append()
         node.commit()
-    assert node.server.backlog.write_bytes == 0
+    assert backlog(node.server).write_bytes == 0
 
 
 def served(proposals, now_ms):

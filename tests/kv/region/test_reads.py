@@ -7,6 +7,7 @@ from kvorum.kv.region.reads import OPERATION_STEPS
 from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
+from kvorum.sim.nodes.backlog import backlog
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, get, open_session, put, refusals
 
 
@@ -91,7 +92,7 @@ def test_waiting_stale_reads_are_served_once_the_node_has_caught_up():
     replies = node.run(b"clerk", open_session(1, 1))
 
     assert (b"reader", ReadResponse(7, 1, 0, (None,))) in replies
-    assert not any(node.server.backlog)
+    assert not any(backlog(node.server))
 
 
 def test_waiting_stale_reads_are_limited():
