@@ -9,7 +9,7 @@ from typing import Generic, NamedTuple, TypeVar, cast
 
 from ...messages.client import ClientReply, ClientRequest, ErrorResponse
 from ...messages.errors import ErrorCode
-from .outcomes import NEVER, Completion, Failed, Ok, Token
+from .outcomes import NEVER, Completion, Failed, Ok, Token, rejected
 
 T = TypeVar("T")
 
@@ -18,8 +18,6 @@ RETRY_S = 0.05
 
 CHECK_S = 0.1
 """How often the transport checks its connections while a request is pending."""
-
-_CODES = {int(code): code for code in ErrorCode}
 
 
 class NodeRequest(NamedTuple, Generic[T]):
@@ -82,7 +80,7 @@ class NodeCalls:
         if call is None:
             return []
         if isinstance(reply, ErrorResponse):
-            return [(call.token, Failed(_CODES.get(reply.code, ErrorCode.BAD_VERSION)))]
+            return [(call.token, rejected(reply.code, 0))]
         return [(call.token, Ok(reply, 0))]
 
     def on_unreachable(self, endpoint: str, now: float) -> None:

@@ -8,46 +8,7 @@ from ...messages.errors import ErrorCode
 
 NEVER = float("inf")
 
-REJECTED = {
-    ErrorCode.UNSUPPORTED,
-    ErrorCode.TOO_LARGE,
-    ErrorCode.COMPACTED,
-    ErrorCode.FUTURE_REVISION,
-    ErrorCode.NOT_A_NUMBER,
-    ErrorCode.SPACE_NOT_FOUND,
-    ErrorCode.TOO_MANY_SPACES,
-    ErrorCode.LEASE_NOT_FOUND,
-    ErrorCode.KEY_NOT_FOUND,
-    ErrorCode.PERMISSION_DENIED,
-    ErrorCode.DISK_FULL,
-    ErrorCode.QUOTA_EXCEEDED,
-    ErrorCode.SPACE_QUOTA_EXCEEDED,
-    ErrorCode.LEASE_QUOTA_EXCEEDED,
-    ErrorCode.WATCH_QUOTA_EXCEEDED,
-    ErrorCode.SHARE_EXCEEDED,
-    ErrorCode.SHARDED,
-    ErrorCode.REGION_SEALED,
-    ErrorCode.REGION_GONE,
-    ErrorCode.WRONG_REGION,
-    ErrorCode.CROSS_SHARD,
-    ErrorCode.LEASE_NOT_PINNED,
-    ErrorCode.REGION_BUSY,
-    ErrorCode.INVALID_MOVE,
-    ErrorCode.NOT_SPLITTABLE,
-    ErrorCode.NOT_ADJACENT,
-    ErrorCode.TOO_MANY_PEERS,
-    ErrorCode.QUORUM_AT_RISK,
-    ErrorCode.MEMBER_BUSY,
-    ErrorCode.LAST_VOTER,
-    ErrorCode.MEMBER_EXISTS,
-    ErrorCode.REGION_AT_RISK,
-    ErrorCode.IMPORTING,
-    ErrorCode.NOT_EMPTY,
-    ErrorCode.BAD_REQUEST,
-    ErrorCode.LOCKED,
-    ErrorCode.CONFLICT,
-}
-"""The codes with which a server can reject one operation."""
+_CODES = {int(code): code for code in ErrorCode}
 
 
 class Ok(NamedTuple):
@@ -96,4 +57,4 @@ def rejected(code: int, limit: int) -> Failed:
     `limit` is a number for the error message, such as the size limit that was exceeded, or 0.
     """
     # An unknown code comes from a newer server.
-    return Failed(ErrorCode(code) if code in REJECTED else ErrorCode.BAD_VERSION, limit)
+    return Failed(_CODES.get(code, ErrorCode.BAD_VERSION), limit)

@@ -10,7 +10,7 @@ from functools import cache
 from typing import Any, get_type_hints
 
 from ...kv.clerk.op import Request, in_space, previous
-from ...kv.clerk.outcomes import NEVER, REJECTED, Ok, Outcome
+from ...kv.clerk.outcomes import NEVER, Ok, Outcome
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.watch import WatchCall
 from ...kv.commands import COMMANDS, Kind
@@ -70,6 +70,7 @@ from ..invariants.calls import ClientCall, ClientCalls
 from ..swarm import units_until
 from .client import ClientProcess
 from .node import Environment
+from .rejections import REJECTED
 
 OPERATOR_COMMANDS = (
     SetMember,

@@ -23,7 +23,7 @@ from kvorum import (
     Unavailable,
 )
 from kvorum.client.errors import EXCEPTIONS
-from kvorum.kv.clerk.outcomes import REJECTED
+from kvorum.sim.nodes.rejections import REJECTED
 from tests.client.conftest import operator_clerk
 from tests.cluster.harness.cluster import until
 
