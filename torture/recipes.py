@@ -6,11 +6,10 @@ from concurrent.futures import Future
 from typing import Any, TypeVar
 
 from ..client import AsyncClerk, Clerk, KvorumError, op
-from ..client.recipes.async_base import AsyncLeaseHolder
 from ..client.recipes.async_job import AsyncJob
 from ..client.recipes.async_job_runner import AsyncRun
 from ..client.recipes.async_queue import AsyncQueue
-from ..client.recipes.base import LeaseHolder
+from ..client.recipes.common import LeaseHolder
 from ..client.recipes.job import Job
 from ..client.recipes.job_runner import Run
 from ..client.recipes.queue import Queue
@@ -19,7 +18,7 @@ from .history import RECIPES
 
 T = TypeVar("T")
 
-Holder = AsyncLeaseHolder | LeaseHolder
+Holder = LeaseHolder[Any]
 AnyQueue = AsyncQueue[str] | Queue[str]
 AnyJob = AsyncJob[str] | Job[str]
 

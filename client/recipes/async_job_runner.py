@@ -15,10 +15,10 @@ from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
-from .async_base import AsyncClerkLike, AsyncLeaseHolder, abandon, is_sharded, read_clock
+from .async_base import AsyncClerkLike, abandon, is_sharded, read_clock
 from .async_job_store import AsyncJobStore
 from .background import AsyncGroup
-from .common import deadline_after, describe_error, seconds_until
+from .common import LeaseHolder, deadline_after, describe_error, seconds_until
 from .firings import Attempt, Definition, Draft, Outcome
 
 logger = logging.getLogger("kvorum")
@@ -27,7 +27,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class AsyncRun(AsyncLeaseHolder):
+class AsyncRun(LeaseHolder[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:

@@ -17,18 +17,11 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ..errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
 from ..lease import AsyncLease, Terms
-from .async_base import (
-    AsyncClerkLike,
-    AsyncLeaseHolder,
-    check_clerk,
-    is_sharded,
-    read_together,
-    wait_for_change,
-)
-from .common import check_count, deadline_after, key_prefix, random_lease_id
+from .async_base import AsyncClerkLike, check_clerk, is_sharded, read_together, wait_for_change
+from .common import LeaseHolder, check_count, deadline_after, key_prefix, random_lease_id
 
 
-class AsyncLock(AsyncLeaseHolder):
+class AsyncLock(LeaseHolder[AsyncLease]):
     """A lock that is granted in order of arrival; see `AsyncClerk.lock`.
 
     It is not reentrant. Create one instance for each concurrent holder.
@@ -37,6 +30,8 @@ class AsyncLock(AsyncLeaseHolder):
         token: The fencing token. It is greater than that of every earlier holder, so an external
             resource can reject writes with an older one. It is 0 before the first `acquire`.
     """
+
+    _clerk: AsyncClerkLike[Any]
 
     def __init__(
         self,

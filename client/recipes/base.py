@@ -13,8 +13,7 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
-from ..errors import Compacted, KvorumError, UsageError
-from ..hints import ProcessLocal
+from ..errors import Compacted, KvorumError
 from ..lease import Lease
 from ..link import Link
 from ..watch import Watch
@@ -49,60 +48,6 @@ class ClerkLike(Protocol[V]):
         cursor: str | None = None,
         puts: bool = True,
     ) -> Watch[V]: ...
-
-
-class LeaseHolder(ProcessLocal):
-    """The base class of locks and scheduled runs.
-
-    An instance owns one key, which is attached to a lease that is renewed in the background.
-
-    Before a lock has been acquired, `lease`, `is_lost`, `check` and `fence` raise `UsageError`.
-    """
-
-    _instead = "pass its `fence` to guard writes, or pass the clerk and acquire it there"
-
-    def __init__(self, clerk: ClerkLike[Any], key: bytes = b"", lease: Lease | None = None) -> None:
-        self._clerk = clerk
-        self._key = key
-        self._lease = lease
-
-    @property
-    def lease(self) -> Lease:
-        """The lease to which the key of this lock or claimed job is attached.
-
-        Any other keys attached to the lease are deleted too when the lock or job is released.
-        """
-        if self._lease is None:
-            raise UsageError(f"{self!r} has not been acquired")
-        return self._lease
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether this client can no longer be sure that it holds the lock or job.
-
-        This is True if the lease has expired or could not be renewed in time. Another client may
-        then have acquired the lock or claimed the job.
-        """
-        return self.lease.is_lost
-
-    def check(self) -> None:
-        """Raise `LeaseExpired` if this client may no longer hold the lock or job.
-
-        The lease can still expire right after this check. To guard a write, use `fence` instead.
-        """
-        self.lease.check()
-
-    @property
-    def fence(self) -> Compare:
-        """A transaction condition that holds only while this client owns the lock or job.
-
-        Add it to the `when` list of a transaction. The writes in `then` are then skipped if this
-        client has lost its ownership, for example during a long pause.
-
-        The transaction may use any space.
-        """
-        lease_id = self.lease.id
-        return op.in_space(self._clerk.target.space, op.lease(self._key) == lease_id)
 
 
 def check_clerk(clerk: object, recipe: str) -> None:

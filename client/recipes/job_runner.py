@@ -16,8 +16,8 @@ from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import Lease
 from ..watch import Watch
 from .background import Group
-from .base import ClerkLike, LeaseHolder, abandon, is_sharded, read_clock
-from .common import deadline_after, describe_error, seconds_until
+from .base import ClerkLike, abandon, is_sharded, read_clock
+from .common import LeaseHolder, deadline_after, describe_error, seconds_until
 from .firings import Attempt, Definition, Draft, Outcome
 from .job_store import JobStore
 
@@ -27,7 +27,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class Run(LeaseHolder):
+class Run(LeaseHolder[Lease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:

@@ -18,18 +18,11 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ..errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
 from ..lease import Lease, Terms
-from .base import (
-    ClerkLike,
-    LeaseHolder,
-    check_clerk,
-    is_sharded,
-    read_together,
-    wait_for_change,
-)
-from .common import check_count, deadline_after, key_prefix, random_lease_id
+from .base import ClerkLike, check_clerk, is_sharded, read_together, wait_for_change
+from .common import LeaseHolder, check_count, deadline_after, key_prefix, random_lease_id
 
 
-class Lock(LeaseHolder):
+class Lock(LeaseHolder[Lease]):
     """A lock that is granted in order of arrival; see `Clerk.lock`.
 
     It is not reentrant. Create one instance for each concurrent holder.
@@ -38,6 +31,8 @@ class Lock(LeaseHolder):
         token: The fencing token. It is greater than that of every earlier holder, so an external
             resource can reject writes with an older one. It is 0 before the first `acquire`.
     """
+
+    _clerk: ClerkLike[Any]
 
     def __init__(
         self,
