@@ -56,18 +56,16 @@ class AuthService:
         token = await self._callers.authenticate(request.name, request.password)
         return pb.AuthenticateResponse(header=self._header(), token=token)
 
-    async def enable(self, _: pb.AuthEnableRequest, __: Context) -> pb.AuthEnableResponse:
+    async def enable(self, _: pb.AuthEnableRequest, __: Context) -> None:
         """Enable authentication. The root user must exist and have the root role."""
         roles = await self._user_roles(ROOT, errors.ROOT_USER_NOT_FOUND)
         if ROOT not in roles:
             raise failed(errors.ROOT_ROLE_NOT_FOUND)
         await self._admin.enable_auth()
-        return pb.AuthEnableResponse(header=self._header())
 
-    async def disable(self, _: pb.AuthDisableRequest, __: Context) -> pb.AuthDisableResponse:
+    async def disable(self, _: pb.AuthDisableRequest, __: Context) -> None:
         """Disable authentication."""
         await self._admin.disable_auth()
-        return pb.AuthDisableResponse(header=self._header())
 
     async def status(self, _: pb.AuthStatusRequest, __: Context) -> pb.AuthStatusResponse:
         """Tell anyone whether authentication is enabled, and the revision of users and roles."""
@@ -77,7 +75,7 @@ class AuthService:
             revision = (await users.call(read_changes())).revision
         return pb.AuthStatusResponse(header=self._header(), enabled=enabled, authRevision=revision)
 
-    async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> pb.AuthUserAddResponse:
+    async def add_user(self, request: pb.AuthUserAddRequest, _: Context) -> None:
         """Add a user.
 
         Without a password, the user needs a key from `kvorum user add-key` to log in.
@@ -87,27 +85,20 @@ class AuthService:
         async with _translating_errors(errors.USER_EXISTS):
             password = "" if request.options.no_password else request.password
             await self._callers.set_password(add_user, request.name, password)
-        return pb.AuthUserAddResponse(header=self._header())
 
-    async def delete_user(
-        self, request: pb.AuthUserDeleteRequest, _: Context
-    ) -> pb.AuthUserDeleteResponse:
+    async def delete_user(self, request: pb.AuthUserDeleteRequest, _: Context) -> None:
         """Delete a user. The root user cannot be deleted while authentication is enabled."""
         await self._protect_root(is_root=request.name == ROOT)
         async with _translating_errors(errors.USER_NOT_FOUND):
             await self._admin.delete_user(request.name)
-        return pb.AuthUserDeleteResponse(header=self._header())
 
-    async def change_password(
-        self, request: pb.AuthUserChangePasswordRequest, _: Context
-    ) -> pb.AuthUserChangePasswordResponse:
+    async def change_password(self, request: pb.AuthUserChangePasswordRequest, _: Context) -> None:
         """Change a user's password, which invalidates the user's tokens."""
         async with _translating_errors(errors.USER_NOT_FOUND):
             if request.password:
                 await self._callers.set_password(set_password, request.name, request.password)
             else:
                 await set_hashed_password(self._callers.clerk, request.name, request.hashedPassword)
-        return pb.AuthUserChangePasswordResponse(header=self._header())
 
     async def users(self, _: pb.AuthUserListRequest, __: Context) -> pb.AuthUserListResponse:
         """List all users."""
@@ -122,9 +113,7 @@ class AuthService:
             roles = await self._user_roles(request.name, errors.USER_NOT_FOUND)
         return pb.AuthUserGetResponse(header=self._header(), roles=roles)
 
-    async def grant_role(
-        self, request: pb.AuthUserGrantRoleRequest, _: Context
-    ) -> pb.AuthUserGrantRoleResponse:
+    async def grant_role(self, request: pb.AuthUserGrantRoleRequest, _: Context) -> None:
         """Grant a role to a user. The root role need not have been added."""
         await self._user_roles(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
@@ -138,19 +127,15 @@ class AuthService:
             await self._check_role(request.role)
         async with _translating_errors(errors.USER_NOT_FOUND):
             await self._admin.grant_role(request.user, request.role)
-        return pb.AuthUserGrantRoleResponse(header=self._header())
 
-    async def revoke_role(
-        self, request: pb.AuthUserRevokeRoleRequest, _: Context
-    ) -> pb.AuthUserRevokeRoleResponse:
+    async def revoke_role(self, request: pb.AuthUserRevokeRoleRequest, _: Context) -> None:
         """Revoke a role from a user."""
         await self._protect_root(is_root=request.name == request.role == ROOT)
         if request.role not in await self._user_roles(request.name, errors.USER_NOT_FOUND):
             raise failed(errors.ROLE_NOT_GRANTED)
         await self._admin.revoke_role(request.name, request.role)
-        return pb.AuthUserRevokeRoleResponse(header=self._header())
 
-    async def add_role(self, request: pb.AuthRoleAddRequest, _: Context) -> pb.AuthRoleAddResponse:
+    async def add_role(self, request: pb.AuthRoleAddRequest, _: Context) -> None:
         """Add a role without permissions."""
         if not request.name:
             raise failed(errors.ROLE_EMPTY)
@@ -159,17 +144,13 @@ class AuthService:
                 await perform(self._admin, update_role(ROOT, lambda _: ADDED_ROOT_PERMISSIONS))
             else:
                 await self._admin.add_role(request.name)
-        return pb.AuthRoleAddResponse(header=self._header())
 
-    async def delete_role(
-        self, request: pb.AuthRoleDeleteRequest, _: Context
-    ) -> pb.AuthRoleDeleteResponse:
+    async def delete_role(self, request: pb.AuthRoleDeleteRequest, _: Context) -> None:
         """Delete a role and revoke it from all users."""
         await self._protect_root(is_root=request.role == ROOT)
         await self._check_role(request.role)
         async with _translating_errors(errors.ROLE_NOT_FOUND):
             await self._admin.delete_role(request.role)
-        return pb.AuthRoleDeleteResponse(header=self._header())
 
     async def roles(self, _: pb.AuthRoleListRequest, __: Context) -> pb.AuthRoleListResponse:
         """List all roles."""
@@ -189,7 +170,7 @@ class AuthService:
 
     async def grant_permission(
         self, request: pb.AuthRoleGrantPermissionRequest, _: Context
-    ) -> pb.AuthRoleGrantPermissionResponse:
+    ) -> None:
         """Grant a role access to a range, replacing its permission for exactly that range."""
         if not request.HasField("perm"):
             raise failed(errors.PERMISSION_NOT_GIVEN)
@@ -202,11 +183,10 @@ class AuthService:
             return *_without(permissions, added.start, added.end), added
 
         await perform(self._admin, update_role(request.name, replace))
-        return pb.AuthRoleGrantPermissionResponse(header=self._header())
 
     async def revoke_permission(
         self, request: pb.AuthRoleRevokePermissionRequest, _: Context
-    ) -> pb.AuthRoleRevokePermissionResponse:
+    ) -> None:
         """Revoke a role's permission for exactly this range."""
         start, end = bounds(request.key or NO_END, request.range_end)
 
@@ -218,7 +198,6 @@ class AuthService:
 
         await self._check_role(request.role)
         await perform(self._admin, update_role(request.role, remove))
-        return pb.AuthRoleRevokePermissionResponse(header=self._header())
 
     @property
     def _admin(self) -> AsyncAdmin:

@@ -6,6 +6,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -39,6 +40,9 @@ SERVICES = {
     for module in (etcdserverpb_pb2, healthpb_pb2, v3electionpb_pb2, v3lockpb_pb2)
     for name, service in module.DESCRIPTOR.services_by_name.items()
 }
+
+UnaryHandler = Callable[..., Awaitable[Response | None]]
+"""Returns None if the response has only a header."""
 
 Handlers = dict[str, tuple[str, Callable[..., Any]]]
 """Maps each "Service/Method" name to the method's JSON path and handler."""
@@ -79,24 +83,8 @@ async def serving(clerk: AsyncClerk, cluster: ServedCluster) -> AsyncIterator[Ap
     """
     view = ClusterView(cluster.nodes, cluster.client_url, cluster.own, clerk.target.encryption)
     callers = Callers(clerk, cluster.token_lifetime)
-    spool, health = Spool(cluster.directory), HealthService(clerk, view)
-    watches = WatchService(callers, view, spool, cluster.progress_s)
-    kv = KeyValueService(callers, view, spool, cluster.txn_ops_max)
-    leases = LeaseService(callers, view)
-    candidates = Candidates(kv, leases, watches)
-    handlers: Handlers = {
-        **_kv_handlers(kv),
-        "Watch/Watch": ("watch", watches.watch),
-        **_lease_handlers(leases),
-        **_concurrency_handlers(LockService(candidates, kv), ElectionService(candidates)),
-        **_cluster_handlers(
-            ClusterService(callers, view, cluster.sole_member),
-            MaintenanceService(callers, view, cluster.directory, cluster.log),
-        ),
-        **_auth_handlers(AuthService(callers, view)),
-        "Health/Check": ("", health.check),
-        "Health/Watch": ("", health.watch),
-    }
+    health = HealthService(clerk, view)
+    handlers = _handlers(cluster, view, callers, health)
     methods = [_method(name, *route, view, callers) for name, route in handlers.items()]
     async with view.polling():
         if view.leader:
@@ -124,7 +112,17 @@ async def _poll_limits(clerk: AsyncClerk) -> None:
         await asyncio.sleep(LIMITS_POLL_S)
 
 
-def _kv_handlers(kv: KeyValueService) -> Handlers:
+def _handlers(
+    served: ServedCluster, view: ClusterView, callers: Callers, health: HealthService
+) -> Handlers:
+    spool = Spool(served.directory)
+    watches = WatchService(callers, view, spool, served.progress_s)
+    kv = KeyValueService(callers, view, spool, served.txn_ops_max)
+    lease, auth = LeaseService(callers, view), AuthService(callers, view)
+    candidates = Candidates(kv, lease, watches)
+    lock, election = LockService(candidates, kv), ElectionService(candidates)
+    cluster = ClusterService(callers, view, served.sole_member)
+    maintenance = MaintenanceService(callers, view, served.directory, served.log)
     return {
         "KV/Range": ("kv/range", kv.range),
         "KV/RangeStream": ("", kv.range_stream),
@@ -132,21 +130,12 @@ def _kv_handlers(kv: KeyValueService) -> Handlers:
         "KV/DeleteRange": ("kv/deleterange", kv.delete_range),
         "KV/Txn": ("kv/txn", kv.txn),
         "KV/Compact": ("kv/compaction", kv.compact),
-    }
-
-
-def _lease_handlers(lease: LeaseService) -> Handlers:
-    return {
+        "Watch/Watch": ("watch", watches.watch),
         "Lease/LeaseGrant": ("lease/grant", lease.grant),
         "Lease/LeaseRevoke": ("lease/revoke", lease.revoke),
         "Lease/LeaseKeepAlive": ("lease/keepalive", lease.keep_alive),
         "Lease/LeaseTimeToLive": ("lease/timetolive", lease.time_to_live),
         "Lease/LeaseLeases": ("lease/leases", lease.leases),
-    }
-
-
-def _concurrency_handlers(lock: LockService, election: ElectionService) -> Handlers:
-    return {
         "Lock/Lock": ("lock/lock", lock.lock),
         "Lock/Unlock": ("lock/unlock", lock.unlock),
         "Election/Campaign": ("election/campaign", election.campaign),
@@ -154,11 +143,6 @@ def _concurrency_handlers(lock: LockService, election: ElectionService) -> Handl
         "Election/Leader": ("election/leader", election.leader),
         "Election/Observe": ("election/observe", election.observe),
         "Election/Resign": ("election/resign", election.resign),
-    }
-
-
-def _cluster_handlers(cluster: ClusterService, maintenance: MaintenanceService) -> Handlers:
-    return {
         "Cluster/MemberList": ("cluster/member/list", cluster.members),
         "Cluster/MemberAdd": ("cluster/member/add", cluster.add),
         "Cluster/MemberRemove": ("cluster/member/remove", cluster.remove),
@@ -172,11 +156,6 @@ def _cluster_handlers(cluster: ClusterService, maintenance: MaintenanceService) 
         "Maintenance/Snapshot": ("maintenance/snapshot", maintenance.snapshot),
         "Maintenance/MoveLeader": ("maintenance/transfer-leadership", maintenance.move_leader),
         "Maintenance/Downgrade": ("maintenance/downgrade", maintenance.downgrade),
-    }
-
-
-def _auth_handlers(auth: AuthService) -> Handlers:
-    return {
         "Auth/AuthEnable": ("auth/enable", auth.enable),
         "Auth/AuthDisable": ("auth/disable", auth.disable),
         "Auth/AuthStatus": ("auth/status", auth.status),
@@ -194,6 +173,8 @@ def _auth_handlers(auth: AuthService) -> Handlers:
         "Auth/RoleDelete": ("auth/role/delete", auth.delete_role),
         "Auth/RoleGrantPermission": ("auth/role/grant", auth.grant_permission),
         "Auth/RoleRevokePermission": ("auth/role/revoke", auth.revoke_permission),
+        "Health/Check": ("", health.check),
+        "Health/Watch": ("", health.watch),
     }
 
 
@@ -210,7 +191,8 @@ def _method(
         stream = _streaming(method, handler, callers)
         return StreamMethod(path, json_path, request, stream, descriptor.client_streaming)
     may_block = name in ("Lock/Lock", "Election/Campaign")
-    return UnaryMethod(path, json_path, request, _unary(method, handler, view, callers), may_block)
+    unary = _unary(descriptor, handler, view, callers)
+    return UnaryMethod(path, json_path, request, unary, may_block)
 
 
 def _streaming(
@@ -234,17 +216,20 @@ def _streaming(
 
 
 def _unary(
-    method: str, handler: Callable[..., Awaitable[Response]], view: ClusterView, callers: Callers
+    descriptor: MethodDescriptor, handler: UnaryHandler, view: ClusterView, callers: Callers
 ) -> Unary:
     """Wrap a unary handler so that it runs as the caller and raises etcd's errors."""
+    method = descriptor.name
+    response_type: Callable[..., Message] = GetMessageClass(descriptor.output_type)
 
     async def handle(request: Message, context: Context) -> Response:
         view.check_leader(context)
         callers.enter(method, context)
         try:
-            return await handler(request, context)
+            response = await handler(request, context)
         except KvorumError as error:
             raise await _on_failure(error, callers) from None
+        return response_type(header=view.header(callers.revision)) if response is None else response
 
     return handle
 

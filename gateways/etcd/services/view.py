@@ -59,7 +59,6 @@ class ClusterView:
         self.nodes = {node.node_id: node for node in nodes}
         self.client_url = client_url
         self.own = own
-        self.encryption = encryption
         self._on_leader_lost: set[Callable[[CallFailed], None]] = set()
         self._monitor = ClusterMonitor("", tuple(nodes), None, encryption)
         self._monitor.poller.interval_s = POLL_INTERVAL_S
