@@ -38,7 +38,7 @@ from . import hints
 from .async_admin import AsyncAdmin
 from .async_link import AsyncLink, drive, perform
 from .async_txn import AsyncTransaction
-from .base import BaseClerk, default_links
+from .base import BaseClerk, BasePipeline, default_links
 from .codecs import resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
@@ -1246,24 +1246,14 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             return error
 
 
-class AsyncPipeline(hints.AttributeHints, hints.ProcessLocal):
+class AsyncPipeline(BasePipeline[AsyncTransport]):
     """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the
     `async with` block waits for all requests, and raises the first error.
     """
 
-    _hints = hints.PIPELINE_METHODS
-
-    def __init__(
-        self, transport: AsyncTransport, space: bytes, codec: Codec[Any], timeout: float | None
-    ) -> None:
-        self._transport = transport
-        self._space = space
-        self._codec = codec
-        self._timeout = timeout
-        self._calls: deque[AsyncPendingCall[Any]] = deque()
-        self._error: Exception | None = None
+    _calls: deque[AsyncPendingCall[Any]]
 
     async def submit(self, request: Request[T]) -> AsyncPendingCall[T]:
         """Send a request without waiting for its result. Blocks while too many are in flight.
@@ -1295,9 +1285,6 @@ class AsyncPipeline(hints.AttributeHints, hints.ProcessLocal):
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if error_type is None:
             await self.wait()
-
-    def __repr__(self) -> str:
-        return f"<AsyncPipeline with {len(self._calls)} unfinished requests>"
 
     async def _wait_for_oldest(self) -> None:
         try:

@@ -11,7 +11,7 @@ from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from .async_link import drive
 from .base import BaseTransaction
-from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, Unavailable, make_error
+from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, make_error
 
 T = TypeVar("T")
 
@@ -100,18 +100,9 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
 
     async def _discard(self, error_type: type[BaseException]) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""
-        buffer = self._buffer
-        buffer.close()
-        is_interrupt = not issubclass(error_type, Exception)
-        if (
-            is_interrupt
-            or issubclass(error_type, Unavailable)
-            or buffer.committed
-            or buffer.commit_error
-        ):
-            return True
+        self._buffer.close()
         try:
-            return await self._drive(buffer.check_reads())
+            return self._is_final(error_type) or await self._drive(self._buffer.check_reads())
         except Compacted:
             return False
 

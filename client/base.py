@@ -1,4 +1,4 @@
-"""The parts of links, clerks and transactions that never wait, and so need no blocking twin."""
+"""The parts of the client that never wait, and so need no blocking twin."""
 
 import secrets
 from collections import deque
@@ -17,8 +17,8 @@ from ..kv.clerk.op.values import Codec, V, space_name
 from ..kv.clerk.txn import TxnBuffer
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.regions import Sharding
-from .errors import TransactionClosed
-from .hints import ClerkHints, ProcessLocal
+from .errors import TransactionClosed, Unavailable
+from .hints import PIPELINE_METHODS, AttributeHints, ClerkHints, ProcessLocal
 from .steps import AnyTransport
 
 T = TypeVar("T", bound=AnyTransport)
@@ -225,6 +225,25 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         return derived
 
 
+class BasePipeline(AttributeHints, ProcessLocal, Generic[T]):
+    """The state of `Pipeline` and `AsyncPipeline`."""
+
+    _hints = PIPELINE_METHODS
+
+    def __init__(
+        self, transport: T, space: bytes, codec: Codec[Any], timeout: float | None
+    ) -> None:
+        self._transport = transport
+        self._space = space
+        self._codec = codec
+        self._timeout = timeout
+        self._calls: deque[Any] = deque()
+        self._error: Exception | None = None
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} with {len(self._calls)} unfinished requests>"
+
+
 class BaseTransaction(ProcessLocal, Generic[T, V]):
     """The buffered writes of `Transaction` and `AsyncTransaction`."""
 
@@ -281,6 +300,12 @@ class BaseTransaction(ProcessLocal, Generic[T, V]):
         self._check_open()
         command: Any = bind(request, b"", self._codec).command
         self._buffer.write(command, self._space)
+
+    def _is_final(self, error_type: type[BaseException]) -> bool:
+        """Return whether an error stands without checking the reads that preceded it."""
+        is_interrupt = not issubclass(error_type, Exception)
+        has_ended = bool(self._buffer.committed or self._buffer.commit_error)
+        return is_interrupt or has_ended or issubclass(error_type, Unavailable)
 
     def _check_open(self) -> None:
         if not self._buffer.is_open:

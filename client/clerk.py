@@ -37,7 +37,7 @@ from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from . import hints
 from .admin import Admin
-from .base import BaseClerk, default_links
+from .base import BaseClerk, BasePipeline, default_links
 from .codecs import resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from .get_many import GetMany
@@ -1234,24 +1234,14 @@ class Clerk(BaseClerk[Transport, V]):
             return error
 
 
-class Pipeline(hints.AttributeHints, hints.ProcessLocal):
+class Pipeline(BasePipeline[Transport]):
     """Sends requests without waiting for their results; see `Clerk.pipeline`.
 
     Writes are applied in order. A failed request does not stop the others. Leaving the
     `with` block waits for all requests, and raises the first error.
     """
 
-    _hints = hints.PIPELINE_METHODS
-
-    def __init__(
-        self, transport: Transport, space: bytes, codec: Codec[Any], timeout: float | None
-    ) -> None:
-        self._transport = transport
-        self._space = space
-        self._codec = codec
-        self._timeout = timeout
-        self._calls: deque[PendingCall[Any]] = deque()
-        self._error: Exception | None = None
+    _calls: deque[PendingCall[Any]]
 
     def submit(self, request: Request[T]) -> PendingCall[T]:
         """Send a request without waiting for its result. Blocks while too many are in flight.
@@ -1283,9 +1273,6 @@ class Pipeline(hints.AttributeHints, hints.ProcessLocal):
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
         if error_type is None:
             self.wait()
-
-    def __repr__(self) -> str:
-        return f"<Pipeline with {len(self._calls)} unfinished requests>"
 
     def _wait_for_oldest(self) -> None:
         try:

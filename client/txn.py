@@ -11,7 +11,7 @@ from ..kv.clerk.txn import Steps
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from .base import BaseTransaction
-from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, Unavailable, make_error
+from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, make_error
 from .link import drive
 
 T = TypeVar("T")
@@ -101,18 +101,9 @@ class Transaction(BaseTransaction[Transport, V]):
 
     def _discard(self, error_type: type[BaseException]) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""
-        buffer = self._buffer
-        buffer.close()
-        is_interrupt = not issubclass(error_type, Exception)
-        if (
-            is_interrupt
-            or issubclass(error_type, Unavailable)
-            or buffer.committed
-            or buffer.commit_error
-        ):
-            return True
+        self._buffer.close()
         try:
-            return self._drive(buffer.check_reads())
+            return self._is_final(error_type) or self._drive(self._buffer.check_reads())
         except Compacted:
             return False
 
