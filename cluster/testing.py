@@ -18,7 +18,7 @@ from ..client.clerk import Clerk
 from ..client.errors import KvorumError, PermissionDenied
 from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
-from ..config import Config, ConfigError, load
+from ..config import Config, ConfigError
 from ..host.processes import ChildState
 from ..net.addresses import is_free
 from ..net.curve import configured_encryption
@@ -203,9 +203,8 @@ class Cluster:
 
 
 def _load(selector: Selector) -> Config:
-    file, data, nodes, base_port, *_ = selector
     try:
-        return load(file, data=data, nodes=nodes, base_port=base_port, environment={})
+        return selector.load({})
     except ConfigError as error:
         raise ClusterFailed(f"the nodes refused to start: {error}") from None
 

@@ -26,12 +26,7 @@ from ...net.keys import FILE as KEY_FILE
 from ...net.keys import make_key, read_cluster_id, read_key
 from ...platforms import pid_namespace
 from .control import Report, send_request
-from .data_directory import (
-    LauncherRecord,
-    check_recovery_finished,
-    has_supervisor,
-    read_record,
-)
+from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 """The script that supervisors, nodes and gateways are started with."""
@@ -72,21 +67,10 @@ class Selector(NamedTuple):
         """Return the command line that runs the `kvorum` subcommand `words` on this cluster."""
         return [str(interpreter()), str(LAUNCHER), *words, *self.arguments]
 
-    def load(self, recorded: Mapping[str, str] | None = None) -> Config:
-        """Load the config file, overridden by environment variables and command-line options.
-
-        `recorded` holds the environment variables saved by the last `kvorum up`. The current
-        environment takes precedence over them.
-        """
-        return load(
-            self.config,
-            data=self.data,
-            nodes=self.nodes,
-            base_port=self.base_port,
-            log_format=self.log_format,
-            etcd_port=self.etcd_port,
-            environment={**(recorded or {}), **setting_variables(os.environ)},
-        )
+    def load(self, environment: Mapping[str, str]) -> Config:
+        """Load the config, overridden by these options and the variables in `environment`."""
+        options = self._asdict()
+        return load(options.pop("config"), environment=environment, **options)
 
 
 class ClusterHandle(NamedTuple):
@@ -122,7 +106,7 @@ class ClusterHandle(NamedTuple):
         explicit_file = selector.config
         file = explicit_file or find_config()
         selector = selector._replace(config=file)
-        config = selector.load()
+        config = selector.load(os.environ)
         data = config.data_directory.absolute()
         if _is_embedded(data):
             return cls._select_embedded(selector, data)
@@ -138,7 +122,7 @@ class ClusterHandle(NamedTuple):
                 base_port=record.base_port,
                 etcd_port=record.etcd_port,
             )
-            config = selector.load(record.variables)
+            config = selector.load({**(record.variables or {}), **setting_variables(os.environ)})
         config = config.with_data_directory(data)
         return cls(config.with_nodes(read_members_file(data).nodes(config.nodes)), selector)
 
@@ -149,13 +133,7 @@ class ClusterHandle(NamedTuple):
             raise ConfigError(f"{data} holds an embedded node: omit --nodes and --base-port")
         check_recovery_finished(data)
         selector = selector._replace(config=data / EMBEDDED_CONFIG, data=data)
-        config = load(
-            selector.config,
-            data=data,
-            log_format=selector.log_format,
-            etcd_port=selector.etcd_port,
-            environment={},
-        )
+        config = selector.load({})
         members = read_members_file(data).nodes(config.nodes)
         return cls(config.with_nodes(members), selector, config.nodes[0].name)
 
