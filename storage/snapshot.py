@@ -265,11 +265,6 @@ class SnapshotWriter:
                 write_header(txn, installed)
         self.is_complete = False
 
-    def discard(self) -> None:
-        """Delete the chunks received so far, because the snapshot transfer was abandoned."""
-        self._reset()
-        self._drop_staged()
-
     def _reset(self) -> None:
         self.is_complete = False
         self._offset = 0

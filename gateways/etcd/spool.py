@@ -95,11 +95,6 @@ class Spool:
         self._writers = asyncio.Semaphore(WRITERS_MAX)
 
     @property
-    def file_bytes(self) -> int:
-        """The total size of the temporary files."""
-        return sum(file.size for file in self._files)
-
-    @property
     def is_full(self) -> bool:
         """Whether the temporary files have reached their limit."""
         return len(self._files) >= FILES_MAX

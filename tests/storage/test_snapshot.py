@@ -387,17 +387,6 @@ def test_open_readers_survive_an_install(source, target):
     reader.close()
 
 
-def test_a_discarded_transfer_frees_its_space(source, target):
-    fill(source, 9, {b"%03d" % number: bytes(30) for number in range(40)})
-    writer = SnapshotWriter(target, position(9))
-    stage(writer, read(source, SMALL)[:5])
-
-    writer.discard()
-
-    with target.disk.environment.begin() as txn:
-        assert txn.stat(target.slots[1][0])["entries"] == 0
-
-
 def read(state: StateStore, block_bytes: int = snapshot_module.BLOCK_BYTES) -> Chunks:
     """Read all chunks of a state."""
     reader = SnapshotReader(state, block_bytes)

@@ -67,13 +67,16 @@ def test_parts_beyond_the_memory_limit_go_to_files_and_are_released_with_the_res
     monkeypatch.setattr(spooling, "FILE_BYTES", 500_000)
     spool = Spool()
     response = large_txn_response(spool)
-    assert (spool.memory_bytes // 300_000, spool.file_bytes // 300_000) == (2, 6)
+    assert (spool.memory_bytes // 300_000, sum(file.size for file in spool._files) // 300_000) == (
+        2,
+        6,
+    )
     assert response.size == sum(map(len, response.pieces()))
     keys = pb.RangeResponse(count=8, kvs=map(key_value, LARGE_ITEMS))
     operations = [pb.ResponseOp(response_put={}), pb.ResponseOp(response_range=keys)]
     assert parsed(response) == pb.TxnResponse(succeeded=True, responses=operations)
     del response
-    assert (spool.memory_bytes, spool.file_bytes) == (0, 0)
+    assert (spool.memory_bytes, sum(file.size for file in spool._files)) == (0, 0)
 
 
 def test_new_responses_wait_while_the_spool_is_full_but_admitted_ones_continue(monkeypatch):
