@@ -3,11 +3,14 @@
 import difflib
 import os
 import re
+import signal
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
+from types import FrameType
 from typing import Any
 
 import click
@@ -233,3 +236,13 @@ def _requests_json(args: Sequence[str]) -> bool:
     args = list(takewhile("--".__ne__, args))
     flags = {*args, *(f"{option}={value}" for option, value in pairwise(args))}
     return not flags.isdisjoint({"--json", "-w=json", "-wjson", "--write-out=json"})
+
+
+@contextmanager
+def on_sigterm(handler: Callable[[int, FrameType | None], object]) -> Iterator[None]:
+    """Handle SIGTERM for the duration of the block."""
+    previous = signal.signal(signal.SIGTERM, handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)

@@ -11,7 +11,7 @@ import click
 
 from ...client import KvorumError
 from ...client.recipes.lock import Lock
-from ..commands import Command, CommandError
+from ..commands import Command, CommandError, on_sigterm
 from ..output import ExitCode
 from .output import Result, json_field
 from .session import BYTES, CliSession, pass_session
@@ -110,8 +110,7 @@ def elect(
 @contextmanager
 def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
     """Hold a lock during the `with` body, and release it on exit, even on Ctrl-C or SIGTERM."""
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
+    with on_sigterm(signal.default_int_handler):
         try:
             holder.acquire()
         except KvorumError:  # some are also a TimeoutError
@@ -125,8 +124,6 @@ def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
                 holder.release()
             raise
         holder.release()
-    finally:
-        signal.signal(signal.SIGTERM, previous)
 
 
 def _wait_until_lost(holder: Lock) -> None:

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from typing import Any
 
 import click
 
@@ -42,8 +43,8 @@ VARIABLE_BYTES_MAX = 100_000
 @click.option(
     "previous", "--prev-kv", "--previous", is_flag=True, help="Also print the previous value."
 )
-@click.option("--no-puts", is_flag=True, help="Skip puts.")
-@click.option("--no-deletes", is_flag=True, help="Skip deletions.")
+@click.option("puts", "--no-puts", flag_value=False, default=True, help="Skip puts.")
+@click.option("deletes", "--no-deletes", flag_value=False, default=True, help="Skip deletions.")
 @click.option(
     "--progress",
     type=float,
@@ -68,11 +69,8 @@ def watch(  # noqa: PLR0913
     rev: int | None,
     after: int | None,
     cursor: str | None,
-    previous: bool,
-    no_puts: bool,
-    no_deletes: bool,
-    progress: float | None,
     command: str | None,
+    **options: Any,  # noqa: ANN401 - those of Clerk.watch
 ) -> None:
     """Stream the changes to a key or a range until Ctrl-C.
 
@@ -87,16 +85,7 @@ def watch(  # noqa: PLR0913
         bounds = select_range(key, end, prefix=prefix, from_key=from_key)
         start, end = bounds or (encode_key(key), key + b"\0")
     after = _starting_revision(session.clerk, start, end, after, cursor)
-    with session.clerk.watch(
-        start=start,
-        end=end,
-        after=after,
-        cursor=cursor,
-        previous=previous,
-        puts=not no_puts,
-        deletes=not no_deletes,
-        progress=progress,
-    ) as events:
+    with session.clerk.watch(start=start, end=end, after=after, cursor=cursor, **options) as events:
         signal.signal(signal.SIGUSR1, lambda *_: events.request_progress())
         needs_cursors = after is None and command is not None
         for event, resume_at in _until_pipe_closes(events, with_cursors=needs_cursors):
@@ -105,7 +94,7 @@ def watch(  # noqa: PLR0913
             elif event.is_progress:
                 _print_progress(event.revision, as_json=session.as_json)
             elif command is None:
-                _print_event(event, as_json=session.as_json, previous=previous)
+                _print_event(event, as_json=session.as_json, previous=options["previous"])
             elif code := _run_command(command, event):
                 option = f"--cursor {resume_at}" if resume_at else f"--rev {event.revision}"
                 raise CommandError(

@@ -57,24 +57,18 @@ def put(
     session: CliSession,
     key: bytes,
     value: bytes | None,
-    ttl: float | None,
-    lease: int,
     *,
     previous: bool,
-    keep_value: bool,
-    keep_lease: bool,
+    **options: Any,  # noqa: ANN401
 ) -> None:
     """Set the value of a key.
 
     If VALUE is - or omitted, it is read from standard input.
     """
-    if keep_value and value is not None:
+    if options["keep_value"] and value is not None:
         raise ValueError("pass either VALUE or --ignore-value, not both")
-    content = UNSET if keep_value else _read_value(session, value)
-    request = op.put(
-        key, content, ttl=ttl, lease=lease, keep_value=keep_value, keep_lease=keep_lease
-    )
-    write_key(session, key, request, previous=previous)
+    content = UNSET if options["keep_value"] else _read_value(session, value)
+    write_key(session, key, op.put(key, content, **options), previous=previous)
 
 
 @click.command(

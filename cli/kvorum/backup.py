@@ -25,7 +25,7 @@ from ...cluster.embedded.startup import startup_lock
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
-from ..commands import Group, describe_error
+from ..commands import Group, describe_error, on_sigterm
 from ..durations import parse_duration
 from ..files import (
     FILE,
@@ -329,8 +329,7 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
         time.sleep(delay_s)
 
 
-@contextmanager
-def _exit_on_sigterm(code: ExitCode) -> Iterator[None]:
+def _exit_on_sigterm(code: ExitCode) -> AbstractContextManager[None]:
     """Make SIGTERM end the process at once, even if it is PID 1 in a container.
 
     The handler calls `os._exit` instead of raising an exception, because Python would ignore the
@@ -342,15 +341,10 @@ def _exit_on_sigterm(code: ExitCode) -> Iterator[None]:
             os.write(2, b"kvorum: stopped by SIGTERM\n")
         os._exit(code)
 
-    previous = signal.signal(signal.SIGTERM, stop)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, previous)
+    return on_sigterm(stop)
 
 
-@contextmanager
-def _before_sigterm(clean_up: Callable[[], None]) -> Iterator[None]:
+def _before_sigterm(clean_up: Callable[[], None]) -> AbstractContextManager[None]:
     """Within the block, make SIGTERM call `clean_up` first and then the existing handler."""
     stop = signal.getsignal(signal.SIGTERM)
     assert callable(stop)
@@ -359,11 +353,7 @@ def _before_sigterm(clean_up: Callable[[], None]) -> Iterator[None]:
         clean_up()
         stop(number, frame)
 
-    signal.signal(signal.SIGTERM, handle)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, stop)
+    return on_sigterm(handle)
 
 
 @contextmanager
