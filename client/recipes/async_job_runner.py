@@ -8,18 +8,18 @@ import socket
 import time
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
 
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
-from .async_base import AsyncClerkLike, abandon, is_sharded, read_clock
+from .async_base import abandon, is_sharded, read_clock
 from .async_job_store import AsyncJobStore
 from .background import AsyncGroup
-from .common import LeaseHolder, deadline_after, describe_error, seconds_until
-from .firings import Attempt, Definition, Draft, Outcome
+from .common import deadline_after, describe_error, seconds_until
+from .definitions import BaseRun
+from .firings import Definition, Draft, Outcome
 
 logger = logging.getLogger("kvorum")
 
@@ -27,7 +27,7 @@ RETRY_S = 1.0
 """The pause after a failed request."""
 
 
-class AsyncRun(LeaseHolder[AsyncLease]):
+class AsyncRun(BaseRun[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:
@@ -39,26 +39,6 @@ class AsyncRun(LeaseHolder[AsyncLease]):
         is_manual: Whether the firing comes from `trigger` or `clerk schedule run`.
         token: A fencing token for other systems, greater than that of the job's earlier attempts.
     """
-
-    def __init__(
-        self,
-        clerk: AsyncClerkLike[Any],
-        key: bytes,
-        lease: AsyncLease,
-        job: Definition,
-        attempt: Attempt,
-        token: int,
-    ) -> None:
-        super().__init__(clerk, key, lease)
-        self.name = job.name
-        self.scheduled_at = attempt.scheduled_at.astimezone(job.schedule.timezone)
-        self.attempt = attempt.attempt
-        self.coalesced = attempt.coalesced
-        self.is_manual = attempt.is_manual
-        self.token = token
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.name!r} {self.scheduled_at} attempt={self.attempt}>"
 
 
 class AsyncJobRunner:

@@ -2,28 +2,21 @@
 """Runs each firing of a job in one of many processes."""
 
 import logging
-from collections.abc import Callable
-from datetime import tzinfo
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
-from ...kv.clerk.op.values import to_milliseconds
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
-from ..hints import ProcessLocal
 from .base import ClerkLike, check_clerk
-from .common import check_limits, key_prefix
-from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
+from .definitions import BaseScheduler
+from .firings import Attempt, ScheduledJob
 from .job_runner import JobRunner
 from .job_store import JobStore
-from .schedules import Cron, Interval, Schedule
 
 logger = logging.getLogger("kvorum")
 
-F = TypeVar("F", bound=Callable[..., object])
 
-
-class Scheduler(ProcessLocal):
+class Scheduler(BaseScheduler):
     """Runs functions on a schedule, each firing in one process; see `Clerk.scheduler`.
 
     A `with` block calls `start` and `stop`. Jobs may be defined before or after the start.
@@ -33,68 +26,9 @@ class Scheduler(ProcessLocal):
         self, clerk: ClerkLike[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
     ) -> None:
         check_clerk(clerk, "scheduler")
-        to_milliseconds(ttl)
+        super().__init__(name, ttl)
         self._store = JobStore(clerk, name)
-        self._name = name
-        self._ttl = ttl
-        self._jobs: dict[str, Definition] = {}
         self._latest_runner: JobRunner | None = None
-
-    def cron(
-        self,
-        expression: str,
-        *,
-        timezone: str | tzinfo = "UTC",
-        name: str | None = None,
-        at_most_once: bool = False,
-        max_attempts: int | None = 10,
-        overlap: bool = False,
-        coalesce: bool = True,
-        time_limit: op.Duration | None = None,
-    ) -> Callable[[F], F]:
-        """Return a decorator that runs a function at the times of a cron expression.
-
-        The function takes either no argument or an `Run`, and may be a coroutine function. If
-        it raises an exception, that is logged and recorded, and the firing is not retried.
-
-        Args:
-            expression: Five fields as in a crontab, six with seconds first, or a nickname such as
-                `@daily`.
-            timezone: The time zone of the expression, such as "Europe/Berlin".
-            name: What identifies the job in all processes. The default is the function's name.
-            at_most_once: Never retry a firing. This is the same as `max_attempts=1`.
-            max_attempts: Give up a firing when this many attempts have been lost, because their
-                processes died or lost their leases. None never gives up.
-            overlap: Start a firing even while an earlier one is running.
-            coalesce: Run missed firings as one. If False, each of them runs, oldest first.
-            time_limit: An attempt is lost when it has run this long. The function is not
-                interrupted, but its fence fails.
-
-        Raises:
-            ValueError: An argument is invalid, or this scheduler already has a job of that name.
-            TypeError: The function needs more than one argument.
-        """
-        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
-        return self._decorator(name, Cron(expression, timezone), options)
-
-    def every(
-        self,
-        interval: op.Duration,
-        *,
-        name: str | None = None,
-        at_most_once: bool = False,
-        max_attempts: int | None = 10,
-        overlap: bool = False,
-        coalesce: bool = True,
-        time_limit: op.Duration | None = None,
-    ) -> Callable[[F], F]:
-        """Return a decorator that runs a function once per interval, in seconds or as a timedelta.
-
-        The job fires at the multiples of the interval since 1970, so `every(3600)` fires on the
-        hour. The other arguments and the exceptions are those of `cron`.
-        """
-        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
-        return self._decorator(name, Interval(interval), options)
 
     def start(self) -> None:
         """Register the jobs, and start running them in the background.
@@ -184,29 +118,11 @@ class Scheduler(ProcessLocal):
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._name!r} jobs={len(self._jobs)}>"
-
     @property
     def _runner(self) -> JobRunner | None:
         runner = self._latest_runner
         return runner if runner and runner.process.is_current else None
 
-    def _decorator(
-        self, name: str | None, schedule: Schedule, options: Options
-    ) -> Callable[[F], F]:
-        check_limits(self._ttl, options.max_attempts, options.time_limit)
-
-        def define(function: F) -> F:
-            job = name or getattr(function, "__name__", "<lambda>")
-            if job == "<lambda>" or not isinstance(job, str):
-                raise ValueError(f'{function!r} needs a job name; pass name="..."')
-            if job in self._jobs:
-                raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
-            key_prefix(job, b"")  # checks the name
-            self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
-            if runner := self._runner:
-                runner.wake()
-            return function
-
-        return define
+    def _on_defined(self) -> None:
+        if runner := self._runner:
+            runner.wake()

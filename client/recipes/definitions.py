@@ -1,0 +1,131 @@
+"""How scheduled jobs are defined, and what they are told. It is the same for both schedulers."""
+
+from collections.abc import Callable
+from datetime import tzinfo
+from typing import TypeVar
+
+from ...kv.clerk import op
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import to_milliseconds
+from ..hints import ProcessLocal
+from .common import L, LeaseHolder, check_limits, key_prefix
+from .firings import Attempt, Definition, Options, takes_run
+from .schedules import Cron, Interval, Schedule
+
+F = TypeVar("F", bound=Callable[..., object])
+
+
+class BaseScheduler(ProcessLocal):
+    """The jobs that a process has defined."""
+
+    def __init__(self, name: Text, ttl: op.Duration) -> None:
+        to_milliseconds(ttl)
+        self._name = name
+        self._ttl = ttl
+        self._jobs: dict[str, Definition] = {}
+
+    def cron(
+        self,
+        expression: str,
+        *,
+        timezone: str | tzinfo = "UTC",
+        name: str | None = None,
+        at_most_once: bool = False,
+        max_attempts: int | None = 10,
+        overlap: bool = False,
+        coalesce: bool = True,
+        time_limit: op.Duration | None = None,
+    ) -> Callable[[F], F]:
+        """Return a decorator that runs a function at the times of a cron expression.
+
+        The function takes either no argument or a `Run` (an `AsyncRun` in an `AsyncScheduler`), and
+        may be a coroutine function. If it raises an exception, that is logged and recorded, and the
+        firing is not retried.
+
+        Args:
+            expression: Five fields as in a crontab, six with seconds first, or a nickname such as
+                `@daily`.
+            timezone: The time zone of the expression, such as "Europe/Berlin".
+            name: What identifies the job in all processes. The default is the function's name.
+            at_most_once: Never retry a firing. This is the same as `max_attempts=1`.
+            max_attempts: Give up a firing when this many attempts have been lost, because their
+                processes died or lost their leases. None never gives up.
+            overlap: Start a firing even while an earlier one is running.
+            coalesce: Run missed firings as one. If False, each of them runs, oldest first.
+            time_limit: An attempt is lost when it has run this long. The function is not
+                interrupted, but its fence fails.
+
+        Raises:
+            ValueError: An argument is invalid, or this scheduler already has a job of that name.
+            TypeError: The function needs more than one argument.
+        """
+        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
+        return self._decorator(name, Cron(expression, timezone), options)
+
+    def every(
+        self,
+        interval: op.Duration,
+        *,
+        name: str | None = None,
+        at_most_once: bool = False,
+        max_attempts: int | None = 10,
+        overlap: bool = False,
+        coalesce: bool = True,
+        time_limit: op.Duration | None = None,
+    ) -> Callable[[F], F]:
+        """Return a decorator that runs a function once per interval, in seconds or as a timedelta.
+
+        The job fires at the multiples of the interval since 1970, so `every(3600)` fires on the
+        hour. The other arguments and the exceptions are those of `cron`.
+        """
+        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
+        return self._decorator(name, Interval(interval), options)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r} jobs={len(self._jobs)}>"
+
+    def _decorator(
+        self, name: str | None, schedule: Schedule, options: Options
+    ) -> Callable[[F], F]:
+        check_limits(self._ttl, options.max_attempts, options.time_limit)
+
+        def define(function: F) -> F:
+            job = name or getattr(function, "__name__", "<lambda>")
+            if job == "<lambda>" or not isinstance(job, str):
+                raise ValueError(f'{function!r} needs a job name; pass name="..."')
+            if job in self._jobs:
+                raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
+            key_prefix(job, b"")  # checks the name
+            self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
+            self._on_defined()
+            return function
+
+        return define
+
+    def _on_defined(self) -> None:
+        """Make a running scheduler notice a new job."""
+        raise NotImplementedError
+
+
+class BaseRun(LeaseHolder[L]):
+    """One attempt of a scheduled job."""
+
+    def __init__(
+        self,
+        clerk: object,
+        key: bytes,
+        lease: L,
+        job: Definition,
+        attempt: Attempt,
+        token: int,
+    ) -> None:
+        super().__init__(clerk, key, lease)
+        self.name = job.name
+        self.scheduled_at = attempt.scheduled_at.astimezone(job.schedule.timezone)
+        self.attempt = attempt.attempt
+        self.coalesced = attempt.coalesced
+        self.is_manual = attempt.is_manual
+        self.token = token
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r} {self.scheduled_at} attempt={self.attempt}>"
