@@ -9,7 +9,6 @@ One write grants the lease and creates the key, and another revokes the lease. W
 """
 
 import secrets
-import threading
 import time
 from contextlib import suppress
 from typing import Any, Self
@@ -19,10 +18,10 @@ from ...kv.clerk.op import Item, Request, Text
 from ..errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
 from ..lease import Lease, Terms
 from .base import ClerkLike, check_clerk, is_sharded, read_together, wait_for_change
-from .common import LeaseHolder, check_count, deadline_after, key_prefix, random_lease_id
+from .common import BaseLock, check_count, deadline_after, key_prefix, random_lease_id
 
 
-class Lock(LeaseHolder[Lease]):
+class Lock(BaseLock[Lease]):
     """A lock that is granted in order of arrival; see `Clerk.lock`.
 
     It is not reentrant. Create one instance for each concurrent holder.
@@ -43,16 +42,7 @@ class Lock(LeaseHolder[Lease]):
         timeout: float | None = None,
     ) -> None:
         check_clerk(clerk, "lock")
-        super().__init__(clerk.with_codec("bytes"))
-        self.token = 0
-        self._name = name
-        self._prefix = key_prefix(name, b"lock")
-        self._value = b""  # the value of this client's key, which an election publishes
-        self._holders_max = 1
-        self._ttl = ttl
-        self._timeout = timeout
-        self._in_use = threading.Lock()  # held from the start of acquire until release
-        self._is_held = False
+        super().__init__(clerk.with_codec("bytes"), name, ttl, timeout)
 
     def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> int:
         """Wait for the lock, and return the fencing token.
@@ -125,12 +115,6 @@ class Lock(LeaseHolder[Lease]):
             if error_type is None:  # otherwise keep the block's own exception
                 raise
 
-    def __repr__(self) -> str:
-        state = "not held"
-        if self._is_held:
-            state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
-        return f"<{type(self).__name__} {self._name!r} {state}>"
-
     def _leave(self, key: bytes, lease: Lease) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""
         was_alive = lease.revoke()
@@ -167,16 +151,6 @@ class Lock(LeaseHolder[Lease]):
         steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
         *_, revision, queue = (self._clerk.txn(then=steps)).results
         return revision, queue
-
-    def _newest(self, token: int = 0) -> Request[list[Item]]:
-        """Read the key with this token, or else the newest, and those that could keep it out."""
-        return op.sort(
-            self._prefix,
-            by="create_revision",
-            max_create_revision=token,
-            reverse=True,
-            limit=self._holders_max + 1,
-        )
 
     def _wait_for_turn(
         self, key: bytes, lease: Lease, revision: int, queue: list[Item], deadline: float
