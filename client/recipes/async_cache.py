@@ -41,9 +41,6 @@ class _Mirror(BaseMirror):
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
 
-    async def refresh(self) -> None:
-        await drive(self.contents.refresh(), self._clerk.call)
-
     async def _follow(self) -> None:
         try:
             while not self.stop_reason:
@@ -100,7 +97,7 @@ class AsyncCache(BaseCache[V]):
 
     async def refresh(self) -> None:
         """Wait until the cache reflects every write that completed before this call."""
-        await self._current().refresh()
+        await drive(self._current().contents.refresh(), self._clerk.call)
 
     async def __aenter__(self) -> Self:
         return await self.open()

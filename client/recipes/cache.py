@@ -42,9 +42,6 @@ class _Mirror(BaseMirror):
         Group().spawn(self._follow, "kvorum-cache")
         return self
 
-    def refresh(self) -> None:
-        drive(self.contents.refresh(), self._clerk.call)
-
     def _follow(self) -> None:
         try:
             while not self.stop_reason:
@@ -101,7 +98,7 @@ class Cache(BaseCache[V]):
 
     def refresh(self) -> None:
         """Wait until the cache reflects every write that completed before this call."""
-        self._current().refresh()
+        drive(self._current().contents.refresh(), self._clerk.call)
 
     def __enter__(self) -> Self:
         return self.open()
