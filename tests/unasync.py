@@ -24,7 +24,6 @@ TWINS = {
     "client/recipes/async_job.py": "client/recipes/job.py",
     "client/recipes/async_worker.py": "client/recipes/worker.py",
     "client/recipes/async_queue.py": "client/recipes/queue.py",
-    "client/recipes/async_job_store.py": "client/recipes/job_store.py",
     "client/recipes/async_job_runner.py": "client/recipes/job_runner.py",
     "client/recipes/async_scheduler.py": "client/recipes/scheduler.py",
 }

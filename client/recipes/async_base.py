@@ -17,6 +17,7 @@ from ..errors import Compacted, KvorumError
 from ..lease import AsyncLease
 from ..opening import Opening
 from ..watch import AsyncWatch
+from .common import together
 
 T = TypeVar("T")
 
@@ -68,8 +69,7 @@ def is_sharded(clerk: AsyncClerkLike[Any]) -> bool:
 
 async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
     """Return the current revision, and the results of several reads at that revision."""
-    request = op.with_revision(op.txn(then=reads, consistency="linearizable"))
-    revision, transaction = await clerk.call(request)
+    revision, transaction = await clerk.call(together(*reads))
     return revision, transaction.results
 
 

@@ -4,22 +4,21 @@ import asyncio
 import logging
 import math
 import secrets
-import socket
 import time
 from collections.abc import Mapping
 from functools import partial
 
-from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
+from ..async_link import drive
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import AsyncLease
 from ..watch import AsyncWatch
-from .async_base import abandon, is_sharded, read_clock
-from .async_job_store import AsyncJobStore
+from .async_base import AsyncClerkLike, abandon, is_sharded, read_clock
 from .background import AsyncGroup
 from .common import deadline_after, describe_error, seconds_until
-from .definitions import BaseRun
+from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
+from .job_store import JobStore
 
 logger = logging.getLogger("kvorum")
 
@@ -41,47 +40,29 @@ class AsyncRun(BaseRun[AsyncLease]):
     """
 
 
-class AsyncJobRunner:
+class AsyncJobRunner(BaseRunner):
     """Runs jobs from one `start` until the next `stop`.
 
     It visits a job when the job is due, and whenever one of its keys changes.
     """
 
     def __init__(
-        self, store: AsyncJobStore, jobs: Mapping[str, Definition], ttl: op.Duration
+        self,
+        clerk: AsyncClerkLike[bytes],
+        store: JobStore,
+        jobs: Mapping[str, Definition],
+        ttl: op.Duration,
     ) -> None:
-        self.process = current_process()
-        self.is_stopping = False
-        self._store = store
-        self._clerk = store.clerk
-        self._jobs = jobs
-        self._ttl = ttl
-        self._holder = f"{socket.gethostname()}:{self.process.pid}"
-        self._since_ms: dict[str, int] = {}  # when this process registered each job
+        super().__init__(store, jobs, ttl)
+        self._clerk = clerk
         self._group = AsyncGroup()
-        self._watch: AsyncWatch | None = None
 
     async def register(self, job: Definition) -> None:
         """Store a job's schedule."""
-        while True:
-            draft = await self._store.load(job.name)
-            draft.state.adopt(job.schedule, draft.now_ms)
-            if await self._store.save(draft):
-                self._since_ms[job.name] = draft.now_ms
-                return
+        self._since_ms[job.name] = await drive(self._store.register(job), self._clerk.call)
 
     def start(self) -> None:
         self._group.spawn(self._run, "kvorum-scheduler")
-
-    def wake(self) -> None:
-        """Look for new definitions."""
-        if self._watch is not None:
-            self._watch.request_progress()
-
-    def stop(self) -> None:
-        self.is_stopping = True
-        if self._watch is not None:
-            self._watch.close()
 
     async def join(self, timeout: float | None) -> bool:
         return await self._group.join(deadline_after(timeout))
@@ -90,9 +71,8 @@ class AsyncJobRunner:
         try:
             while not self.is_stopping:
                 try:
-                    async with self._clerk.watch(
-                        self._store.prefix, after=await self._revision()
-                    ) as watch:
+                    revision, _ = await read_clock(self._clerk, self._store.prefix)
+                    async with self._clerk.watch(self._store.prefix, after=revision) as watch:
                         self._watch = watch
                         await self._follow(watch)
                 except ClerkClosed:
@@ -104,10 +84,6 @@ class AsyncJobRunner:
                     await asyncio.sleep(RETRY_S)
         finally:
             self.is_stopping = True
-
-    async def _revision(self) -> int:
-        revision, _ = await read_clock(self._clerk, self._store.prefix)
-        return revision
 
     async def _follow(self, watch: AsyncWatch) -> None:
         visit_at: dict[str, float] = {}  # on the monotonic clock
@@ -130,7 +106,7 @@ class AsyncJobRunner:
 
     async def _visit(self, job: Definition) -> float:
         """Start the job's next attempt if it is due. Return the seconds until the next visit."""
-        draft = await self._store.load(job.name)
+        draft = await drive(self._store.load(job.name), self._clerk.call)
         if draft.stored is None or job.name not in self._since_ms:
             await self.register(job)
             return 0
@@ -140,7 +116,8 @@ class AsyncJobRunner:
         if due_ms <= draft.now_ms and not self.is_stopping:
             await self._claim(job, draft)
             return 0
-        await self._store.save(draft)  # records lost attempts, and a corrected clock
+        # This records lost attempts, and a corrected clock.
+        await drive(self._store.save(draft), self._clerk.call)
         return seconds_until(due_ms, draft.now_ms)
 
     async def _claim(self, job: Definition, draft: Draft) -> None:
@@ -150,7 +127,8 @@ class AsyncJobRunner:
         key = self._store.claim_key(job.name, claim)
         lease = await self._clerk.lease(self._ttl, time_limit=job.options.time_limit)
         try:
-            if await self._store.save(draft, then=[op.put(key, b"", lease=lease)]):
+            steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
+            if await drive(steps, self._clerk.call):
                 run = AsyncRun(self._clerk, key, lease, job, attempt, draft.revision)
                 self._group.spawn(partial(self._execute, job, run, claim), f"kvorum-job-{job.name}")
                 is_started = True
@@ -179,7 +157,7 @@ class AsyncJobRunner:
         give_up_at = deadline_after(run.lease.ttl)
         while True:
             try:
-                draft = await self._store.load(run.name)
+                draft = await drive(self._store.load(run.name), self._clerk.call)
                 if claim not in draft.state.claims or draft.leases[claim] != run.lease.id:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
@@ -188,7 +166,7 @@ class AsyncJobRunner:
                 is_separate = is_sharded(self._clerk)
                 key = self._store.claim_key(run.name, claim)
                 end = op.delete(key) if is_separate else op.revoke(run.lease)
-                if await self._store.save(draft, [run.fence], [end]):
+                if await drive(self._store.save(draft, [run.fence], [end]), self._clerk.call):
                     if is_separate:
                         await abandon(run.lease)
                     return

@@ -5,17 +5,17 @@ from typing import Any, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
+from ..async_link import drive
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from .async_base import AsyncClerkLike, check_clerk
 from .async_job_runner import AsyncJobRunner
-from .async_job_store import AsyncJobStore
 from .definitions import BaseScheduler
 from .firings import Attempt, ScheduledJob
 
 logger = logging.getLogger("kvorum")
 
 
-class AsyncScheduler(BaseScheduler):
+class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
     """Runs functions on a schedule, each firing in one process; see `AsyncClerk.scheduler`.
 
     An `async with` block calls `start` and `stop`. Jobs may be defined before or after the start.
@@ -26,8 +26,7 @@ class AsyncScheduler(BaseScheduler):
     ) -> None:
         check_clerk(clerk, "scheduler")
         super().__init__(name, ttl)
-        self._store = AsyncJobStore(clerk, name)
-        self._latest_runner: AsyncJobRunner | None = None
+        self._clerk = clerk.with_codec("bytes")
 
     async def start(self) -> None:
         """Register the jobs, and start running them in the background.
@@ -41,7 +40,9 @@ class AsyncScheduler(BaseScheduler):
         """
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
-        runner = self._latest_runner = AsyncJobRunner(self._store, self._jobs, self._ttl)
+        runner = self._latest_runner = AsyncJobRunner(
+            self._clerk, self._store, self._jobs, self._ttl
+        )
         try:
             for job in list(self._jobs.values()):
                 await runner.register(job)
@@ -72,19 +73,13 @@ class AsyncScheduler(BaseScheduler):
         runner = self._runner
         return runner is None or await runner.join(timeout)
 
-    @property
-    def is_running(self) -> bool:
-        """Whether the scheduler claims firings in this process."""
-        return self._runner is not None and not self._runner.is_stopping
-
     async def jobs(self) -> list[ScheduledJob]:
         """List the jobs that any process has registered."""
-        drafts = await self._store.load_all()
-        return [draft.state.status(draft.name) for draft in drafts if draft.stored]
+        return await drive(self._store.jobs(), self._clerk.call)
 
     async def history(self, name: str) -> list[Attempt]:
         """Return the last 1,000 attempts of a job, oldest first."""
-        return await self._store.history(name)
+        return await drive(self._store.history(name), self._clerk.call)
 
     async def trigger(self, name: str) -> None:
         """Add a firing of a job, which some process that defines the job runs as soon as it can.
@@ -94,13 +89,8 @@ class AsyncScheduler(BaseScheduler):
         Raises:
             KeyNotFound: No process has registered the job.
         """
-        while True:
-            draft = await self._store.load(name)
-            if draft.stored is None:
-                raise KeyNotFound(f"scheduler {self._name!r} has no job named {name!r}")
-            draft.state.triggered_ms = draft.state.triggered_ms or draft.now_ms
-            if await self._store.save(draft):
-                return
+        if not await drive(self._store.trigger(name), self._clerk.call):
+            raise KeyNotFound(f"scheduler {self._name!r} has no job named {name!r}")
 
     async def remove(self, name: str) -> bool:
         """Delete the state and the history of a job. Return whether it existed.
@@ -108,7 +98,7 @@ class AsyncScheduler(BaseScheduler):
         A running attempt loses its claim. Any process that still defines the job, including this
         one, registers it again.
         """
-        return await self._store.remove(name)
+        return await drive(self._store.remove(name), self._clerk.call)
 
     async def __aenter__(self) -> Self:
         await self.start()
@@ -116,12 +106,3 @@ class AsyncScheduler(BaseScheduler):
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
-
-    @property
-    def _runner(self) -> AsyncJobRunner | None:
-        runner = self._latest_runner
-        return runner if runner and runner.process.is_current else None
-
-    def _on_defined(self) -> None:
-        if runner := self._runner:
-            runner.wake()

@@ -17,6 +17,7 @@ from ..errors import Compacted, KvorumError
 from ..lease import Lease
 from ..link import Link
 from ..watch import Watch
+from .common import together
 
 T = TypeVar("T")
 
@@ -66,8 +67,7 @@ def is_sharded(clerk: ClerkLike[Any]) -> bool:
 
 def read_together(clerk: ClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
     """Return the current revision, and the results of several reads at that revision."""
-    request = op.with_revision(op.txn(then=reads, consistency="linearizable"))
-    revision, transaction = clerk.call(request)
+    revision, transaction = clerk.call(together(*reads))
     return revision, transaction.results
 
 

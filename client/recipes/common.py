@@ -127,6 +127,11 @@ def key_prefix(name: Text, kind: bytes) -> bytes:
     return b"%s//%s/" % (encoded, kind)
 
 
+def together(*reads: Request[Any]) -> Request[op.WithRevision[op.TxnResult]]:
+    """Build a request that makes several reads at the current revision."""
+    return op.with_revision(op.txn(then=reads, consistency="linearizable"))
+
+
 def random_lease_id() -> int:
     """Choose a lease ID, above those that the cluster allocates, so that one write can use it."""
     return 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)

@@ -1,28 +1,64 @@
-"""How scheduled jobs are defined, and what they are told. It is the same for both schedulers."""
+"""How scheduled jobs are defined, and the state of a scheduler. It is the same for both halves."""
 
-from collections.abc import Callable
+import socket
+from collections.abc import Callable, Mapping
 from datetime import tzinfo
-from typing import TypeVar
+from typing import Generic, TypeVar
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
 from ..hints import ProcessLocal
+from ..watch import BaseWatch
 from .common import L, LeaseHolder, check_limits, key_prefix
 from .firings import Attempt, Definition, Options, takes_run
+from .job_store import JobStore
 from .schedules import Cron, Interval, Schedule
 
 F = TypeVar("F", bound=Callable[..., object])
+R = TypeVar("R", bound="BaseRunner")
 
 
-class BaseScheduler(ProcessLocal):
-    """The jobs that a process has defined."""
+class BaseRunner:
+    """The state of a scheduler from one `start` until the next `stop`."""
+
+    def __init__(self, store: JobStore, jobs: Mapping[str, Definition], ttl: op.Duration) -> None:
+        self.process = current_process()
+        self.is_stopping = False
+        self._store = store
+        self._jobs = jobs
+        self._ttl = ttl
+        self._holder = f"{socket.gethostname()}:{self.process.pid}"
+        self._since_ms: dict[str, int] = {}  # when this process registered each job
+        self._watch: BaseWatch | None = None
+
+    def wake(self) -> None:
+        """Look for new definitions."""
+        if self._watch is not None:
+            self._watch.request_progress()
+
+    def stop(self) -> None:
+        self.is_stopping = True
+        if self._watch is not None:
+            self._watch.close()
+
+
+class BaseScheduler(ProcessLocal, Generic[R]):
+    """The jobs that a process has defined, and the runner that claims their firings."""
 
     def __init__(self, name: Text, ttl: op.Duration) -> None:
         to_milliseconds(ttl)
         self._name = name
         self._ttl = ttl
         self._jobs: dict[str, Definition] = {}
+        self._store = JobStore(name)
+        self._latest_runner: R | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the scheduler claims firings in this process."""
+        return self._runner is not None and not self._runner.is_stopping
 
     def cron(
         self,
@@ -97,14 +133,16 @@ class BaseScheduler(ProcessLocal):
                 raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
             key_prefix(job, b"")  # checks the name
             self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
-            self._on_defined()
+            if runner := self._runner:
+                runner.wake()
             return function
 
         return define
 
-    def _on_defined(self) -> None:
-        """Make a running scheduler notice a new job."""
-        raise NotImplementedError
+    @property
+    def _runner(self) -> R | None:
+        runner = self._latest_runner
+        return runner if runner and runner.process.is_current else None
 
 
 class BaseRun(LeaseHolder[L]):

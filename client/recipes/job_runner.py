@@ -4,20 +4,19 @@
 import logging
 import math
 import secrets
-import socket
 import time
 from collections.abc import Mapping
 from functools import partial
 
-from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import Lease
+from ..link import drive
 from ..watch import Watch
 from .background import Group
-from .base import abandon, is_sharded, read_clock
+from .base import ClerkLike, abandon, is_sharded, read_clock
 from .common import deadline_after, describe_error, seconds_until
-from .definitions import BaseRun
+from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
 from .job_store import JobStore
 
@@ -41,45 +40,29 @@ class Run(BaseRun[Lease]):
     """
 
 
-class JobRunner:
+class JobRunner(BaseRunner):
     """Runs jobs from one `start` until the next `stop`.
 
     It visits a job when the job is due, and whenever one of its keys changes.
     """
 
-    def __init__(self, store: JobStore, jobs: Mapping[str, Definition], ttl: op.Duration) -> None:
-        self.process = current_process()
-        self.is_stopping = False
-        self._store = store
-        self._clerk = store.clerk
-        self._jobs = jobs
-        self._ttl = ttl
-        self._holder = f"{socket.gethostname()}:{self.process.pid}"
-        self._since_ms: dict[str, int] = {}  # when this process registered each job
+    def __init__(
+        self,
+        clerk: ClerkLike[bytes],
+        store: JobStore,
+        jobs: Mapping[str, Definition],
+        ttl: op.Duration,
+    ) -> None:
+        super().__init__(store, jobs, ttl)
+        self._clerk = clerk
         self._group = Group()
-        self._watch: Watch | None = None
 
     def register(self, job: Definition) -> None:
         """Store a job's schedule."""
-        while True:
-            draft = self._store.load(job.name)
-            draft.state.adopt(job.schedule, draft.now_ms)
-            if self._store.save(draft):
-                self._since_ms[job.name] = draft.now_ms
-                return
+        self._since_ms[job.name] = drive(self._store.register(job), self._clerk.call)
 
     def start(self) -> None:
         self._group.spawn(self._run, "kvorum-scheduler")
-
-    def wake(self) -> None:
-        """Look for new definitions."""
-        if self._watch is not None:
-            self._watch.request_progress()
-
-    def stop(self) -> None:
-        self.is_stopping = True
-        if self._watch is not None:
-            self._watch.close()
 
     def join(self, timeout: float | None) -> bool:
         return self._group.join(deadline_after(timeout))
@@ -88,7 +71,8 @@ class JobRunner:
         try:
             while not self.is_stopping:
                 try:
-                    with self._clerk.watch(self._store.prefix, after=self._revision()) as watch:
+                    revision, _ = read_clock(self._clerk, self._store.prefix)
+                    with self._clerk.watch(self._store.prefix, after=revision) as watch:
                         self._watch = watch
                         self._follow(watch)
                 except ClerkClosed:
@@ -100,10 +84,6 @@ class JobRunner:
                     time.sleep(RETRY_S)
         finally:
             self.is_stopping = True
-
-    def _revision(self) -> int:
-        revision, _ = read_clock(self._clerk, self._store.prefix)
-        return revision
 
     def _follow(self, watch: Watch) -> None:
         visit_at: dict[str, float] = {}  # on the monotonic clock
@@ -126,7 +106,7 @@ class JobRunner:
 
     def _visit(self, job: Definition) -> float:
         """Start the job's next attempt if it is due. Return the seconds until the next visit."""
-        draft = self._store.load(job.name)
+        draft = drive(self._store.load(job.name), self._clerk.call)
         if draft.stored is None or job.name not in self._since_ms:
             self.register(job)
             return 0
@@ -136,7 +116,8 @@ class JobRunner:
         if due_ms <= draft.now_ms and not self.is_stopping:
             self._claim(job, draft)
             return 0
-        self._store.save(draft)  # records lost attempts, and a corrected clock
+        # This records lost attempts, and a corrected clock.
+        drive(self._store.save(draft), self._clerk.call)
         return seconds_until(due_ms, draft.now_ms)
 
     def _claim(self, job: Definition, draft: Draft) -> None:
@@ -146,7 +127,8 @@ class JobRunner:
         key = self._store.claim_key(job.name, claim)
         lease = self._clerk.lease(self._ttl, time_limit=job.options.time_limit)
         try:
-            if self._store.save(draft, then=[op.put(key, b"", lease=lease)]):
+            steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
+            if drive(steps, self._clerk.call):
                 run = Run(self._clerk, key, lease, job, attempt, draft.revision)
                 self._group.spawn(partial(self._execute, job, run, claim), f"kvorum-job-{job.name}")
                 is_started = True
@@ -173,7 +155,7 @@ class JobRunner:
         give_up_at = deadline_after(run.lease.ttl)
         while True:
             try:
-                draft = self._store.load(run.name)
+                draft = drive(self._store.load(run.name), self._clerk.call)
                 if claim not in draft.state.claims or draft.leases[claim] != run.lease.id:
                     return  # it was lost, or an earlier try was applied
                 outcome: Outcome = "failed" if failure else "succeeded"
@@ -182,7 +164,7 @@ class JobRunner:
                 is_separate = is_sharded(self._clerk)
                 key = self._store.claim_key(run.name, claim)
                 end = op.delete(key) if is_separate else op.revoke(run.lease)
-                if self._store.save(draft, [run.fence], [end]):
+                if drive(self._store.save(draft, [run.fence], [end]), self._clerk.call):
                     if is_separate:
                         abandon(run.lease)
                     return

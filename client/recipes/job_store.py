@@ -1,5 +1,4 @@
-# Generated from client/recipes/async_job_store.py by `python -m tests.unasync`. Do not edit.
-"""Reads and writes the keys of a scheduler.
+"""The steps that read and write the keys of a scheduler, for both kinds of clerk.
 
 job/NAME//state          a `JobState`, as JSON
 job/NAME//claim/CLAIM    attached to the lease of a running attempt
@@ -14,20 +13,19 @@ from msgspec import json
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
+from ...kv.clerk.txn import Steps
 from ...kv.commands.transaction import Compare
-from .base import ClerkLike, read_clock, read_together
-from .common import key_prefix
-from .firings import Attempt, Draft
+from .common import key_prefix, together
+from .firings import Attempt, Definition, Draft, ScheduledJob
 
 HISTORY_MAX = 1_000
 """How many attempts of each job stay on record."""
 
 
 class JobStore:
-    """The jobs of one named scheduler."""
+    """The jobs of one named scheduler. Its steps need a clerk with the bytes codec."""
 
-    def __init__(self, clerk: ClerkLike[Any], name: Text) -> None:
-        self.clerk = clerk.with_codec("bytes")
+    def __init__(self, name: Text) -> None:
         self.prefix = key_prefix(name, b"job")
         self._history = key_prefix(name, b"history")
 
@@ -37,19 +35,14 @@ class JobStore:
     def claim_key(self, job: str, claim: str) -> bytes:
         return self.prefix + key_prefix(job, b"claim") + claim.encode()
 
-    def load(self, job: str) -> Draft:
+    def load(self, job: str) -> Steps[Draft]:
         read = op.sort(self.prefix + _directory(job))
-        revision, (items, now_ms) = read_together(self.clerk, read, op.wall_clock())
+        revision, (_, (items, now_ms)) = yield together(read, op.wall_clock())
         return Draft(job, items, now_ms, revision)
-
-    def load_all(self) -> list[Draft]:
-        _, (items, now_ms) = read_together(self.clerk, op.sort(self.prefix), op.wall_clock())
-        groups = groupby(items, lambda item: self.job_of(item.key))
-        return [Draft(job, list(group), now_ms) for job, group in groups]
 
     def save(
         self, draft: Draft, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
-    ) -> bool:
+    ) -> Steps[bool]:
         """Write a changed state, and run `then`. Return False if the stored state has changed."""
         directory, stored, value = _directory(draft.name), draft.stored, json.encode(draft.state)
         if stored and stored.value == value:
@@ -62,22 +55,45 @@ class JobStore:
             for each in draft.attempts
         ]
         is_unchanged = op.mod_revision(key) == (stored.mod_revision if stored else 0)
-        result = self.clerk.txn([is_unchanged, *when], [op.put(key, value), *records, *then])
-        return result.succeeded
+        result = yield op.txn([is_unchanged, *when], [op.put(key, value), *records, *then])
+        return bool(result.succeeded)
 
-    def history(self, job: str) -> list[Attempt]:
-        reads = [op.sort(prefix + _directory(job)) for prefix in (self.prefix, self._history)]
-        _, (items, records) = read_together(self.clerk, *reads)  # perhaps from two regions
-        _, now_ms = read_clock(self.clerk, self.prefix + _directory(job))
+    def register(self, job: Definition) -> Steps[int]:
+        """Store a job's schedule, and return the time from which it applies."""
+        while True:
+            draft = yield from self.load(job.name)
+            draft.state.adopt(job.schedule, draft.now_ms)
+            if (yield from self.save(draft)):
+                return draft.now_ms
+
+    def trigger(self, job: str) -> Steps[bool]:
+        """Add a manual firing, unless one is waiting. Return False if the job is unknown."""
+        while (draft := (yield from self.load(job))).stored:
+            draft.state.triggered_ms = draft.state.triggered_ms or draft.now_ms
+            if (yield from self.save(draft)):
+                return True
+        return False
+
+    def jobs(self) -> Steps[list[ScheduledJob]]:
+        _, (_, (items, now_ms)) = yield together(op.sort(self.prefix), op.wall_clock())
+        groups = groupby(items, lambda item: self.job_of(item.key))
+        drafts = [Draft(job, list(group), now_ms) for job, group in groups]
+        return [draft.state.status(draft.name) for draft in drafts if draft.stored]
+
+    def history(self, job: str) -> Steps[list[Attempt]]:
+        state, history = self.prefix + _directory(job), self._history + _directory(job)
+        _, (_, (items, records)) = yield together(op.sort(state), op.sort(history))
+        # Those may be in two regions, and the clock must be that of the state's region.
+        _, (_, (now_ms, _)) = yield together(op.wall_clock(), op.contains(state))
         stored = [json.decode(record.value, type=Attempt) for record in records]
         attempts = {each.number: each for each in stored + Draft(job, items, now_ms).attempts}
         return [attempts[number] for number in sorted(attempts)]
 
-    def remove(self, job: str) -> bool:
+    def remove(self, job: str) -> Steps[bool]:
         deletions = [
             op.delete_prefix(each + _directory(job)) for each in (self.prefix, self._history)
         ]
-        return any((self.clerk.txn(then=deletions)).results)
+        return any((yield op.txn(then=deletions)).results)
 
 
 def _directory(job: str) -> bytes:

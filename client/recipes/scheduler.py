@@ -7,16 +7,16 @@ from typing import Any, Self
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
+from ..link import drive
 from .base import ClerkLike, check_clerk
 from .definitions import BaseScheduler
 from .firings import Attempt, ScheduledJob
 from .job_runner import JobRunner
-from .job_store import JobStore
 
 logger = logging.getLogger("kvorum")
 
 
-class Scheduler(BaseScheduler):
+class Scheduler(BaseScheduler[JobRunner]):
     """Runs functions on a schedule, each firing in one process; see `Clerk.scheduler`.
 
     A `with` block calls `start` and `stop`. Jobs may be defined before or after the start.
@@ -27,8 +27,7 @@ class Scheduler(BaseScheduler):
     ) -> None:
         check_clerk(clerk, "scheduler")
         super().__init__(name, ttl)
-        self._store = JobStore(clerk, name)
-        self._latest_runner: JobRunner | None = None
+        self._clerk = clerk.with_codec("bytes")
 
     def start(self) -> None:
         """Register the jobs, and start running them in the background.
@@ -42,7 +41,7 @@ class Scheduler(BaseScheduler):
         """
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
-        runner = self._latest_runner = JobRunner(self._store, self._jobs, self._ttl)
+        runner = self._latest_runner = JobRunner(self._clerk, self._store, self._jobs, self._ttl)
         try:
             for job in list(self._jobs.values()):
                 runner.register(job)
@@ -73,19 +72,13 @@ class Scheduler(BaseScheduler):
         runner = self._runner
         return runner is None or runner.join(timeout)
 
-    @property
-    def is_running(self) -> bool:
-        """Whether the scheduler claims firings in this process."""
-        return self._runner is not None and not self._runner.is_stopping
-
     def jobs(self) -> list[ScheduledJob]:
         """List the jobs that any process has registered."""
-        drafts = self._store.load_all()
-        return [draft.state.status(draft.name) for draft in drafts if draft.stored]
+        return drive(self._store.jobs(), self._clerk.call)
 
     def history(self, name: str) -> list[Attempt]:
         """Return the last 1,000 attempts of a job, oldest first."""
-        return self._store.history(name)
+        return drive(self._store.history(name), self._clerk.call)
 
     def trigger(self, name: str) -> None:
         """Add a firing of a job, which some process that defines the job runs as soon as it can.
@@ -95,13 +88,8 @@ class Scheduler(BaseScheduler):
         Raises:
             KeyNotFound: No process has registered the job.
         """
-        while True:
-            draft = self._store.load(name)
-            if draft.stored is None:
-                raise KeyNotFound(f"scheduler {self._name!r} has no job named {name!r}")
-            draft.state.triggered_ms = draft.state.triggered_ms or draft.now_ms
-            if self._store.save(draft):
-                return
+        if not drive(self._store.trigger(name), self._clerk.call):
+            raise KeyNotFound(f"scheduler {self._name!r} has no job named {name!r}")
 
     def remove(self, name: str) -> bool:
         """Delete the state and the history of a job. Return whether it existed.
@@ -109,7 +97,7 @@ class Scheduler(BaseScheduler):
         A running attempt loses its claim. Any process that still defines the job, including this
         one, registers it again.
         """
-        return self._store.remove(name)
+        return drive(self._store.remove(name), self._clerk.call)
 
     def __enter__(self) -> Self:
         self.start()
@@ -117,12 +105,3 @@ class Scheduler(BaseScheduler):
 
     def __exit__(self, *_: object) -> None:
         self.stop()
-
-    @property
-    def _runner(self) -> JobRunner | None:
-        runner = self._latest_runner
-        return runner if runner and runner.process.is_current else None
-
-    def _on_defined(self) -> None:
-        if runner := self._runner:
-            runner.wake()
