@@ -35,8 +35,13 @@ class Definition(NamedTuple):
 
     name: str
     help: str
-    source: str | Mapping[str, str]  # a counter name or pattern, or label value -> counter name
+    source: str | Mapping[str, str] = ""  # a counter name or pattern, or label value -> counter
     label: str = ""  # label names, separated by ", "
+
+    @property
+    def counters(self) -> str | Mapping[str, str]:
+        """The `source`. Without one, `kvorum_x` and `kvorum_x_total` export the counter `x`."""
+        return self.source or self.name.removeprefix("kvorum_").removesuffix("_total")
 
 
 NODE = Definition(
@@ -48,7 +53,7 @@ NODE = Definition(
 
 COUNTERS = (
     Definition("kvorum_writes_total", "Writes applied by this node.", "operations"),
-    Definition("kvorum_reads_total", "Reads served by this node.", "reads"),
+    Definition("kvorum_reads_total", "Reads served by this node."),
     Definition(
         "kvorum_refused_total",
         "Requests rejected by this node. Clients usually retry them on another node.",
@@ -58,7 +63,6 @@ COUNTERS = (
     Definition(
         "kvorum_expelled_connections_total",
         "Client connections closed for flooding the node or sending malformed requests.",
-        "expelled_connections",
     ),
     Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
@@ -66,11 +70,9 @@ COUNTERS = (
         "Snapshot bytes received from a leader.",
         "snapshot_bytes",
     ),
-    Definition(
-        "kvorum_verifications_total", "Completed checks of all stored data.", "verifications"
-    ),
-    Definition("kvorum_verified_bytes_total", "Stored data checked for damage.", "verified_bytes"),
-    Definition("kvorum_repairs_total", "Times the node replaced its damaged data.", "repairs"),
+    Definition("kvorum_verifications_total", "Completed checks of all stored data."),
+    Definition("kvorum_verified_bytes_total", "Stored data checked for damage."),
+    Definition("kvorum_repairs_total", "Times the node replaced its damaged data."),
     Definition(
         "kvorum_actor_busy_seconds_total",
         "Time each actor spent working. A rate near 1 means that the actor is the bottleneck.",
@@ -81,7 +83,7 @@ COUNTERS = (
 )
 
 GAUGES = (
-    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /readyz.", "ready"),
+    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /readyz."),
     Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
     Definition("kvorum_raft_term", "Current Raft term.", "term"),
@@ -96,24 +98,22 @@ GAUGES = (
         "behind_*",
         "node",
     ),
-    Definition("kvorum_revision", "Current revision of the store.", "revision"),
-    Definition("kvorum_sessions", "Open sessions. Each client that writes has one.", "sessions"),
-    Definition("kvorum_leases", "Active leases.", "leases"),
-    Definition("kvorum_watches", "Watches waiting for a change on this node.", "watches"),
-    Definition("kvorum_spaces", "Number of spaces, including the default space.", "spaces"),
-    Definition(
-        "kvorum_waiting_write_bytes", "Total size of the writes in progress.", "waiting_write_bytes"
-    ),
+    Definition("kvorum_revision", "Current revision of the store."),
+    Definition("kvorum_sessions", "Open sessions. Each client that writes has one."),
+    Definition("kvorum_leases", "Active leases."),
+    Definition("kvorum_watches", "Watches waiting for a change on this node."),
+    Definition("kvorum_spaces", "Number of spaces, including the default space."),
+    Definition("kvorum_waiting_write_bytes", "Total size of the writes in progress."),
     Definition(
         "kvorum_waiting_requests",
         "Queued requests: reads waiting to be served, and requests waiting for a leader.",
         {"read": "waiting_reads", "leader": "waiting_for_leader"},
         "kind",
     ),
-    Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space.", "disk_full"),
+    Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space."),
     Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
-    Definition("kvorum_disk_free_bytes", "Free space on the data file system.", "disk_free_bytes"),
-    Definition("kvorum_disk_size_bytes", "Size of the data file system.", "disk_size_bytes"),
+    Definition("kvorum_disk_free_bytes", "Free space on the data file system."),
+    Definition("kvorum_disk_size_bytes", "Size of the data file system."),
     Definition(
         "kvorum_backup_timestamp_seconds",
         "Start of the cluster's last successful backup as a Unix time, or 0 if there is none.",
@@ -136,68 +136,44 @@ REGION_COUNTERS = (
         "leader_operations",
     ),
     Definition(
-        "kvorum_region_splits_total",
-        "Splits completed while this node led the system region.",
-        "region_splits",
+        "kvorum_region_splits_total", "Splits completed while this node led the system region."
     ),
     Definition(
-        "kvorum_region_merges_total",
-        "Merges completed while this node led the system region.",
-        "region_merges",
+        "kvorum_region_merges_total", "Merges completed while this node led the system region."
     ),
     Definition(
         "kvorum_region_peers_created_total",
         "Peers created on this node, for new spaces, splits, merges and moves.",
-        "region_peers_created",
     ),
-    Definition(
-        "kvorum_region_peers_deleted_total", "Peers deleted from this node.", "region_peers_deleted"
-    ),
+    Definition("kvorum_region_peers_deleted_total", "Peers deleted from this node."),
 )
 
 REGION_GAUGES = (
-    Definition("kvorum_regions", "Regions in the cluster, excluding sealed ones.", "regions"),
+    Definition("kvorum_regions", "Regions in the cluster, excluding sealed ones."),
     Definition(
         "kvorum_regions_without_leader",
         "Regions in the cluster that have no leader. Reported by the system region's leader only.",
-        "regions_without_leader",
     ),
     Definition(
         "kvorum_regions_short_of_replicas",
         "Regions with too few running voters. Reported by the system region's leader only.",
-        "regions_short_of_replicas",
     ),
     Definition(
         "kvorum_regions_indivisible",
         "Regions led by this node that exceed region_bytes_max, but hold only one shard key.",
-        "regions_indivisible",
     ),
-    Definition(
-        "kvorum_region_peers",
-        "Peers on this node, including sealed and damaged ones.",
-        "region_peers",
-    ),
-    Definition("kvorum_region_leaders", "Regions led by this node.", "region_leaders"),
-    Definition(
-        "kvorum_region_peers_without_leader",
-        "Peers on this node that know of no leader.",
-        "region_peers_without_leader",
-    ),
+    Definition("kvorum_region_peers", "Peers on this node, including sealed and damaged ones."),
+    Definition("kvorum_region_leaders", "Regions led by this node."),
+    Definition("kvorum_region_peers_without_leader", "Peers on this node that know of no leader."),
     Definition(
         "kvorum_region_peers_damaged",
         "Peers on this node that have damaged data and await replacement.",
-        "region_peers_damaged",
     ),
-    Definition(
-        "kvorum_region_bytes",
-        "Size of the current keys and values in this node's peers.",
-        "region_bytes",
-    ),
-    Definition("kvorum_region_keys", "Keys in this node's peers.", "region_keys"),
+    Definition("kvorum_region_bytes", "Size of the current keys and values in this node's peers."),
+    Definition("kvorum_region_keys", "Keys in this node's peers."),
     Definition(
         "kvorum_region_sessions",
         "Open sessions in the regions led by this node. A client has one per region it writes to.",
-        "region_sessions",
     ),
 )
 """The region gauges. Like `REGION_COUNTERS`, they are exported only if a sharded space exists."""
@@ -242,15 +218,7 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
         accept: The request's Accept header, which selects the exposition format.
     """
     encode, content_type = choose_encoder(accept)
-    return content_type, encode(node_metrics(status, counters))
-
-
-def node_metrics(status: Status, counters: Counters) -> "NodeMetrics":
-    """Return a Prometheus collector for a node's status and counters."""
-    node = status.cluster, status.name, __version__
-    if backup_time_s := counters.get("backup_time_s"):
-        counters = {**counters, "backup_age_s": max(0, int(time.time()) - backup_time_s)}
-    return NodeMetrics(node, {**_status_counters(status), **counters})
+    return content_type, encode(NodeMetrics(status, counters))
 
 
 def _status_counters(status: Status) -> Counters:
@@ -269,11 +237,13 @@ def _status_counters(status: Status) -> Counters:
 
 
 class NodeMetrics(Collector):
-    """A Prometheus collector for one reading of a node's counters."""
+    """A Prometheus collector for one reading of a node's status and counters."""
 
-    def __init__(self, node: tuple[str, str, str], counters: Counters) -> None:
-        self._node = node
-        self._counters = counters
+    def __init__(self, status: Status, counters: Counters) -> None:
+        self._node = status.cluster, status.name, __version__
+        self._counters = {**_status_counters(status), **counters}
+        if backup_time_s := counters.get("backup_time_s"):
+            self._counters["backup_age_s"] = max(0, int(time.time()) - backup_time_s)
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric. A metric has no samples if the node did not report its counter."""
@@ -302,7 +272,7 @@ class NodeMetrics(Collector):
 
     def _series(self, definition: Definition) -> Iterator[tuple[list[str], str]]:
         """Yield `(label values, name of the node counter)` for each time series of a metric."""
-        source = definition.source
+        source = definition.counters
         if isinstance(source, Mapping):
             yield from (([value], name) for value, name in source.items() if name in self._counters)
         elif source.endswith(WILDCARD):

@@ -10,7 +10,7 @@ from prometheus_client.core import (
 )
 
 from ....client import Status
-from ...metrics import Counters, Definition, add_durations, node_metrics
+from ...metrics import Counters, Definition, NodeMetrics, add_durations
 from ..version import MINOR_VERSION, SERVER_VERSION
 
 DISK_HISTOGRAMS = (
@@ -64,7 +64,7 @@ def version_metrics() -> Iterator[Metric]:
 
 def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
     """Yield a node's metrics under both Kvorum's and etcd's names. `counters` may be empty."""
-    yield from node_metrics(status, counters).collect()
+    yield from NodeMetrics(status, counters).collect()
     yield has_leader(status.leader)
     for name, description, value in (
         ("etcd_server_is_leader", "1 on the leader.", status.role == "leader"),
