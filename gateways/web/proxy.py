@@ -11,6 +11,7 @@ import signal
 import socket
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 
 from ...client import AsyncClerk, Target, Unavailable
 from ...client.monitor import identify, monitor_of
@@ -39,8 +40,8 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     with closing(Page(PageSettings(config, None, None), cluster_id, target, lambda: token)) as page:
-        proxy = _Proxy(page, token, allowed_hosts(host, port))
-        await asyncio.start_server(HttpServer(proxy.handle, BODY_BYTES_MAX).serve, sock=listener)
+        handle = partial(_handle, page, token, allowed_hosts(host, port))
+        await asyncio.start_server(HttpServer(handle, BODY_BYTES_MAX).serve, sock=listener)
         on_ready(f"http://{join_endpoint(host, port)}/{token}/")
         await stopped.wait()
 
@@ -55,20 +56,16 @@ def _discover(target: Target) -> tuple[Config, str]:
     return config, monitor.known.cluster_id
 
 
-class _Proxy:
-    def __init__(self, page: Page, token: str, hosts: frozenset[str]) -> None:
-        self._page = page
-        self._token = token
-        self._hosts = hosts
-
-    async def handle(self, request: HttpRequest) -> HttpResponse:
-        token, slash, path = request.path.removeprefix("/").partition("/")
-        if problem := check_origin(request, self._hosts):
-            response = message(403, problem)
-        elif not hmac.compare_digest(token.encode(), self._token.encode()):
-            response = message(403, BAD_TOKEN)
-        elif not slash:  # relative URLs would lose the token
-            response = HttpResponse(307, "text/plain", b"", (("Location", f"/{token}/"),))
-        else:
-            response = await self._page.handle(request._replace(path=f"/{path}"))
-        return response._replace(headers=(*response.headers, *SECURITY_HEADERS))
+async def _handle(
+    page: Page, token: str, hosts: frozenset[str], request: HttpRequest
+) -> HttpResponse:
+    sent, slash, path = request.path.removeprefix("/").partition("/")
+    if problem := check_origin(request, hosts):
+        response = message(403, problem)
+    elif not hmac.compare_digest(sent.encode(), token.encode()):
+        response = message(403, BAD_TOKEN)
+    elif not slash:  # relative URLs would lose the token
+        response = HttpResponse(307, "text/plain", b"", (("Location", f"/{token}/"),))
+    else:
+        response = await page.handle(request._replace(path=f"/{path}"))
+    return response._replace(headers=(*response.headers, *SECURITY_HEADERS))

@@ -4,7 +4,7 @@ import asyncio
 import json
 import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -66,11 +66,8 @@ def serve(listener: socket.socket, stopping: socket.socket, settings: PageSettin
     """Run the web gateway on `listener` until `stopping` becomes readable."""
 
     async def run() -> None:
-        server = PageServer(settings)
-        try:
+        with closing(PageServer(settings)) as server:
             await serve_until(stopping, listener, server.handle, BODY_BYTES_MAX)
-        finally:
-            server.close()
 
     asyncio.run(run())
 
