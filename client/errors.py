@@ -41,13 +41,7 @@ class KvorumError(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         # The default would call __init__ with the full text as `message`.
-        return _restore, (type(self), self.args), self.__dict__
-
-
-def _restore(cls: type[KvorumError], args: tuple[Any, ...]) -> KvorumError:
-    error = cls.__new__(cls)
-    error.args = args
-    return error
+        return type(self).__new__, (type(self),), self.__dict__ | {"args": self.args}
 
 
 class NotApplied(KvorumError):
