@@ -47,8 +47,6 @@ from .values import (
     encode_if_text,
     encode_key,
     key_range,
-    require_append,
-    require_increment,
     to_bytes,
     to_milliseconds,
 )
@@ -315,7 +313,11 @@ def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[i
     command = Append(encode_key(key), to_bytes(value))
 
     def recode(codec: "Codec[Any]") -> Command:
-        require_append(codec)
+        if not codec.can_append:
+            raise TypeError(
+                f"append would corrupt values of the {codec.name} codec;"
+                " use clerk.with_codec('bytes') or clerk.with_codec('text')"
+            )
         return command if codec is BYTES else command._replace(value=Value(codec.encode(value)))
 
     return Request(command, timeout, None, None, recode)
@@ -330,7 +332,11 @@ def increment(
     )
 
     def recode(codec: "Codec[Any]") -> Command:
-        require_increment(codec)
+        if not codec.can_increment:
+            raise TypeError(
+                f"increment stores decimal digits, which the {codec.name} codec cannot read;"
+                " use clerk.with_codec('json') for counters"
+            )
         return command
 
     return Request(command, timeout, None, None, recode)

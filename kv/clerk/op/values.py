@@ -173,24 +173,6 @@ def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
         raise DecodeError(message) from error
 
 
-def require_increment(codec: Codec[Any]) -> None:
-    """Raise TypeError if the codec cannot decode the decimal digits that `increment` stores."""
-    if not codec.can_increment:
-        raise TypeError(
-            f"increment stores decimal digits, which the {codec.name} codec cannot read;"
-            " use clerk.with_codec('json') for counters"
-        )
-
-
-def require_append(codec: Codec[Any]) -> None:
-    """Raise TypeError if appending would corrupt the codec's values."""
-    if not codec.can_append:
-        raise TypeError(
-            f"append would corrupt values of the {codec.name} codec;"
-            " use clerk.with_codec('bytes') or clerk.with_codec('text')"
-        )
-
-
 def encode_if_text(value: Any) -> Value:  # noqa: ANN401 - anything that a codec accepts
     """Convert a string or bytes-like value to bytes.
 
