@@ -7,11 +7,11 @@ import stat
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import cache
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import IO, Any, NamedTuple
 
 import click
 
@@ -100,7 +100,9 @@ def import_keys(session: CliSession, file: Path) -> None:
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
     clerk, started, keys = session.clerk, time.monotonic(), 0
-    with _open_input(file) as lines:
+    if file == STANDARD_STREAM and sys.stdin.isatty():
+        print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
+    with click.open_file(file, "rb") as lines:
         try:
             size = _file_size(lines)
             with KeyCounter() as bar, clerk.pipeline() as pipeline:
@@ -118,7 +120,7 @@ def import_keys(session: CliSession, file: Path) -> None:
     _summarize(session, "imported", keys, started)
 
 
-def read_chunks(file: BinaryIO) -> Iterator[Chunk]:
+def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
     """Parse an export. At an invalid line, yield the lines before it and raise ValueError."""
     puts: list[Request[int]] = []
     start = end = 0
@@ -198,18 +200,7 @@ def _parse_field(fields: object, name: str) -> bytes:
     raise ValueError(f'expected an object with a string "{name}" or "{name}_base64"')
 
 
-@contextmanager
-def _open_input(path: Path) -> Iterator[BinaryIO]:
-    if path != STANDARD_STREAM:
-        with path.open("rb") as file:
-            yield file
-        return
-    if sys.stdin.isatty():
-        print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
-    yield sys.stdin.buffer
-
-
-def _file_size(file: BinaryIO) -> int | None:
+def _file_size(file: IO[bytes]) -> int | None:
     with suppress(OSError):  # an in-memory stream has no file descriptor
         status = os.fstat(file.fileno())
         return status.st_size if stat.S_ISREG(status.st_mode) else None

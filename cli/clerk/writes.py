@@ -2,6 +2,7 @@
 
 import os
 import sys
+from functools import partial
 from typing import Any
 
 import click
@@ -94,16 +95,11 @@ def delete(
 
     With END, the range is [KEY, END). It prints the number of deleted keys, which may be 0.
     """
-
-    def render(existed: bool, revision: int) -> Result:  # noqa: FBT001
-        fields = json_field("key", key) | {"result": int(existed), "ok": True, "revision": revision}
-        return Result(fields, b"%d\n" % existed)
-
     bounds = select_range(key, end, prefix=prefix, from_key=from_key)
     if bounds or previous:
         _delete_range(session, bounds or (encode_key(key), key + b"\0"), previous=previous)
     else:
-        session.execute(op.delete(key), render)
+        session.execute(op.delete(key), partial(_number, json_field("key", key)))
 
 
 @click.command(
@@ -189,16 +185,11 @@ def increment(
     """Add to a counter, and print its new value."""
     if key.startswith(b"--"):
         raise click.NoSuchOption(os.fsdecode(key).partition("=")[0])
-
-    def render(total: int, revision: int) -> Result:
-        fields = json_field("key", key) | {"result": total, "ok": True, "revision": revision}
-        return Result(fields, b"%d\n" % total)
-
     request = op.increment(key, amount, ttl=ttl)
     if previous:
         write_key(session, key, request, previous=True)
     else:
-        session.execute(request, render)
+        session.execute(request, partial(_number, json_field("key", key)))
 
 
 @click.command(
@@ -276,12 +267,9 @@ def write_key(
 
 
 def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool) -> None:
-    def render(deleted: int, revision: int) -> Result:
-        return Result({"result": deleted, "ok": True, "revision": revision}, b"%d\n" % deleted)
-
     def render_with_previous(outcome: TxnResult, revision: int) -> Result:
         items, deleted = outcome.results
-        result = render(deleted, revision)
+        result = _number({}, deleted, revision)
         return Result(
             result.fields | {"previous": [item_fields(item) for item in items]},
             result.text + b"".join(b"%b\t%b\n" % (item.key, item.value) for item in items),
@@ -292,7 +280,13 @@ def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool) -> N
         requests: list[Request[Any]] = [op.sort(start=start, end=end), op.delete_range(*bounds)]
         session.execute(op.txn(then=requests), render_with_previous)
     else:
-        session.execute(op.delete_range(*bounds), render)
+        session.execute(op.delete_range(*bounds), partial(_number, {}))
+
+
+def _number(fields: dict[str, Any], number: int, revision: int) -> Result:
+    """Render a write whose result is a counter's value, or how many keys it deleted."""
+    fields = fields | {"result": int(number), "ok": True, "revision": revision}
+    return Result(fields, b"%d\n" % number)
 
 
 def _read_value(session: CliSession, value: bytes | None) -> bytes:
