@@ -239,6 +239,15 @@ def _requests_json(args: Sequence[str]) -> bool:
 
 
 @contextmanager
+def as_invalid_input(*types: type[Exception]) -> Iterator[None]:
+    """Report these exceptions of the block as the user's mistake, with `ExitCode.INVALID`."""
+    try:
+        yield
+    except types as error:
+        raise ConfigError(str(error)) from None
+
+
+@contextmanager
 def on_sigterm(handler: Callable[[int, FrameType | None], object]) -> Iterator[None]:
     """Handle SIGTERM for the duration of the block."""
     previous = signal.signal(signal.SIGTERM, handler)

@@ -5,7 +5,7 @@ import os
 import sys
 import warnings
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from ..client import Target
 from ..client.target import check_target, parse_endpoints, resolve_target
 from ..config import ConfigError
+from .commands import as_invalid_input
 
 
 class ConnectionOptions(NamedTuple):
@@ -37,10 +38,8 @@ class ConnectionOptions(NamedTuple):
         Raises:
             ConfigError: An endpoint, the key file or the public key is invalid or missing.
         """
-        try:
+        with as_invalid_input(ValueError):
             servers = self._parse_endpoints(self.endpoints) if self.endpoints else default()
-        except ValueError as error:
-            raise ConfigError(str(error)) from None
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
         target = resolve_target(servers, key_file or self._credentials(servers), self.public_key)
         check_target(target)  # a gateway must fail at startup, not at its first request
@@ -70,27 +69,11 @@ class ConnectionOptions(NamedTuple):
         return name, os.environ.get("KVORUM_PASSWORD") or prompt_password(f"Password for {name}: ")
 
 
-def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options to a command, which receives them as `connection`."""
-    return _with_connection(command, hide_endpoints=False)
-
-
-def login_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options to a command that normally needs only the login ones.
-
-    --endpoints is accepted, but hidden from the command's help.
-    """
-    return _with_connection(command, hide_endpoints=True)
-
-
-def destination_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the connection options to a command whose --user and --password are another store's."""
-    return _with_connection(command, hide_endpoints=False, prefix="kvorum-")
-
-
-def _with_connection(
-    command: Callable[..., Any], *, hide_endpoints: bool, prefix: str = ""
+def connection_options(
+    command: Callable[..., Any], *, hide_endpoints: bool = False, prefix: str = ""
 ) -> Callable[..., Any]:
+    """Add the connection options to a command, which receives them as `connection`."""
+
     @click.option(
         "--endpoints",
         hidden=hide_endpoints,
@@ -148,6 +131,13 @@ def _with_connection(
         command(connection=ConnectionOptions(*values), **kwargs)
 
     return wrapper
+
+
+login_options = partial(connection_options, hide_endpoints=True)
+"""For a command that normally needs only the login options. Its help omits --endpoints."""
+
+destination_options = partial(connection_options, prefix="kvorum-")
+"""For a command whose --user and --password are another store's."""
 
 
 def read_new_password(name: str) -> str:

@@ -18,7 +18,7 @@ from ...config import ConfigError
 from ...kv.clerk.op.values import key_range
 from ...messages.access import ADMIN, Permission
 from ...platforms import sync, sync_directory
-from ..commands import Group
+from ..commands import Group, as_invalid_input
 from ..files import FILE, STANDARD_STREAM
 from ..options import ConnectionOptions, connection_options, read_new_password
 from ..output import format_table, report
@@ -33,11 +33,9 @@ def with_admin(command: Callable[..., None]) -> Callable[..., None]:
     @connection_options
     @wraps(command)
     def wrapper(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
-        with Clerk(client_target(selector, connection)) as clerk:
-            try:
-                command(admin=clerk.admin, **kwargs)
-            except (LookupError, ValueError) as error:
-                raise ConfigError(str(error)) from None
+        target = client_target(selector, connection)
+        with Clerk(target) as clerk, as_invalid_input(LookupError, ValueError):
+            command(admin=clerk.admin, **kwargs)
 
     return wrapper
 

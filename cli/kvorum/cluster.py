@@ -33,7 +33,7 @@ from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
 from . import screen
 from .actions import select_local
-from .connection import cluster_monitor, region_reader
+from .connection import client_target, cluster_monitor
 from .selection import (
     cluster_options,
     node_argument,
@@ -146,7 +146,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
     is_live = watch and sys.stdout.isatty() and not wants_json()
     with (
         cluster_monitor(selector, connection, with_counters=is_live) as monitor,
-        region_reader(selector, connection) as reader,
+        RegionReader(lambda: client_target(selector, connection)) as reader,
     ):
         if watch:
             _watch(monitor, reader, is_live=is_live)

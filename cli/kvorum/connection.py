@@ -1,13 +1,10 @@
 """Builds connection settings for `kvorum` subcommands, from the config file or --endpoints."""
 
-from functools import partial
-
 from ...client import Target
 from ...client.monitor import ClusterMonitor, identify, monitor_of
 from ...client.target import operator_target
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...cluster.status.members import LocalMonitor, check_identity
-from ...cluster.status.regions import RegionReader
 from ..options import ConnectionOptions
 from .selection import select_existing
 
@@ -25,11 +22,6 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
         return operator_target(cluster.config)
 
     return connection.target(local_target)
-
-
-def region_reader(selector: Selector, connection: ConnectionOptions) -> RegionReader:
-    """Return a reader for the status of regions. It connects only if a sharded keyspace exists."""
-    return RegionReader(partial(client_target, selector, connection))
 
 
 def cluster_monitor(

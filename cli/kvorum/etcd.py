@@ -15,7 +15,7 @@ from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...net.local import socket_path
 from ...net.sockets import PortUnavailable, listen
 from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
-from ..commands import Group
+from ..commands import Group, as_invalid_input
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report
 from .migrate import export, import_
@@ -87,7 +87,7 @@ def gateway(
     config = ClusterHandle.select(selector, use_record=False).config
     log = EventLog("etcd-gateway", config.logging.level, config.logging.format)
     tls = load_tls(log, **tls_options)
-    try:
+    with as_invalid_input(ValueError, PortUnavailable):
         # Even with --endpoints, a readable cluster.key makes the gateway the operator.
         operator = operator_target(config)
         if connection.endpoints:
@@ -100,8 +100,6 @@ def gateway(
             )
         target = connection._replace(endpoints=None).target(lambda: operator)
         listener = listen(host, int(port))
-    except (ValueError, PortUnavailable) as error:
-        raise ConfigError(str(error)) from None
     url = advertise or f"{'https' if tls else 'http'}://{address}"
     report(f"serving the etcd API at {url}", url=url)
     cluster = cluster_at(target.endpoints, url, target.encryption)._replace(

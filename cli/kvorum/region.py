@@ -2,8 +2,7 @@
 
 import os
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import wraps
 from typing import Any, NamedTuple
 
@@ -27,7 +26,7 @@ from ...cluster.status.regions import (
 from ...config import ConfigError, seconds
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field
-from ..commands import Group
+from ..commands import Group, as_invalid_input
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_table, report, warn
 from ..progress import spinner
@@ -153,7 +152,7 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
         raise ConfigError("KEY must not be empty")
     if (parent := _region_with(regions, space, key)) is not None:
         _check_has_quorum(parent)
-    with spinner(f"Splitting {space}"), _invalid_arguments():
+    with spinner(f"Splitting {space}"), as_invalid_input(ValueError):
         is_new = cluster.clerk.admin.split_region(space, key, timeout=timeout)
     child = _region_with(cluster.read(), space, key)
     if child is None:
@@ -293,14 +292,6 @@ def recover(
             region_id, node, empty=empty, timeout=timeout
         )
     report(f"recovered region {region_id} as region {successor} on {name}", region=successor)
-
-
-@contextmanager
-def _invalid_arguments() -> Iterator[None]:
-    try:
-        yield
-    except ValueError as error:
-        raise ConfigError(str(error)) from None
 
 
 def _node_id(regions: RegionMap, name: str) -> int:
