@@ -1,10 +1,6 @@
-"""Stops, kills, pauses and restarts nodes for `kvorum node` and `kvorum fault`.
-
-It also displays the progress of nodes that are catching up with the leader.
-"""
+"""Stops, kills, pauses and restarts nodes for `kvorum node` and `kvorum fault`."""
 
 import os
-from collections.abc import Callable
 
 from ...cluster.admin.operations import (
     apply_action,
@@ -13,32 +9,9 @@ from ...cluster.admin.operations import (
     rolling_restart,
 )
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
-from ...cluster.status.members import CatchUpProgress
-from ...cluster.status.regions import RegionProgress
-from ..output import report, warn
+from ..output import report
 from ..progress import spinner, status_bar
 from .selection import report_node
-
-
-class CatchUpDisplay:
-    """Shows a progress bar while a node catches up with the leader."""
-
-    def __init__(self, update: Callable[[str, int, int], None]) -> None:
-        self._update = update
-
-    def on_notice(self, message: str) -> None:
-        warn(message)
-
-    def on_progress(self, progress: CatchUpProgress) -> None:
-        name, applied, committed, snapshot_bytes, _ = progress
-        amount = f"{applied:,} of {committed:,} entries"
-        if snapshot_bytes and not applied:
-            amount = f"{snapshot_bytes / 1e6:,.1f} MB of the snapshot"
-        self._update(f"{name}: {amount}", applied, committed)
-
-    def on_regions(self, progress: RegionProgress) -> None:
-        name, done, total = progress
-        self._update(f"{name}: {done:,} of {total:,} regions", done, total)
 
 
 def select_local(selector: Selector) -> ClusterHandle:
@@ -75,6 +48,5 @@ def restart_all(selector: Selector, *, force: bool) -> None:
     """Do a rolling restart and print which nodes were restarted."""
     cluster = select_local(selector)
     with status_bar("Restarting the nodes") as update:
-        display = CatchUpDisplay(update)
-        names = list(rolling_restart(cluster, display.on_progress, display.on_regions, force=force))
+        names = list(rolling_restart(cluster, update, force=force))
     report(f"restarted {', '.join(names)}", nodes=names)

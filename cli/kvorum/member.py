@@ -8,15 +8,14 @@ import click
 
 from ...client.monitor import NON_MEMBER, ClusterStatus
 from ...client.target import operator_target
-from ...cluster.admin.changes import ChangeResult, MemberChanges, change_members
+from ...cluster.admin.changes import ChangeListener, ChangeResult, MemberChanges, change_members
 from ...cluster.admin.operations import check_directory
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options
-from ..output import format_table, report
+from ..output import format_table, report, warn
 from ..progress import status_bar
-from .actions import CatchUpDisplay
 from .connection import cluster_monitor
 from .selection import cluster_options, node_argument, report_node, select_existing
 
@@ -61,11 +60,10 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
             if needs_directory:
                 check_directory(cluster)
             target = connection.target(lambda: operator_target(cluster.config))
-            with (
-                status_bar("Checking the members") as update,
-                change_members(cluster, target, CatchUpDisplay(update), force=force) as changes,
-            ):
-                result = change(changes, **kwargs)
+            with status_bar("Checking the members") as update:
+                listener = ChangeListener(update, warn)
+                with change_members(cluster, target, listener, force=force) as changes:
+                    result = change(changes, **kwargs)
             report_node(result.message, result.node, done=result.done)
 
         return command

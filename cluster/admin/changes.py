@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from ...client import Target, op
 from ...client.clerk import Clerk
@@ -36,8 +36,8 @@ from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import GRACE_S, CatchUpProgress, LocalMonitor
-from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
+from ..status.members import GRACE_S, LocalMonitor, OnProgress
+from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
 from . import safety
 from .operations import apply_action
 
@@ -81,17 +81,11 @@ class ChangeResult(NamedTuple):
     done: bool = True
 
 
-class ChangeListener(Protocol):
-    """Receives progress updates while a membership change waits for a node to catch up."""
+class ChangeListener(NamedTuple):
+    """The functions that receive updates while a membership change waits."""
 
-    def on_notice(self, message: str) -> None:
-        """Tell the operator what they must do for the membership change to complete."""
-
-    def on_progress(self, progress: CatchUpProgress) -> None:
-        """Report how far the node has caught up."""
-
-    def on_regions(self, progress: RegionProgress) -> None:
-        """Report the progress of moving a node's replicas to other nodes, or of repairing them."""
+    on_progress: OnProgress
+    on_notice: Callable[[str], None]  # tells the operator what they must do for it to complete
 
 
 @contextmanager
@@ -150,7 +144,6 @@ class MemberChanges:
         self._regions = regions
         self._listener = listener
         self._force = force
-        self._obstacle = ""  # why the joining node cannot catch up
         self._snapshot = monitor.read()
         if not self._snapshot.listed:
             raise ConfigError(self._snapshot.silence)
@@ -388,22 +381,16 @@ class MemberChanges:
                 f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
                 " and make sure that it runs nowhere else"
             )
-        is_done = self._monitor.wait_for(node, condition, self._on_progress)
+        is_done = self._monitor.wait_for(node, condition, *self._listener)
         self._snapshot = self._monitor.poll()
         return is_done
-
-    def _on_progress(self, progress: CatchUpProgress) -> None:
-        if progress.obstacle and progress.obstacle != self._obstacle:
-            self._listener.on_notice(f"waiting for {progress.node}, because {progress.obstacle}")
-        self._obstacle = progress.obstacle
-        self._listener.on_progress(progress)
 
     def _pending(self, node: NodeAddress) -> ChangeResult:
         message = (
             f"{node.name} will join once it is running and has caught up: see `kvorum member list`"
         )
-        if self._obstacle:
-            message = f"{node.name} has not joined yet, because {self._obstacle}"
+        if obstacle := self._monitor.obstacle:
+            message = f"{node.name} has not joined yet, because {obstacle}"
         return ChangeResult(message, node, done=False)
 
     def _check_regions(self, risk: Callable[[RegionMap, int, str], str], node: NodeAddress) -> None:
@@ -419,7 +406,7 @@ class MemberChanges:
         self, name: str, find_pending: Callable[[RegionMap], list[RegionInfo]]
     ) -> str:
         maps = poll_regions(self._monitor, self._regions)
-        return wait_for_regions(maps, name, find_pending, self._listener.on_regions)
+        return wait_for_regions(maps, name, find_pending, self._listener.on_progress)
 
     def _is_down(self, node_id: int) -> bool:
         return bool(

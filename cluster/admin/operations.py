@@ -20,8 +20,8 @@ from ..embedded import startup
 from ..local import data_directory
 from ..local.control import Report
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import CatchUpProgress, LocalMonitor, query_nodes
-from ..status.regions import RegionMap, RegionProgress, RegionReader, poll_regions, wait_for_regions
+from ..status.members import LocalMonitor, OnProgress, query_nodes
+from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
 from . import safety
 
 ACTION_TIMEOUT_S = 30.0
@@ -123,11 +123,7 @@ def _check_regions_can_spare(cluster: ClusterHandle, name: str) -> None:
 
 
 def rolling_restart(
-    cluster: ClusterHandle,
-    on_progress: Callable[[CatchUpProgress], None],
-    on_regions: Callable[[RegionProgress], None],
-    *,
-    force: bool,
+    cluster: ClusterHandle, on_progress: OnProgress, *, force: bool
 ) -> Iterator[str]:
     """Restart this machine's nodes one at a time. Yield each node's name once it has caught up.
 
@@ -153,7 +149,7 @@ def rolling_restart(
                 )
             lagging = partial(_lagging, node.node_id, regions.read(monitor.poll()))
             maps = poll_regions(monitor, regions)
-            if obstacle := wait_for_regions(maps, name, lagging, on_regions):
+            if obstacle := wait_for_regions(maps, name, lagging, on_progress):
                 raise OperationError(f"the rolling restart stopped after {name}: {obstacle}")
         yield name
 

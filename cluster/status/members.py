@@ -4,7 +4,6 @@ import shutil
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple
 
 from ...client.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
 from ...client.status import NodeReport, poll_once
@@ -26,25 +25,22 @@ STALL_TIMEOUT_S = 60.0
 
 SNAPSHOT_CHECK_S = 1.0
 
-
-class CatchUpProgress(NamedTuple):
-    """How far a node has caught up with the leader."""
-
-    node: str
-    applied_index: int
-    commit_index: int
-    snapshot_bytes: int  # the size of the snapshot data received so far
-    obstacle: str = ""  # why it cannot catch up, if known
+OnProgress = Callable[[str, int, int], None]
+"""Called during a wait with a line of text, the amount of work that is done, and the total."""
 
 
 class LocalMonitor(ClusterMonitor):
     """Monitors the cluster of a data directory. `read` also asks its supervisor.
+
+    Attributes:
+        obstacle: Why the node of the last `wait_for` could not catch up, or "" if that is unknown.
 
     Raises:
         NoPublicKey: A node requires encryption, and the public key is unknown.
     """
 
     def __init__(self, cluster: ClusterHandle, *, with_counters: bool = False) -> None:
+        self.obstacle = ""
         self._cluster, config = cluster, cluster.config
         encryption, known = configured_encryption(config), cluster.known_members()
         for node in config.nodes:
@@ -72,17 +68,19 @@ class LocalMonitor(ClusterMonitor):
         self,
         node: NodeAddress,
         condition: Callable[[ClusterStatus], bool],
-        on_progress: Callable[[CatchUpProgress], None],
+        on_progress: OnProgress,
+        on_notice: Callable[[str], None] = lambda _: None,
     ) -> bool:
         """Poll the cluster until `condition` is true, and report a node's catch-up progress.
 
-        Returns False if the node stops making progress before the condition is true.
+        Returns False if the node stops making progress before the condition is true. `on_notice`
+        is told about each new `obstacle`.
 
         Raises:
             ConfigError: The node refused to start.
         """
         self.poller.with_counters = True
-        applied, received, obstacle = 0, 0, ""
+        applied, received, self.obstacle = 0, 0, ""
         progressed_at = checked_at = time.monotonic()
         while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
             snapshot = self.poll()
@@ -94,12 +92,15 @@ class LocalMonitor(ClusterMonitor):
                 checked_at = now
                 self._check_started(node)
                 received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
-                obstacle = self._full_disk(node, snapshot)
+                previous, self.obstacle = self.obstacle, self._full_disk(node, snapshot)
+                if self.obstacle and self.obstacle != previous:
+                    on_notice(f"waiting for {node.name}, because {self.obstacle}")
             if (applied, received) != before:
                 progressed_at = now
-            on_progress(
-                CatchUpProgress(node.name, applied, snapshot.commit_index, received, obstacle)
-            )
+            amount = f"{applied:,} of {snapshot.commit_index:,} entries"
+            if received and not applied:
+                amount = f"{received / 1e6:,.1f} MB of the snapshot"
+            on_progress(f"{node.name}: {amount}", applied, snapshot.commit_index)
         return False
 
     def save(self) -> None:

@@ -21,7 +21,7 @@ from ...client.regions import (
 from ...config import ConfigError
 from ...messages.errors import ErrorCode
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
-from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor
+from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
 
 CATALOG_TIMEOUT_S = 2.0
 
@@ -125,14 +125,6 @@ def show_range(space: str, start: bytes, end: bytes) -> str:
     bounds = f" from '{show_key(start)}'" if start else ""
     bounds += f" {'up to' if start else 'before'} '{show_key(end)}'" if end else ""
     return f"{'the' if bounds else 'all'} keys of space {show_key(space.encode())}{bounds}"
-
-
-class RegionProgress(NamedTuple):
-    """The progress of moving a node's region replicas to other nodes, or of repairing them."""
-
-    node: str
-    done: int
-    total: int
 
 
 class RegionReader:
@@ -241,7 +233,7 @@ def wait_for_regions(
     maps: Iterator[RegionMap],
     name: str,
     find_pending: Callable[[RegionMap], list[RegionInfo]],
-    on_progress: Callable[[RegionProgress], None],
+    on_progress: OnProgress,
 ) -> str:
     """Wait until a node's regions have been moved or repaired, and report the progress.
 
@@ -257,7 +249,8 @@ def wait_for_regions(
         if not (pending or regions.error):
             break
         total = max(total, len(pending))
-        on_progress(RegionProgress(name, total - len(pending), total))
+        done = total - len(pending)
+        on_progress(f"{name}: {done:,} of {total:,} regions", done, total)
         now = time.monotonic()
         # A voter's index does not count as progress, because any write advances it.
         peers = [peer[:2] if peer.votes else peer for each in pending for peer in each.peers]

@@ -20,7 +20,7 @@ from kvorum.cluster.recovery.region import (
     describe_fencing,
     describe_loss,
 )
-from kvorum.cluster.status.regions import RegionMap, RegionProgress, wait_for_regions
+from kvorum.cluster.status.regions import RegionMap, wait_for_regions
 from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
 from tests.cli.kvorum.test_members import snapshot, with_statuses
 
@@ -97,19 +97,21 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
     busy = cluster_with(region("down", leader=0))._replace(reporting=frozenset())
     assert "did not list its peers" in safety.region_stop_risk(busy, 1, "node1")
     maps = iter([unknown, unknown._replace(error="")])
-    assert wait_for_regions(maps, "node1", lambda _: [], lambda _: None) == ""
+    assert wait_for_regions(maps, "node1", lambda _: [], lambda *_: None) == ""
     assert list(maps) == []
 
 
 def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
     monkeypatch.setattr("time.monotonic", count().__next__)
     maps = repeat(cluster_with(region("leaving", "voter", "voter")))
-    seen: list[RegionProgress] = []
+    seen = set()
 
-    obstacle = wait_for_regions(maps, "node1", lambda each: each.hosted_by(1), seen.append)
+    obstacle = wait_for_regions(
+        maps, "node1", lambda each: each.hosted_by(1), lambda *update: seen.add(update)
+    )
 
     assert obstacle.startswith("region 7 made no progress")
-    assert set(seen) == {("node1", 0, 1)}
+    assert seen == {("node1: 0 of 1 regions", 0, 1)}
 
 
 LAST = region("voter", "down", "down", leader=0)
