@@ -17,7 +17,7 @@ from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
 from ..local.child import REFUSED_CODE, Child, RestartPolicy
-from ..local.control import ControlRequest, ControlSocket, Report
+from ..local.control import ControlSocket, Report
 from ..local.handle import ClusterHandle
 from ..local.logs import log_path, rotate_log
 
@@ -80,12 +80,7 @@ class Supervisor:
     are handled promptly.
     """
 
-    def __init__(
-        self,
-        cluster: ClusterHandle,
-        observer: Observer,
-        waiter: StartupWaiter | None = None,
-    ) -> None:
+    def __init__(self, cluster: ClusterHandle, observer: Observer, waiter: StartupWaiter) -> None:
         """Prepare to supervise the nodes whose host is this machine.
 
         Args:
@@ -127,8 +122,7 @@ class Supervisor:
                 self._emit(child.start(time.monotonic()))
             while not self._stops_handled or any(child.pid for child in self._all_children()):
                 # One turn sends a status request, and the next reads the response.
-                for request in self._control.receive(self._status_interval_s() / 2):
-                    self._control.respond(request, self._handle(request))
+                self._control.serve(self._status_interval_s() / 2, self._handle)
                 self._turn(time.monotonic())
                 self._observer.on_view(self._status)
         finally:
@@ -190,20 +184,20 @@ class Supervisor:
             elif child.state is not ChildState.REFUSED:  # keep this state for the last update
                 child.stop(now)
 
-    def _handle(self, request: ControlRequest) -> Report:
-        if request.action == "down":
+    def _handle(self, action: str, name: str) -> Report:
+        if action == "down":
             self.request_stop()
-        elif request.action != "report":
-            child = self._children.get(request.node)
-            if request.action not in ACTIONS:
-                return {"error": f"unknown action {request.action}"}
+        elif action != "report":
+            child = self._children.get(name)
+            if action not in ACTIONS:
+                return {"error": f"unknown action {action}"}
             if child is None:
-                return {"error": f"{request.node} does not run on this machine"}
+                return {"error": f"{name} does not run on this machine"}
             if self._stops_handled:
                 return {"error": "the cluster is stopping"}
-            if not child.allows(request.action):
-                return {"error": f"cannot {request.action} {child.name}: it is {child.state.value}"}
-            self._emit(ACTIONS[request.action](child, time.monotonic()))
+            if not child.allows(action):
+                return {"error": f"cannot {action} {name}: it is {child.state.value}"}
+            self._emit(ACTIONS[action](child, time.monotonic()))
         reports = self._processes()
         for node in self._monitor.status(reports).nodes:
             if node.state and node.report:
@@ -296,13 +290,12 @@ class Supervisor:
             self._has_started = True
             state = "waiting" if self._is_bootstrapping() else "up"
             self._emit(f"{self._config.cluster} is {state}")
-            if self._waiter:
-                self._waiter.notify("")
+            self._waiter.notify("")
         elif reason := self._fatal_startup_error():
             self._give_up(REFUSED_CODE, reason)
-        elif self._waiter and self._waiter.fails_fast and (errors := self._errors()):
+        elif self._waiter.fails_fast and (errors := self._errors()):
             self._give_up(1, errors)
-        elif self._waiter and now >= self._waiter.deadline:
+        elif now >= self._waiter.deadline:
             states = ", ".join(
                 f"{child.name} {child.state.value}" + (f" ({child.reason})" if child.reason else "")
                 for child in self._children.values()
@@ -366,8 +359,7 @@ class Supervisor:
     def _give_up(self, exit_code: int, reason: str) -> None:
         self._exit_code = exit_code
         self._emit(f"giving up: {reason}")
-        if self._waiter:
-            self._waiter.notify(reason)
+        self._waiter.notify(reason)
         self.request_stop()
 
     def _quorum(self) -> int:

@@ -3,10 +3,12 @@
 import json
 import secrets
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
+import msgspec
 import zmq
 
 from ...actors.loop import send
@@ -19,17 +21,6 @@ LIVENESS_CHECK_MS = 100
 
 Report = dict[str, Any]
 """A supervisor's response, or the part of it that describes one node, as a JSON object."""
-
-
-class ControlRequest(NamedTuple):
-    """A command for the supervisor, such as "stop".
-
-    `node` is the target node's name, or empty if the command applies to the whole cluster.
-    """
-
-    sender: bytes
-    action: str
-    node: str
 
 
 class ControlSocket:
@@ -45,18 +36,21 @@ class ControlSocket:
         self._resources.callback(path.unlink, missing_ok=True)
         self._socket = local_router(self._context, f"ipc://{path}")
 
-    def receive(self, timeout_s: float) -> list[ControlRequest]:
-        """Wait up to `timeout_s` for a request, then return all that have arrived."""
-        requests: list[ControlRequest] = []
-        if self._socket.poll(int(timeout_s * 1000)):
-            while len(requests) < REQUESTS_PER_TURN_MAX and self._socket.poll(0):
-                if request := _decode(self._socket.recv_multipart()):
-                    requests.append(request)
-        return requests
+    def serve(self, timeout_s: float, handle: Callable[[str, str], Report]) -> None:
+        """Wait up to `timeout_s` for a request, then answer those that have arrived.
 
-    def respond(self, request: ControlRequest, report: Report) -> None:
-        """Send a response. It is dropped if the sender has disconnected."""
-        send(self._socket, [request.sender, json.dumps(report).encode()])
+        `handle` gets an action, such as "stop", and a node's name, which is empty if the action
+        applies to the whole cluster. Its response is dropped if the sender has disconnected.
+        """
+        for handled in range(REQUESTS_PER_TURN_MAX):
+            if not self._socket.poll(0 if handled else int(timeout_s * 1000)):
+                return
+            try:
+                sender, body = self._socket.recv_multipart()
+                action, node = msgspec.json.decode(body, type=tuple[str, str])
+            except (ValueError, msgspec.DecodeError):
+                continue
+            send(self._socket, [sender, json.dumps(handle(action, node)).encode()])
 
     def close(self) -> None:
         self._context.destroy(linger=0)
@@ -79,13 +73,3 @@ def send_request(data: Path, action: str, node: str, timeout_s: float) -> Report
             return report
         finally:
             context.destroy(linger=0)
-
-
-def _decode(frames: list[bytes]) -> ControlRequest | None:
-    try:
-        sender, body = frames
-        action, node = json.loads(body)
-    except (ValueError, TypeError):
-        return None
-    is_valid = isinstance(action, str) and isinstance(node, str)
-    return ControlRequest(sender, action, node) if is_valid else None
