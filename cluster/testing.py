@@ -166,8 +166,8 @@ class Cluster:
             selector = selector._replace(base_port=reserve_ports(selector.nodes or 0, self._ports))
             self._config = _load(selector)
             for name in [node.name for node in self._config.nodes]:
-                log = log_path(self.directory, name)
-                nodes[name] = Child.node(selector, name, log, NEVER_RESTART, env=environment)
+                command, log = selector.node_command(name), log_path(self.directory, name)
+                nodes[name] = Child(name, command, log, NEVER_RESTART, env=environment)
                 self.start(name)
             if self._wait_until_serving(deadline):
                 return

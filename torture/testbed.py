@@ -165,7 +165,7 @@ class Testbed:
             yaml.safe_dump({**CONFIG, "etcd": etcd, "raft": raft, "security": security})
         )
         selector = Selector(file, self.directory, settings.nodes, self._port)
-        return Child.node(selector, name, log_path(self.directory, name), RESTART)
+        return Child(name, selector.node_command(name), log_path(self.directory, name), RESTART)
 
     async def _are_all_voters(self) -> bool:
         statuses = await self.admin.statuses(self.target(USER).endpoints)

@@ -68,9 +68,9 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Ch
 def child_node(config: Config, address: NodeAddress, *, bootstrap: bool) -> Iterator[ChildNode]:
     """Run a node from the config file in its data directory, and wait until it knows a leader."""
     exited, held_by_node = socket.socketpair()
-    selector = Selector(config.data_directory / CONFIG_FILE)
+    command = Selector(config.data_directory / CONFIG_FILE).node_command(address.name)
     options = {"env": environment_without_settings(), "pass_fds": [held_by_node.fileno()]}
-    child = Child.node(selector, address.name, None, NEVER_RESTART, **options)
+    child = Child(address.name, command, None, NEVER_RESTART, **options)
     with exited:
         with held_by_node:
             child.start(time.monotonic())

@@ -142,7 +142,7 @@ class Supervisor:
     def _new_child(self, name: str) -> Child:
         policy = RestartPolicy(self._config.supervisor.stop_timeout_ms / 1000)
         log = log_path(self._config.data_directory, name)
-        return Child.node(self._selector, name, log, policy)
+        return Child(name, self._selector.node_command(name), log, policy)
 
     def _all_children(self) -> list[Child]:
         return [*self._children.values(), *self._leaving.values()]

@@ -8,11 +8,10 @@ import time
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from ...host.processes import SERVING_STATES, ChildState
 from ...platforms import child_options
-from .handle import Selector
 from .logs import last_reason
 
 REFUSED_CODE = 2
@@ -60,7 +59,7 @@ class Child:
 
     Args:
         name: The node's name.
-        command: The command line that runs it.
+        command: The command line that runs it, from `Selector.node_command`.
         log: The file for its output, or None for this process's own output.
         policy: When to kill and restart it.
         **options: Further arguments of `Popen`.
@@ -91,22 +90,6 @@ class Child:
         self._due_at = 0.0  # when to send SIGKILL (STOPPING) or to restart (WAITING)
         self._start_again = False
         self._is_partitioned = False
-
-    @classmethod
-    def node(
-        cls,
-        selector: Selector,
-        name: str,
-        log: Path | None,
-        policy: RestartPolicy,
-        **options: Any,  # noqa: ANN401
-    ) -> Self:
-        """Prepare to run a node of the selected cluster.
-
-        The kernel kills it when the thread that started it exits.
-        """
-        command = selector.command("node", "run", name, "--supervisor", str(os.getpid()))
-        return cls(name, command, log, policy, **options)
 
     @property
     def state(self) -> ChildState:

@@ -67,6 +67,13 @@ class Selector(NamedTuple):
         """Return the command line that runs the `kvorum` subcommand `words` on this cluster."""
         return [str(interpreter()), str(LAUNCHER), *words, *self.arguments]
 
+    def node_command(self, name: str) -> list[str]:
+        """Return the command line that runs a node as a child of this process.
+
+        The kernel kills the node when the thread that started it exits.
+        """
+        return self.command("node", "run", name, "--supervisor", str(os.getpid()))
+
     def load(self, environment: Mapping[str, str]) -> Config:
         """Load the config, overridden by these options and the variables in `environment`."""
         options = self._asdict()
