@@ -19,7 +19,7 @@ from typing import Annotated, Any, Literal, NamedTuple, Self
 import msgspec
 import yaml
 from msgspec import Meta, Struct, field, inspect
-from msgspec.structs import fields, replace
+from msgspec.structs import asdict, fields, replace
 
 from .messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, ListedMember
 from .messages.codec import MEMBERS_MAX
@@ -695,6 +695,11 @@ def parse_node(label: str, raw: object) -> NodeAddress:
     return node._replace(host=host)
 
 
+def checked_node(label: str, node: NodeAddress) -> NodeAddress:
+    """Validate and normalize an address like `parse_node`."""
+    return parse_node(label, dict(zip(_NODE_KEYS, node, strict=True)))
+
+
 def member_address(member: ListedMember) -> NodeAddress | None:
     """Convert an entry of the cluster's member list to an address, or None if it is invalid.
 
@@ -703,13 +708,11 @@ def member_address(member: ListedMember) -> NodeAddress | None:
     """
     host, client_port = split_endpoint(member.client)
     _, peer_port = split_endpoint(member.peer)
-    if not (client_port.isdecimal() and peer_port.isdecimal()):
-        return None
-    ports = {"client_port": int(client_port), "peer_port": int(peer_port)}
-    try:
-        return parse_node("member", {"name": member.name, "id": member.node, "host": host} | ports)
-    except ConfigError:
-        return None
+    if client_port.isdecimal() and peer_port.isdecimal():
+        node = NodeAddress(member.name, member.node, host, int(client_port), int(peer_port))
+        with suppress(ConfigError):
+            return checked_node("member", node)
+    return None
 
 
 def _read(path: Path) -> Config:
@@ -733,18 +736,9 @@ def _parse(text: str, directory: Path) -> Config:
     if not isinstance(document, dict):
         raise ConfigError("the top level must be a mapping of `key: value` lines")
     config = Config(**_parse_fields(Config, "", document))
-    etcd = config.etcd
-    return replace(
-        config,
-        data_directory=directory / config.data_directory,
-        etcd=replace(
-            etcd,
-            cert=etcd.cert and directory / etcd.cert,
-            key=etcd.key and directory / etcd.key,
-            client_ca=etcd.client_ca and directory / etcd.client_ca,
-            client_crl=etcd.client_crl and directory / etcd.client_crl,
-        ),
-    )
+    files = {key: path for key, path in asdict(config.etcd).items() if isinstance(path, Path)}
+    etcd = replace(config.etcd, **{key: directory / path for key, path in files.items()})
+    return replace(config, data_directory=directory / config.data_directory, etcd=etcd)
 
 
 def _parse_fields(struct: type[Struct], prefix: str, raw: Mapping[Any, object]) -> dict[str, Any]:
@@ -862,23 +856,11 @@ def _parse_variable(name: str, text: str) -> object:
 
 def _check_dependent_settings(config: Config) -> None:
     raft = config.raft
-    for key, value, bound, minimum in (
-        ("raft.heartbeat_ms", raft.heartbeat_ms, "one tick", raft.tick_ms),
-        (
-            "raft.election_timeout_ms_min",
-            raft.election_timeout_ms_min,
-            "heartbeat_ms + one tick",
-            raft.heartbeat_ms + raft.tick_ms,
-        ),
-        (
-            "raft.election_timeout_ms_max",
-            raft.election_timeout_ms_max,
-            "election_timeout_ms_min + one tick",
-            raft.election_timeout_ms_min + raft.tick_ms,
-        ),
-    ):
-        if value < minimum:
-            raise _invalid(key, value, f"at least {bound} ({minimum})")
+    bound, minimum = "one tick", raft.tick_ms
+    for key in ("heartbeat_ms", "election_timeout_ms_min", "election_timeout_ms_max"):
+        if (value := getattr(raft, key)) < minimum:
+            raise _invalid(f"raft.{key}", value, f"at least {bound} ({minimum})")
+        bound, minimum = f"{key} + one tick", value + raft.tick_ms
     if raft.lease_reads and not raft.check_quorum:
         raise ConfigError("raft.lease_reads is true: raft.check_quorum must be true as well")
     if (address := config.host.listen_address) and not is_ip_address(address):

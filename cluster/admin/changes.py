@@ -25,9 +25,9 @@ from ...config import (
     ConfigError,
     NodeAddress,
     check_ports,
+    checked_node,
     is_loopback,
     join_endpoint,
-    parse_node,
     split_endpoint,
 )
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage
@@ -476,14 +476,10 @@ class MemberChanges:
             taken.add(port)
             return port
 
-        entry = {
-            "name": name,
-            "id": max(*nodes, *self._snapshot.listed) + 1,
-            "host": host,
-            "client_port": next_free(max(node.client_port for node in local)),
-            "peer_port": next_free(max(node.peer_port for node in local)),
-        }
-        return parse_node("node", entry)
+        node_id = max(*nodes, *self._snapshot.listed) + 1
+        client_port = next_free(max(node.client_port for node in local))
+        peer_port = next_free(max(node.peer_port for node in local))
+        return checked_node("node", NodeAddress(name, node_id, host, client_port, peer_port))
 
     def _check_address(self, node: NodeAddress, replacing: int = 0) -> None:
         """Raise `ConfigError` if a node's address cannot work alongside those of the members.
@@ -543,5 +539,5 @@ def _with_address(node: NodeAddress, address: str) -> NodeAddress:
     if not host or not port.isdecimal() or address != join_endpoint(host, port):
         raise ConfigError(f"invalid address {address}: it must be HOST:PORT or [IPV6]:PORT")
     offset = node.peer_port - node.client_port or PEER_PORT_OFFSET
-    ports = {"client_port": int(port), "peer_port": int(port) + offset}
-    return parse_node("node", {"name": node.name, "id": node.node_id, "host": host} | ports)
+    moved = node._replace(host=host, client_port=int(port), peer_port=int(port) + offset)
+    return checked_node("node", moved)

@@ -23,12 +23,12 @@ from ...config import (
     Config,
     ConfigError,
     NodeAddress,
+    checked_node,
     is_ip_address,
     is_loopback,
     join_endpoint,
     load,
     normalize_host,
-    parse_node,
 )
 from ...kv.state.initial import INITIAL_ADMIN
 from ...messages.access import digest_of
@@ -257,17 +257,14 @@ def _add_nodes(
 
 
 def _new_node(node_id: int, host: str) -> NodeAddress:
-    error = ConfigError(
+    if is_ip_address(host) or all(map(_LABEL.fullmatch, host.split("."))):
+        ports = BASE_PORT + 1, BASE_PORT + PEER_PORT_OFFSET + 1
+        with suppress(ConfigError):
+            return checked_node("node", NodeAddress(f"node{node_id}", node_id, host, *ports))
+    raise ConfigError(
         f"invalid host {host!r}: use an IP address or a DNS name that the other hosts can reach,"
         " without a user or a port"
     )
-    if not is_ip_address(host) and not all(map(_LABEL.fullmatch, host.split("."))):
-        raise error
-    ports = {"client_port": BASE_PORT + 1, "peer_port": BASE_PORT + PEER_PORT_OFFSET + 1}
-    try:
-        return parse_node("node", {"name": f"node{node_id}", "id": node_id, "host": host} | ports)
-    except ConfigError:
-        raise error from None
 
 
 def _edit(

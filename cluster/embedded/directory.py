@@ -18,7 +18,7 @@ from ...config import (
     SOCKETS,
     Config,
     NodeAddress,
-    parse_node,
+    checked_node,
     split_endpoint,
     without_address,
 )
@@ -117,9 +117,8 @@ def set_address(data: Path, node: NodeAddress) -> None:
 def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
     """Return the node that serves clients on `host:port`, with the usual peer port."""
     host, port = split_endpoint(endpoint)
-    ports = {"client_port": int(port), "peer_port": int(port) + PEER_PORT_OFFSET}
-    identity = {"name": name or f"node{node_id}", "id": node_id}
-    return parse_node("address", {**identity, "host": host, **ports})
+    ports = int(port), int(port) + PEER_PORT_OFFSET
+    return checked_node("address", NodeAddress(name or f"node{node_id}", node_id, host, *ports))
 
 
 def has_free_ports(node: NodeAddress) -> bool:
