@@ -53,14 +53,14 @@ def apply_action(
         cluster: A cluster that was started with `kvorum up`.
         action: start, stop, restart, kill, crash, pause, resume, partition or heal.
         name: The node's name.
-        is_locked: The caller holds `stop_lock`.
+        is_locked: The caller holds `startup_lock`.
 
     Raises:
         ConfigError: The action is not possible in the node's current state.
         OperationError: There is no supervisor, the node failed to start, or the wait timed out.
     """
     if _needs_new_supervisor(cluster, action, name):
-        with nullcontext() if is_locked else startup.startup_lock(cluster.data):  # the same lock
+        with nullcontext() if is_locked else startup.startup_lock(cluster.data):
             startup.restart(cluster)
         return ChildState.RUNNING
     before = cluster.request("report").get(name, {})
@@ -107,7 +107,7 @@ def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> Chil
     if not (has_regions and data_directory.has_supervisor(cluster.data)):
         return apply_action(cluster, action, name)
     # Without the lock, two commands could each count on the node that the other is about to stop.
-    with data_directory.stop_lock(cluster.data):
+    with startup.startup_lock(cluster.data):
         _check_regions_can_spare(cluster, name)
         return apply_action(cluster, action, name, is_locked=True)
 

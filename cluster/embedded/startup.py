@@ -58,7 +58,7 @@ def wait_for_lock(data: Path, descriptor: int, kind: int) -> None:
 
 @contextmanager
 def startup_lock(data: Path) -> Iterator[None]:
-    """Let one process at a time set up the directory or start its supervisor."""
+    """Let one process at a time set up the directory, start its supervisor or stop a node."""
     lock = os.open(data, os.O_RDONLY)
     try:
         wait_for_lock(data, lock, fcntl.LOCK_EX)

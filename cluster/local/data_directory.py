@@ -75,17 +75,6 @@ def acquire_supervisor_lock(data: Path) -> bool:
     return True
 
 
-@contextmanager
-def stop_lock(data: Path) -> Iterator[None]:
-    """Hold an exclusive lock that serializes the stops and restarts of this directory's nodes."""
-    lock = os.open(data, os.O_RDONLY)
-    try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(lock)
-
-
 def check_recovery_finished(data: Path) -> None:
     """Raise `ConfigError` if the directory is the result of a failed or interrupted recovery."""
     if os.path.lexists(data / RECOVERY_MARKER):
