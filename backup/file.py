@@ -208,17 +208,16 @@ class BackupReader:
         self._blocks_offset = file.tell()
         self.block_count, self.summary = self._skip_to_summary()
 
-    def blocks(self, start: int = 0) -> Iterator[BackupBlock]:
-        """Yield the blocks from index `start`. Exhausting the iterator verifies the whole file."""
+    def blocks(self) -> Iterator[BackupBlock]:
+        """Yield the blocks. Exhausting the iterator verifies the whole file."""
         self._file.seek(0)
         digest = blake2b(self._file.read(self._blocks_offset), digest_size=_DIGEST_BYTES)
-        for index in range(self.block_count):
+        for _ in range(self.block_count):
             frame = self._read_frame()
             digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
             digest.update(frame.payload)
-            if index >= start:
-                space, options, items = _decode(self._decompress(frame))
-                yield BackupBlock(space, options, tuple(Entry(*item) for item in items))
+            space, options, items = _decode(self._decompress(frame))
+            yield BackupBlock(space, options, tuple(Entry(*item) for item in items))
         if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
             raise self._corrupt("blocks are missing, duplicated or out of order")
 

@@ -13,7 +13,6 @@ has finished.
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from concurrent.futures import Future
 from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
@@ -209,21 +208,17 @@ class Restore:
         self, writes: Iterable[tuple[BackupBlock, Request[T]]], on_progress: OnProgress
     ) -> Iterator[T]:
         """Pipeline the requests that write a backup's blocks, and yield their results in order."""
-        in_flight: deque[tuple[int, Future[T]]] = deque()
-
-        def wait_for_oldest() -> T:
+        sent = (
+            (len(block.items), self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S)))
+            for block, request in writes
+        )
+        in_flight = deque(islice(sent, BLOCKS_IN_FLIGHT))
+        while in_flight:
             keys, future = in_flight.popleft()
             result = future.result()
             on_progress(keys)
-            return result
-
-        for block, request in writes:
-            if len(in_flight) == BLOCKS_IN_FLIGHT:
-                yield wait_for_oldest()
-            future = self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S))
-            in_flight.append((len(block.items), future))
-        while in_flight:
-            yield wait_for_oldest()
+            yield result
+            in_flight += islice(sent, 1)
 
     def _count_restored_blocks(self) -> int:
         page = self._clerk.call(op.page(limit=1))

@@ -50,10 +50,6 @@ def test_round_trip(written):
     assert (backup.summary.keys, backup.summary.leased, backup.summary.expiring) == (3, 1, 1)
 
 
-def test_reading_can_start_at_any_block(written):
-    assert list(BackupReader(io.BytesIO(written)).blocks(2)) == BLOCKS[2:]
-
-
 def test_every_flipped_bit_is_detected(written):
     for offset in range(len(written)):
         corrupt = bytearray(written)
