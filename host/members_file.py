@@ -14,8 +14,7 @@ from zlib import crc32
 from ..config import ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
-from ..net.keys import read_cluster_id
-from ..platforms import sync, sync_directory
+from ..net.keys import read_cluster_id, write_private_file
 
 FILE = "members.json"
 
@@ -104,13 +103,8 @@ def read_members_file(data: Path) -> KnownMembers:
 
 def write_members_file(data: Path, members: KnownMembers) -> None:
     """Record membership changes in the data directory's members.json, atomically and durably."""
-    temporary = data / f"{FILE}.new"
-    with temporary.open("w") as file:
-        file.write(json.dumps([*members, _checksum(members)], indent=1) + "\n")
-        file.flush()
-        sync(file.fileno())
-    temporary.replace(data / FILE)
-    sync_directory(data)
+    text = json.dumps([*members, _checksum(members)], indent=1) + "\n"
+    write_private_file(data / FILE, text, mode=0o644)
 
 
 def _checksum(members: KnownMembers) -> int:
