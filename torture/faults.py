@@ -11,13 +11,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
-from pathlib import Path
 from random import Random
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 
 from ..backup.file import BackupError
 from ..client import KvorumError, set_outage
 from ..cluster.admin.rotation import advance_unchecked, has_key
+from ..cluster.local.data_directory import is_same_file
 from .audit import Audit
 from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client
@@ -170,7 +170,9 @@ async def damage(nemesis: Nemesis) -> str:
             action = "truncated"
         testbed.start(name)
         await _set_outage(testbed, name, active=False)
-        await until(partial(asyncio.to_thread, _is_replaced, path, file), f"the repair of {path}")
+        damaged = os.fstat(file.fileno())
+        is_replaced = partial(asyncio.to_thread, lambda: not is_same_file(path, damaged))
+        await until(is_replaced, f"the repair of {path}")
         await testbed.recover()
     return f"{action} {path.relative_to(testbed.directory)}"
 
@@ -327,13 +329,6 @@ async def _attempt(request: Awaitable[object], detail: str) -> str:
     except KvorumError as error:
         return f"{detail} ({type(error).__name__})"
     return detail
-
-
-def _is_replaced(path: Path, file: BinaryIO) -> bool:
-    try:
-        return not os.path.samestat(path.stat(), os.fstat(file.fileno()))
-    except FileNotFoundError:
-        return True
 
 
 class FaultKind(NamedTuple):

@@ -4,10 +4,10 @@ Times are seconds since the run began, on one monotonic clock.
 """
 
 import time
-from collections.abc import Iterator
+from collections import defaultdict
 from itertools import count
 from pathlib import Path
-from typing import BinaryIO, Literal, NamedTuple
+from typing import Any, BinaryIO, Literal, NamedTuple
 
 import msgspec
 from msgspec import Struct
@@ -169,29 +169,20 @@ class Recorder:
 
 def read_history(path: Path) -> History:
     """Load a history, or raise `HistoryError`."""
-    records = list(_read_records(path))
-    settings = [each for each in records if isinstance(each, Settings)]
-    ends = [each for each in records if isinstance(each, End)]
+    decoder = msgspec.json.Decoder(Settings | Operation | Fault | Leader | End)
+    records: dict[type[Record], list[Any]] = defaultdict(list)
+    with path.open("rb") as file:
+        for number, line in enumerate(file, 1):
+            try:
+                if line.strip():
+                    record = decoder.decode(line)
+                    records[type(record)].append(record)
+            except (msgspec.DecodeError, UnicodeDecodeError) as error:
+                raise HistoryError(f"{path}, line {number}: {error}") from None
+    settings, ends = records[Settings], records[End]
     # A truncated file lacks the calls that were in flight, whose effects would look like bugs.
     if len(settings) != 1 or len(ends) != 1:
         raise HistoryError(
             f"{path} is not a complete history: it needs one `settings` and one `end` record"
         )
-    return History(
-        settings[0],
-        [each for each in records if isinstance(each, Operation)],
-        [each for each in records if isinstance(each, Fault)],
-        [each for each in records if isinstance(each, Leader)],
-        ends[0],
-    )
-
-
-def _read_records(path: Path) -> Iterator[Record]:
-    decoder = msgspec.json.Decoder(Settings | Operation | Fault | Leader | End)
-    with path.open("rb") as file:
-        for number, line in enumerate(file, 1):
-            try:
-                if line.strip():
-                    yield decoder.decode(line)
-            except (msgspec.DecodeError, UnicodeDecodeError) as error:
-                raise HistoryError(f"{path}, line {number}: {error}") from None
+    return History(settings[0], records[Operation], records[Fault], records[Leader], ends[0])
