@@ -65,12 +65,12 @@ class Cluster:
         self._processes: dict[str, Child] = {}
         self.directory = Path(tempfile.mkdtemp(prefix="kvorum-"))
         make_key(self.directory)
+        resources = ExitStack()
+        resources.callback(shutil.rmtree, self.directory, ignore_errors=True)
+        self._ports = resources.enter_context(ExitStack())
         # The kernel kills a node when the thread that started it exits, so use a long-lived thread.
-        self._starter = ThreadPoolExecutor(1, "cluster")
-        self._ports = ExitStack()
-        self._cleanup = weakref.finalize(
-            self, _cleanup, os.getpid(), self._processes, self._starter, self._ports, self.directory
-        )
+        self._starter = resources.enter_context(ThreadPoolExecutor(1, "cluster"))
+        self._cleanup = weakref.finalize(self, _cleanup, os.getpid(), self._processes, resources)
         try:
             self._start_all(Selector(config, self.directory, nodes), time.monotonic() + timeout)
         except BaseException:
@@ -209,22 +209,14 @@ def _load(selector: Selector) -> Config:
         raise ClusterFailed(f"the nodes refused to start: {error}") from None
 
 
-def _cleanup(
-    process: int,
-    processes: dict[str, Child],
-    starter: ThreadPoolExecutor,
-    ports: ExitStack,
-    directory: Path,
-) -> None:
+def _cleanup(process: int, processes: dict[str, Child], resources: ExitStack) -> None:
     if process != os.getpid():
         return  # this is a forked child, and the cluster belongs to the parent
     for child in processes.values():
         child.crash()
     for child in processes.values():
         child.wait()
-    starter.shutdown()
-    ports.close()
-    shutil.rmtree(directory, ignore_errors=True)
+    resources.close()
 
 
 def reserve_ports(count: int, stack: ExitStack) -> int:

@@ -5,6 +5,7 @@ import select
 import signal
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -51,9 +52,8 @@ def start_daemon(
     """
     user: dict[str, Any] = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     log.touch(mode=0o600)
-    process, read_fd = _spawn(
-        command, log, environment, {} if owner.st_uid == os.geteuid() else user
-    )
+    options = {} if owner.st_uid == os.geteuid() else user
+    process, read_fd = _spawn(command, log, env=environment, **options)
     with process, os.fdopen(read_fd) as result:
         (poll := new_poll()).register(read_fd, select.POLLIN)
         poll.poll()  # unlike the read, this lets other greenlets run
@@ -75,8 +75,7 @@ def daemonize() -> None:
 def _spawn(
     command: Sequence[str],
     log: Path,
-    environment: Mapping[str, str] | None = None,
-    options: Mapping[str, Any] | None = None,
+    **options: Any,  # noqa: ANN401
 ) -> tuple[subprocess.Popen[bytes], int]:
     read_fd, write_fd = os.pipe()
     try:
@@ -86,10 +85,9 @@ def _spawn(
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                env=environment,
                 pass_fds=[write_fd],
                 start_new_session=True,
-                **(options or {}),
+                **options,
             )
     except OSError:
         os.close(read_fd)
@@ -106,10 +104,7 @@ def result_writer(descriptor: int) -> Callable[[str], None]:
     """
 
     def write(reason: str) -> None:
-        try:
-            with os.fdopen(descriptor, "w") as parent:
-                parent.write(reason.replace("\n", " ") + "\n")
-        except BrokenPipeError:
-            pass  # the waiting process has exited
+        with suppress(BrokenPipeError), os.fdopen(descriptor, "w") as parent:  # it may have exited
+            parent.write(reason.replace("\n", " ") + "\n")
 
     return write

@@ -87,9 +87,5 @@ def _offset_of_last_lines(log: Path, lines: int) -> int:
         content = log.read_bytes()
     except FileNotFoundError:
         return 0
-    offset = len(content)
-    for _ in range(lines + 1):
-        offset = content.rfind(b"\n", 0, offset)
-        if offset < 0:
-            return 0
-    return offset + 1
+    earlier, *last = content.rsplit(b"\n", lines + 1)  # the last piece is not a complete line
+    return len(earlier) + 1 if len(last) > lines else 0
