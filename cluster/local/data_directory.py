@@ -40,6 +40,13 @@ GITIGNORE, GITIGNORE_TEXT = ".gitignore", "# This directory holds the cluster's 
 NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
 """The names of the files and directories that a node creates in its own directory."""
 
+SHARED_FILES = (
+    *("launcher.log", "launcher.log.1", LAUNCHER_RECORD, SOCKET, LOCK),
+    *(members_file.FILE, cluster_key.FILE, first_start.FILE, key_generation.FILE),
+    *(EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS, DOWN_MARKER, UNINSTALLED_MARKER),
+)
+"""The names of the files that belong to the cluster or its supervisor, and not to one node."""
+
 LOCK_RETRY_S = 0.3
 """How long a starting supervisor keeps trying to lock the data directory.
 
@@ -188,20 +195,9 @@ def read_record(data: Path) -> LauncherRecord | None:
 
 def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     """Return the existing files that belong to the named nodes, the cluster or its supervisor."""
-    names = tuple(names)
-    files = [data / f"{name}{suffix}" for name in names for suffix in ("", OLDER, DAMAGED)]
-    files += [
-        data / f"{name}.log{suffix}" for name in (*names, "launcher") for suffix in ("", ".1")
-    ]
-    files += [
-        data / name for name in (LAUNCHER_RECORD, SOCKET, LOCK, members_file.FILE, cluster_key.FILE)
-    ]
-    files += audit_files(data)
-    files += [
-        data / name
-        for name in (first_start.FILE, key_generation.FILE, EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS)
-    ]
-    files += [data / DOWN_MARKER, data / UNINSTALLED_MARKER]
+    suffixes = "", OLDER, DAMAGED, ".log", ".log.1"
+    files = [data / f"{name}{suffix}" for name in names for suffix in suffixes]
+    files += [data / name for name in SHARED_FILES] + audit_files(data)
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
     return [path for path in files if path.exists() and not _is_foreign(path)]
