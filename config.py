@@ -608,10 +608,7 @@ def is_ip_address(host: str) -> bool:
 
 def is_loopback(host: str) -> bool:
     """Whether only processes on this machine can connect to the host."""
-    try:
-        return host == "localhost" or ip_address(host).is_loopback
-    except ValueError:
-        return False
+    return ip_address(host).is_loopback if is_ip_address(host) else host == "localhost"
 
 
 def check_ports(config: Config) -> None:

@@ -51,22 +51,18 @@ def measure(data: Path, started_s: int) -> CounterList:
         started_s: The Unix time at which the process started.
     """
     with suppress(OSError):
-        return _measure(data, started_s)
+        disk = os.statvfs(data)
+        return (
+            ("started_s", started_s),
+            ("memory_bytes", resident_bytes()),
+            ("cpu_ns", time.process_time_ns()),
+            ("open_files", len(open_descriptors())),
+            ("open_files_max", descriptor_limit()),
+            ("disk_bytes", _disk_bytes(data)),
+            ("disk_free_bytes", disk.f_bavail * disk.f_frsize),
+            ("disk_size_bytes", disk.f_blocks * disk.f_frsize),
+        )
     return ()
-
-
-def _measure(data: Path, started_s: int) -> CounterList:
-    disk = os.statvfs(data)
-    return (
-        ("started_s", started_s),
-        ("memory_bytes", resident_bytes()),
-        ("cpu_ns", time.process_time_ns()),
-        ("open_files", len(open_descriptors())),
-        ("open_files_max", descriptor_limit()),
-        ("disk_bytes", _disk_bytes(data)),
-        ("disk_free_bytes", disk.f_bavail * disk.f_frsize),
-        ("disk_size_bytes", disk.f_blocks * disk.f_frsize),
-    )
 
 
 def sizes(data: Path) -> tuple[int, int]:

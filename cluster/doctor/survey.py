@@ -133,7 +133,10 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
         disk = shutil.disk_usage(directory)
         counters |= {"disk_free_bytes": disk.free, "disk_size_bytes": disk.total}
     if node.report:  # it is bootstrapping or repairing itself
-        counters |= _descriptor_limit(node.report.status.pid, node.name)
+        # If the node runs in a container, the PID is that of another process on this host.
+        pid = node.report.status.pid
+        if node.name in command_line(pid) and (limit := descriptor_limit_of(pid)):
+            counters["open_files_max"] = limit
     else:
         binds = [config.listen_address(node.address, each) for each in config.ports(node.address)]
         # The address may not be this host's if the node runs in a container.
@@ -143,10 +146,3 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
         if not node.busy_ports:  # or else the node may be running, with a limit of its own
             counters["open_files_max"] = hard_descriptor_limit()
     node.counters = counters
-
-
-def _descriptor_limit(pid: int, name: str) -> dict[str, int]:
-    # If the node runs in a container, the PID is that of another process on this host.
-    if (limit := descriptor_limit_of(pid)) and name in command_line(pid):
-        return {"open_files_max": limit}
-    return {}
