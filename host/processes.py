@@ -1,6 +1,10 @@
-"""The states in which a supervisor reports the processes of its nodes."""
+"""The states in which a supervisor reports its nodes' processes, and waiting for a process."""
 
+import time
+from collections.abc import Callable
 from enum import Enum
+
+POLL_INTERVAL_S = 0.02
 
 
 class ChildState(Enum):
@@ -18,3 +22,13 @@ class ChildState(Enum):
 
 SERVING_STATES = {ChildState.RUNNING, ChildState.PARTITIONED}
 """States in which a node should respond to clients."""
+
+
+def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
+    """Poll a condition, such as the release of a lock. Return False if it stays false."""
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True

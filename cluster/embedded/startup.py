@@ -4,7 +4,7 @@ import fcntl
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -12,7 +12,7 @@ import zmq
 
 from ...config import EMBEDDED_CONFIG, NodeAddress
 from ...host.outdated import describe_outdated, is_outdated
-from ...host.processes import ChildState
+from ...host.processes import POLL_INTERVAL_S, ChildState, wait_until
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..launch.detach import start_daemon
@@ -30,7 +30,6 @@ from . import directory
 from .errors import DirectoryLocked, ForeignDirectory, OpenError
 
 START_TIMEOUT_S = 60.0
-POLL_INTERVAL_S = 0.02
 
 RELEASE_S = 2.0
 """How long a process that is exiting gets to release its locks and ports."""
@@ -38,15 +37,6 @@ RELEASE_S = 2.0
 
 def load(data: Path) -> ClusterHandle:
     return ClusterHandle.select(Selector(data=data))
-
-
-def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)
-    return True
 
 
 def wait_for_lock(data: Path, descriptor: int, kind: int) -> None:

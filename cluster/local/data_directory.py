@@ -7,7 +7,6 @@ import fcntl
 import json
 import os
 import shutil
-import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import NamedTuple
 from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
 from ...host import first_start, key_generation, members_file
 from ...host.audit import audit_files
+from ...host.processes import wait_until
 from ...net import keys as cluster_key
 from ...platforms import make_directory, sync_directory
 from ...storage.lmdb_env import RESERVE, free_bytes
@@ -73,12 +73,9 @@ def acquire_supervisor_lock(data: Path) -> bool:
     # Use a raw descriptor: Python would close a file object during shutdown, which would release
     # the lock before the process is gone.
     lock = os.open(data / LOCK, os.O_RDWR | os.O_CREAT, 0o600)
-    deadline = time.monotonic() + LOCK_RETRY_S
-    while not try_lock(lock, fcntl.LOCK_EX):
-        if time.monotonic() >= deadline:
-            os.close(lock)
-            return False
-        time.sleep(0.01)
+    if not wait_until(lambda: try_lock(lock, fcntl.LOCK_EX), LOCK_RETRY_S):
+        os.close(lock)
+        return False
     return True
 
 

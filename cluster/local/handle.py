@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +20,7 @@ from ...config import (
 )
 from ...host.first_start import mark_first_start
 from ...host.members_file import KnownMembers, read_members_file
+from ...host.processes import wait_until
 from ...net.addresses import is_local
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import make_key, read_cluster_id, read_key
@@ -32,7 +32,6 @@ LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 """The script that supervisors, nodes and gateways are started with."""
 
 SUPERVISOR_TIMEOUT_S = 5.0
-POLL_INTERVAL_S = 0.05
 
 SUPERVISOR_EXIT_S = 5.0
 """How long the supervisor may take to exit, in addition to the stop timeout of its nodes."""
@@ -217,13 +216,10 @@ class ClusterHandle(NamedTuple):
         with suppress(NoSupervisorError):
             self.request("down")
         timeout_s = self.config.supervisor.stop_timeout_ms / 1000 + SUPERVISOR_EXIT_S
-        deadline = time.monotonic() + timeout_s
-        while has_supervisor(self.data):
-            if time.monotonic() >= deadline:
-                was_killed = self._signal_supervisor(signal.SIGKILL)  # its nodes exit with it
-                outcome = " and was killed" if was_killed else ": stop the container that runs it"
-                raise OperationError(f"the supervisor of {self.data} did not stop in time{outcome}")
-            time.sleep(POLL_INTERVAL_S)
+        if not wait_until(lambda: not has_supervisor(self.data), timeout_s):
+            was_killed = self._signal_supervisor(signal.SIGKILL)  # its nodes exit with it
+            outcome = " and was killed" if was_killed else ": stop the container that runs it"
+            raise OperationError(f"the supervisor of {self.data} did not stop in time{outcome}")
 
     def _signal_supervisor(self, number: signal.Signals) -> bool:
         record = read_record(self.data)
