@@ -87,6 +87,8 @@ class MaintenanceService:
         size, quota, endpoint = 0, 0, self._view.nodes[member].client
         with suppress(KvorumError):
             admin = self._callers.privileged_clerk.admin
+            # The polled status may name a leader that was replaced before this call began.
+            status = await admin.status(endpoint, timeout=STATUS_TIMEOUT_S)
             counters = await admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
             size, quota = size_and_quota(counters)
         errors = [status.reason] if status.reason else []

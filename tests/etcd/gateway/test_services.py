@@ -372,3 +372,14 @@ def test_compacting_at_revision_zero_fails_only_after_a_compaction():
         assert "compacted" in await gateway.error(pb.CompactionRequest())
 
     run(scenario)
+
+
+def test_status_reflects_what_happened_before_the_call():
+    async def scenario(gateway: Gateway) -> None:
+        indexes = set()
+        for _ in range(20):  # several times between two polls of the node
+            await gateway.call(pb.PutRequest(key=b"key"))
+            indexes.add((await gateway.call(pb.StatusRequest())).raftAppliedIndex)
+        assert len(indexes) == 20
+
+    run(scenario)
