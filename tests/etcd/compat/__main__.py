@@ -50,7 +50,7 @@ def main() -> int:
         )
 
     shutil.rmtree(LOGS, ignore_errors=True)
-    print(f"All suites together take about an hour. The logs are in {LOGS}.", flush=True)
+    print(f"All suites together take about 35 minutes. The logs are in {LOGS}.", flush=True)
     with ThreadPoolExecutor(len(SUITES)) as pool:  # the tests mostly wait
         comparisons = list(pool.map(compare, suites))
     comparisons += [compare(suite) for suite in EXCLUSIVE_SUITES if only in suite.name]

@@ -50,7 +50,7 @@ class Comparison(NamedTuple):
         return [
             f"{name} passed on etcd, but not on Kvorum"
             for name in dict.fromkeys(expected)
-            if self.kvorum.outcomes.get(name) != Outcome.PASSED and name not in self.excused()
+            if self.kvorum.outcomes.get(name) != Outcome.PASSED and not self._is_excused(name)
         ] + [
             f"docs/etcd.md excuses {pattern}, but no such test failed on Kvorum"
             for pattern in self.excuses
@@ -58,8 +58,12 @@ class Comparison(NamedTuple):
         ]
 
     def excused(self) -> list[str]:
-        failed = self.kvorum.tests(Outcome.FAILED)
-        return [name for name in failed if any(fnmatchcase(name, each) for each in self.excuses)]
+        """Return the excused tests that failed, or that a panic kept from running."""
+        names = filter(self._is_excused, self.etcd.tests(Outcome.PASSED))
+        return [name for name in names if self.kvorum.outcomes.get(name) != Outcome.PASSED]
+
+    def _is_excused(self, name: str) -> bool:
+        return any(fnmatchcase(name, each) for each in self.excuses)
 
 
 def table(comparisons: list[Comparison]) -> Table:

@@ -94,8 +94,9 @@ class EtcdRobustness:
 
     def run(self, program: Path, directory: Path) -> Run:
         run = run_on_clusters(self.name, program, directory, directory, f"-report-dir={directory}")
-        # The traffic is random, so a failure on one store does not excuse one on the other.
-        failed = ", ".join(run.tests(Outcome.FAILED))
+        # The traffic is random, so a failure on etcd does not excuse one on Kvorum. Nor does it say
+        # anything about Kvorum: the model's search sometimes times out on etcd's histories.
+        failed = "" if program.parent == REFERENCE else ", ".join(run.tests(Outcome.FAILED))
         return run._replace(error=run.error or (failed and f"{failed} failed"))
 
 
