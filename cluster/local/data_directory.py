@@ -9,6 +9,7 @@ import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -193,7 +194,7 @@ def read_record(data: Path) -> LauncherRecord | None:
 def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
     """Return the existing files that belong to the named nodes, the cluster or its supervisor."""
     suffixes = "", OLDER, DAMAGED, ".log", ".log.1"
-    files = [data / f"{name}{suffix}" for name in names for suffix in suffixes]
+    files = [data / f"{name}{suffix}" for suffix, name in product(suffixes, names)]
     files += [data / name for name in SHARED_FILES] + audit_files(data)
     if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
         files.append(data / GITIGNORE)
