@@ -82,7 +82,7 @@ class MaintenanceService:
             await self._callers.require_user()  # also updates the revision for the header
         member = self._view.member_id
         status = self._view.statuses().get(member)
-        if status is None:
+        if member not in self._view.nodes:
             raise failed(NO_LEADER)
         size, quota, endpoint = 0, 0, self._view.nodes[member].client
         with suppress(KvorumError):
@@ -91,6 +91,8 @@ class MaintenanceService:
             status = await admin.status(endpoint, timeout=STATUS_TIMEOUT_S)
             counters = await admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
             size, quota = size_and_quota(counters)
+        if status is None:
+            raise failed(NO_LEADER)
         errors = [status.reason] if status.reason else []
         if not status.leader:
             errors.append(NO_LEADER.message)
