@@ -185,6 +185,7 @@ def test_a_clerk_reads_from_a_region_whose_id_had_a_higher_revision(
     replace_sessions(clerk)
     command = op.create_space("sharded", sharded=True).command
     clerk.call(op.Request(command._replace(revision=2**55)))  # type: ignore[attr-defined]
+    replace_sessions(clerk, ["sharded"])  # the new region has the ID of the old one
     clerk.space("sharded").put("key", "lost")
     (restored := make_cluster(1)).leader()
     assert run("restore", restored, tmp_path) == 0
