@@ -274,6 +274,8 @@ class TwoPhaseCommit:
             outcomes |= yield from self._send(commands)
             ahead = {region: count for region in commands if (count := _ahead(outcomes[region]))}
             pause_s = min(TURN_S * min(ahead.values(), default=0), PAUSE_S_MAX)
+            if any(n not in ahead and not isinstance(each, Ok) for n, each in outcomes.items()):
+                return {n: each for n, each in outcomes.items() if n not in ahead}  # it has failed
             if not (ahead and (yield from self._pause(pause_s))):
                 return outcomes
             commands = {region: commands[region] for region in ahead}

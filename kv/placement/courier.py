@@ -133,7 +133,8 @@ class Courier:
             since_ms[notice] = earlier.get(notice, now_ms)
             late_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
             reports, transactions = late_ms // self._report_ms, region.machine.transactions
-            is_stuck |= self._is_stuck(region, notice, reports)
+            is_lost = reports >= PATIENCE_REPORTS + STUCK_REPORTS
+            is_stuck |= is_lost and (region.id, notice.region) not in self._replied_ms
             is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
             if notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE:
                 is_late = late_ms >= OVERDUE_ROUNDS * self._round_ms
@@ -141,6 +142,9 @@ class Courier:
                     is_due or (is_late and transactions.is_overdue(notice.transaction))
                 ):
                     self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
+            elif is_lost and transactions.is_barrier(notice.transaction) and is_leader:
+                # It protects no key. Its backup gets no result, and starts again.
+                self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
             elif is_due and self._carries(region, notice):
                 self._send(region.id, notice)
             if is_leader and record and record.is_recovering:
@@ -156,11 +160,6 @@ class Courier:
             self._since_ms[region.id] = since_ms
         if is_stuck:
             self.stuck.add(region.id)
-
-    def _is_stuck(self, region: Region, notice: Notice, reports: int) -> bool:
-        """Return whether the target of a notice of this age is down, and not merely slow."""
-        has_replied = (region.id, notice.region) in self._replied_ms
-        return reports >= PATIENCE_REPORTS + STUCK_REPORTS and not has_replied
 
     def _carries(self, region: Region, notice: Notice) -> bool:
         """Return whether this node leads a region, or follows it and sees a notice again."""

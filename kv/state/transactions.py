@@ -38,10 +38,11 @@ ABORTS_MAX = 256
 PLACE_MS = 500
 """How long a refused request keeps its place in the queue without being repeated."""
 
-STUCK_MS = 3_000
+STUCK_MS, BARRIER_STUCK_MS = 3_000, 10_000
 """Nobody queues behind a lock of this age, whose decider is probably down.
 
-The waiter would block its other keys for as long.
+The waiter would block its other keys for as long. A barrier waits longer, because it needs its turn
+in all regions at once.
 """
 
 OVERDUE_MS, OVERDUE_REFUSALS = 50, 5
@@ -61,9 +62,6 @@ REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX = 20, 5_000
 
 An honest reader on a busy node thus loses little.
 """
-
-BARRIER_MS_MAX = 10_000
-"""After this, a barrier ends without its decider. Its backup gets no result, and starts again."""
 
 BARRIER_PLACE_MS_MAX = 5_000
 """The longest that a barrier keeps its place, and so refuses writers, without being repeated."""
@@ -183,6 +181,10 @@ class Transactions:
         """Return whether a read or a write conflicts with a prepared part."""
         return any(footprint.conflicts_with(lock.footprint) for lock in self.locks.values())
 
+    def is_barrier(self, transaction: int) -> bool:
+        """Return whether a transaction holds a barrier and no key."""
+        return transaction in self.locks and self.locks[transaction].footprint == _BARRIER
+
     def is_overdue(self, transaction: int) -> bool:
         """Return whether a transaction locks keys for an account that has delayed others."""
         lock = self.locks.get(transaction)
@@ -285,9 +287,6 @@ class Transactions:
     ) -> None:
         """Make a writer start again if a barrier is here, so that it holds no lock meanwhile."""
         self._expire_waiters(now_ms)
-        for owner, lock in list(self.locks.items()):
-            if lock.footprint == _BARRIER and now_ms - lock.since_ms >= BARRIER_MS_MAX:
-                del self.locks[owner]
         is_new_barrier = footprint.is_barrier and transaction not in self.waiters
         if is_new_barrier and now_ms < self._next_barrier_ms:
             raise Rejected(ErrorCode.REGION_BUSY)
@@ -312,7 +311,7 @@ class Transactions:
         """Return how many locks and waiters are ahead of a request, and keep its place if any."""
         self._expire_waiters(now_ms)
         locks = [each for each in self.locks.values() if footprint.conflicts_with(each.footprint)]
-        stuck_ms = BARRIER_MS_MAX if footprint.is_barrier else STUCK_MS
+        stuck_ms = BARRIER_STUCK_MS if footprint.is_barrier else STUCK_MS
         if any(now_ms - lock.since_ms >= stuck_ms for lock in locks):
             for lock in locks:
                 if lock.epoch == REVOCABLE:  # in a slow cluster, no place lasts long enough

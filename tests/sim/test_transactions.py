@@ -190,8 +190,7 @@ def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch)
     scenario.succeed(cut, transfer)
 
 
-def test_a_backup_whose_decider_is_down_stops_delaying_other_regions(scenario, monkeypatch):
-    monkeypatch.setattr(transactions, "BARRIER_MS_MAX", 500)
+def test_a_backup_whose_decider_is_down_stops_delaying_other_regions(scenario):
     scenario.split(b"c/")
     cut = scenario.stop_before(Decide, start=scenario.user.cut)
     heal = scenario.cut_off(DECIDER)

@@ -320,6 +320,20 @@ def test_a_barrier_keeps_its_place_although_each_commit_is_slow(commit_ms):
     assert node.write(b"reader", prepare) == OK
 
 
+@pytest.mark.parametrize(("commit_ms", "seconds"), [(0, 7), (1_000, 27)])
+def test_a_barrier_whose_decider_is_silent_lasts_longer_in_a_slow_cluster(commit_ms, seconds):
+    node = Sharded()
+    barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
+    node.server.on_raft(Slowness(commit_ms))
+    assert node.write(b"writer", Prepare(1_000, OTHERS[0], 1, (), barrier)) == OK
+    started_ms = node.now_ms
+
+    while node.prepare(b"writer", op.put("k", "")) != OK:
+        node.run(100)
+
+    assert (node.now_ms - started_ms) // 1_000 == seconds
+
+
 def test_an_abandoned_barrier_does_not_wait_for_as_long_as_a_stuck_lock_lasts():
     node, write = Sharded(), op.put("other", "")
     barrier = Transaction((), (Cut(Bound(b"a"), Bound(b"b"), space=SPACE),), ())
