@@ -36,8 +36,11 @@ Otherwise each transaction with a region that is down would lock keys in the hea
 TURN_S, PAUSE_S_MAX = 0.003, 0.1
 """How long to wait for each request that is ahead in a region's queue, and at most."""
 
-RESERVE_S = 0.5
-"""No retry starts this close to the deadline, where it could end with an unknown outcome."""
+RESERVE_S, RESERVE_COMMITS = 0.5, 3
+"""No retry starts unless this much time is left, and the time for this many commits.
+
+It could end with an unknown outcome, which leaves keys locked until the regions have settled it.
+"""
 
 FINISH_S = 1.0
 """The least time for unlocking, even if the call's deadline has passed."""
@@ -102,6 +105,7 @@ class TwoPhaseCommit:
         self._routes = routes
         self._deadline = deadline
         self._retry_until = deadline - min(RESERVE_S, (deadline - context.now) / 2)
+        self._commits_s = 0.0, 0.0  # the last two, because one may have waited for an election
         self._has_writes = not is_read_only(transaction)
         self._seen: dict[Condition, bool] = {}
         self._is_contended = False
@@ -286,7 +290,10 @@ class TwoPhaseCommit:
 
     def _send(self, commands: dict[int, Command]) -> Steps[dict[int, Outcome]]:
         sends = [Send(region, command, self._deadline) for region, command in commands.items()]
+        started = self._context.now
         outcomes: list[Outcome] = (yield sends) if sends else []
+        if any(type(command) in (Prepare, Decide) for command in commands.values()):
+            self._commits_s = self._commits_s[1], self._context.now - started
         for (region, command, _), outcome in zip(sends, outcomes, strict=True):
             is_queued = _ahead(outcome) > 0
             is_prepared = (
@@ -304,7 +311,8 @@ class TwoPhaseCommit:
     def _pause(self, seconds: float) -> Steps[bool]:
         """Sleep for at least half of `seconds`. Return False at once if no retry could follow."""
         seconds *= self._context.random.uniform(0.5, 1)
-        if self._context.now + seconds >= self._retry_until:
+        until = min(self._retry_until, self._deadline - RESERVE_COMMITS * min(self._commits_s))
+        if self._context.now + seconds >= until:
             return False
         yield seconds
         return True

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.kv.auth import Guard
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
 from kvorum.kv.clerk.routes import ALL_KEYS, Route
 from kvorum.kv.clerk.two_phase import TwoPhaseCommit, find_sharded
 from kvorum.kv.commands import encode
@@ -71,6 +71,35 @@ def test_a_transaction_does_not_rely_on_a_compare_whose_lock_may_be_revoked(step
     commit = TwoPhaseCommit(context, transaction, routes, deadline=3)
 
     assert run(commit, context, respond) == Failed(ErrorCode.CONFLICT)
+
+
+@pytest.mark.parametrize("locked", [Prepare, Decide])
+def test_a_slow_cluster_is_not_asked_again_when_its_reply_would_come_too_late(locked):
+    """After an unknown outcome, the keys would stay locked until the regions settle it."""
+    context, finished = SimpleNamespace(now=0.0, random=Random(0), contacts={}), []
+    transaction: Any = op.txn(then=[op.put("a", ""), op.put("z", "")]).command
+    spans = spans_of(encode(transaction))
+    routes: Any = {(s.space, s.keys): [Route(s.keys[0][0], s.keys)] for s in spans}
+
+    def respond(region, command, deadline):
+        if type(command) is Finish:
+            finished.append(region)
+        elif type(command) is not GetEpoch:
+            context.now += 4
+            if context.now > deadline:
+                return Unknown(ErrorCode.UNAVAILABLE)
+        replies = {GetEpoch: 1, Prepare: Vote(()), Finish: False}
+        return (
+            Failed(ErrorCode.LOCKED, 1)
+            if type(command) is locked
+            else Ok(replies[type(command)], 1)
+        )
+
+    commit = TwoPhaseCommit(context, transaction, routes, deadline=30)
+
+    assert run(commit, context, respond) == Failed(ErrorCode.CONFLICT)
+    assert ord("z") in finished
+    assert context.now > 15
 
 
 def test_finding_the_sharded_spaces_needs_no_permission_for_other_keys():
