@@ -254,7 +254,7 @@ class NodeHealing:
 
     def _have_space(self) -> bool:
         """Return whether every node has recovered from a full disk and accepts writes again."""
-        return all(node.server.disk.has_space for node in self._cluster.servers.values())
+        return all(node.has_space for node in self._cluster.servers.values())
 
     def _are_upgraded(self) -> bool:
         return all(

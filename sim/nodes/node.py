@@ -135,6 +135,12 @@ class SimulatedNode(Process):
         return self.server.regions[region].machine
 
     @property
+    def has_space(self) -> bool:
+        """Whether the disk has space, and no follower's report of a full disk still counts."""
+        is_full = any(region.fullness.is_disk_full for region in self.server.regions.values())
+        return self.server.disk.has_space and not is_full
+
+    @property
     def server_id(self) -> int:
         """The node's number, by which the fault injector identifies it."""
         return self.number

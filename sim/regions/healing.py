@@ -147,8 +147,8 @@ class RegionHealing:
         )
 
     def _is_usable(self) -> bool:
-        invariants, nodes = self._invariants, self._cluster.servers.values()
-        has_space = all(node.server.disk.has_space for node in nodes)
+        invariants = self._invariants
+        has_space = all(node.has_space for node in self._cluster.servers.values())
         is_allowed = invariants.has_space and invariants.denied_since is None
         is_known = all(map(self._has_final_catalog, self._cluster.servers))
         return has_space and is_allowed and is_known and not invariants.calls.pending
@@ -185,7 +185,7 @@ class RegionHealing:
                 yield f"S{number} still stores the dropped peers {stored}"
             if not self._has_final_catalog(number):
                 yield f"S{number} has an outdated catalog"
-            if node.disk.damaged or not node.server.disk.has_space:
+            if node.disk.damaged or not node.has_space:
                 yield f"S{number} has a damaged peer or a full disk"
 
     def _region_problems(self, record: RegionRecord) -> Iterator[str]:
