@@ -32,9 +32,8 @@ def cut_of(space: bytes) -> Request[deque[RegionCut]]:
 
 def retain_unsharded(clerk: Clerk, revision: int) -> None:
     """Ask the leader to keep a revision, because it does not see the reads on its followers."""
-    read = Cut(Bound(b""), Bound(b""), revision, space=Name(b""))
     with suppress(KvorumError):  # if the revision is lost, reading it reports that
-        clerk.call(Request(read, RETAIN_INTERVAL_S, LINEARIZABLE))
+        clerk.space("").batch(_reminders(b"", RegionCut(b"", b"", revision, 0)))
 
 
 @contextmanager

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, Compacted, op
+from kvorum.backup.create import Backup
+from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter, Entry
 from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
@@ -54,6 +56,21 @@ def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys
     capsys.readouterr()
     assert run("inspect", new, tmp_path, "--json") == 0
     assert json.loads(capsys.readouterr().out)["leased"] == 1
+
+
+@pytest.mark.slow
+def test_a_new_leader_keeps_the_history_that_a_backup_needs(make_cluster):
+    cluster = make_cluster(3, history_ms=500)
+    with Clerk(cluster.endpoints(), timeout=60) as clerk:
+        clerk.put("key", "saved")
+        backup = Backup(clerk, fast=True)
+        with retaining(clerk, backup.header.revision, {}):
+            for _ in range(2):  # until the revision is older than the history, under each leader
+                clerk.put("timer", "", ttl=1)
+                until(lambda: not clerk.exists("timer"))
+                clerk.admin.transfer_leadership()
+
+            assert clerk.get("key", revision=backup.header.revision) == b"saved"
 
 
 def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
