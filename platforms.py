@@ -311,6 +311,23 @@ def _poll_parent(parent: int) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
+def descendants(pid: int) -> list[int]:
+    """Return a process's children, their children and so on. Without /proc, return none."""
+    children: dict[int, list[int]] = {}
+    with suppress(OSError):
+        if (PROC / "self").readlink().name != str(os.getpid()):
+            return []  # /proc shows the IDs of an outer namespace
+    for directory in PROC.glob("[0-9]*"):
+        with suppress(OSError, ValueError):  # the process has exited
+            after_name = (directory / "stat").read_bytes().rpartition(b")")[2]
+            _state, parent, *_ = after_name.split()
+            children.setdefault(int(parent), []).append(int(directory.name))
+    found = children.pop(pid, [])
+    for each in found:
+        found += children.pop(each, [])
+    return found
+
+
 def pid_namespace() -> str:
     """Return a name that is equal in two running processes if they see the same process IDs."""
     with suppress(OSError):

@@ -63,6 +63,13 @@ def after_fork(callback: Callable[[], object]) -> None:
     os.register_at_fork(after_in_child=callback)
 
 
+def around_fork(
+    before: Callable[[], object], in_parent: Callable[[], object], in_child: Callable[[], object]
+) -> None:
+    """Like `after_fork`, with two more functions that the forking thread calls in the parent."""
+    os.register_at_fork(before=before, after_in_parent=in_parent, after_in_child=in_child)
+
+
 def _forget_ancestors() -> None:
     """Once an ancestor has exited, a later child may get its ID."""
     for pid in _processes.keys() - {os.getpid()}:
