@@ -8,6 +8,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple, Self
+from weakref import WeakSet
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.forks import Process, current_process
@@ -25,6 +26,12 @@ RENEWALS_PER_TTL = 3
 """How often a lease is renewed within its TTL, so that one failed renewal does not lose it."""
 
 RENEWAL_BATCH_MAX = 1_000
+
+BLOCKED_WARNING = (
+    "lease %d was not renewed in time, because this process was blocked for at least %.1f s."
+    " The likely cause is code that holds the GIL or blocks the event loop."
+    " Run such jobs with processes=True, or use a longer ttl than %g s"
+)
 
 
 class Terms(NamedTuple):
@@ -121,6 +128,8 @@ class RenewalSchedule:
 
     def __init__(self) -> None:
         self._renew_at: dict[BaseLease, float] = {}
+        self._busy_until = 0.0  # when the last request ended, or will time out
+        self._explained = WeakSet[BaseLease]()
 
     def __bool__(self) -> bool:
         return bool(self._renew_at)
@@ -131,6 +140,7 @@ class RenewalSchedule:
 
     def remove(self, lease: BaseLease) -> None:
         """Stop renewing a lease, and make its `is_lost` property return True."""
+        self._warn_if_blocked([lease])
         lease._invalidate()  # noqa: SLF001
         self._renew_at.pop(lease, None)
 
@@ -141,10 +151,12 @@ class RenewalSchedule:
     def due(self, now: float) -> tuple[list[BaseLease], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
+        self._warn_if_blocked(leases)
         for lease in [each for each in leases if not each._is_held]:  # noqa: SLF001
             leases.remove(lease)  # a finalizer has invalidated it, and could not take the lock
             del self._renew_at[lease]
         timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
+        self._busy_until = now + timeout
         return leases, op.keep_alive(*leases, timeout=timeout)
 
     def on_renewed(
@@ -155,6 +167,7 @@ class RenewalSchedule:
         `alive` says for each lease whether it still existed. `requested_at` is when the request was
         sent.
         """
+        self._on_request_ended(leases)
         for lease, is_alive in zip(leases, alive, strict=True):
             if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
                 continue  # revoked in the meantime
@@ -174,6 +187,7 @@ class RenewalSchedule:
         A lease whose `is_lost` has already returned True is not retried, because the application no
         longer relies on it.
         """
+        self._on_request_ended(leases)
         for lease in leases:
             if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
                 continue
@@ -183,6 +197,22 @@ class RenewalSchedule:
                 del self._renew_at[lease]
             else:
                 self._plan(lease, time.monotonic(), lease.ttl / 10)
+
+    def _on_request_ended(self, leases: Sequence[BaseLease]) -> None:
+        self._warn_if_blocked(leases)
+        self._busy_until = min(self._busy_until, time.monotonic())
+
+    def _warn_if_blocked(self, leases: Sequence[BaseLease]) -> None:
+        """Explain each lease that has run out because the renewals could not run when planned."""
+        now = time.monotonic()
+        for lease in leases:
+            planned_at = max(self._renew_at.get(lease, math.inf), self._busy_until)
+            blocked_s = now - planned_at
+            if blocked_s < lease.ttl / RENEWALS_PER_TTL or lease in self._explained:
+                continue
+            if now >= lease._valid_until:  # noqa: SLF001
+                self._explained.add(lease)
+                logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
 
     def _plan(self, lease: BaseLease, now: float, delay: float) -> None:
         last = lease._last_renewal_at  # noqa: SLF001
