@@ -1004,12 +1004,12 @@ class Clerk(BaseClerk[Transport, V]):
             name: The queue's name. The queue stores its keys under the prefix `name//`.
             ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
             max_attempts: A job becomes a dead letter when it has failed this often. None retries
-                forever.
+                forever. The first time that a job loses its worker does not count.
             backoff: The pause after the first failure, which then doubles up to an hour; or a
                 function from the number of failures to the pause. By default the pauses are 0, 1,
                 2, 4 and more seconds.
-            time_limit: An attempt fails when it has run this long. The worker is not interrupted,
-                but it can no longer complete the job.
+            time_limit: An attempt fails when it has run this long. `work` then kills a child
+                process, and cancels a coroutine. A thread continues, but cannot complete the job.
 
         Raises:
             ValueError: An option is out of range, or the name contains `//` or ends with `/`.

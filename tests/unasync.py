@@ -21,6 +21,8 @@ TWINS = {
     "client/recipes/async_election.py": "client/recipes/election.py",
     "client/recipes/async_lock.py": "client/recipes/lock.py",
     "client/recipes/async_claimer.py": "client/recipes/claimer.py",
+    "client/recipes/async_attempt.py": "client/recipes/attempt.py",
+    "client/recipes/runners/async_process.py": "client/recipes/runners/process.py",
     "client/recipes/async_job.py": "client/recipes/job.py",
     "client/recipes/async_worker.py": "client/recipes/worker.py",
     "client/recipes/async_queue.py": "client/recipes/queue.py",

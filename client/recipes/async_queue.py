@@ -17,13 +17,15 @@ from ...kv.commands.sequences import DeleteFirst
 from ..async_txn import AsyncTransaction
 from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import AttributeHints
+from .async_attempt import AsyncJobAttempt
 from .async_base import AsyncClerkLike, check_clerk, read_clock, read_together
 from .async_claimer import AsyncClaimer
 from .async_job import AsyncJob
-from .async_worker import AsyncWorker
-from .attempts import Workload
-from .background import AsyncWakeups
+from .async_worker import AsyncWorker, AsyncWorkerLoops
+from .claims import Demand
 from .common import check_count, check_limits, deadline_after, key_prefix
+from .dispatcher import GRACE_S, WorkOptions
+from .job import Job
 from .schedules import to_datetime
 from .tickets import (
     Backoff,
@@ -77,7 +79,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         self._name = name
         self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
         self._time_limit = math.inf if time_limit is None else to_seconds(time_limit, "")
-        self._ttl = min(to_milliseconds(ttl) / 1000, self._time_limit)
+        self._ttl = to_milliseconds(ttl) / 1000
 
     async def put(
         self,
@@ -93,7 +95,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
             value: What the worker gets as `job.value`.
             delay: No worker gets the job before this has passed, in seconds or as a timedelta.
             id: The job's ID, of up to 200 bytes. The call does nothing while a job with this ID is
-                waiting, running or a dead letter. It can therefore be repeated after an error.
+                waiting, running or a dead letter. Repeating it after an error is therefore safe,
+                but only until the job has been completed.
             txn: Add the job only if and when this transaction commits.
 
         Raises:
@@ -148,7 +151,10 @@ class AsyncQueue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        deadline, claimer, job = deadline_after(timeout), self._claimer(), None
+        deadline = deadline_after(timeout)
+        # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
+        claimer = AsyncClaimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
+        job = None
         claimer.reuse_lease()
         try:
             while time.monotonic() < deadline:
@@ -176,8 +182,9 @@ class AsyncQueue(AttributeHints, Generic[V]):
         handler: Callable[[AsyncJob[V]], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
+        processes: bool = False,
     ) -> None: ...
     @overload
     async def work(
@@ -185,16 +192,40 @@ class AsyncQueue(AttributeHints, Generic[V]):
         handler: Callable[[AsyncJob[V]], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
         background: Literal[True],
+        processes: bool = False,
     ) -> AsyncWorker: ...
+    # async-only: begin
+    @overload
     async def work(
         self,
-        handler: Callable[[AsyncJob[V]], object],
+        handler: Callable[[Job[V]], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
+        background: Literal[False] = False,
+        processes: Literal[True],
+    ) -> None: ...
+    @overload
+    async def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[True],
+        processes: Literal[True],
+    ) -> AsyncWorker: ...
+    # async-only: end
+    async def work(
+        self,
+        handler: Callable[[Any], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
         background: bool = False,
+        processes: bool = False,
     ) -> AsyncWorker | None:
         """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
 
@@ -209,8 +240,12 @@ class AsyncQueue(AttributeHints, Generic[V]):
                 queue. A second signal ends the grace period.
             background: Return the running worker at once, and leave the signals alone. Use this
                 outside the main thread, which alone can handle them.
+            processes: Run the handler in `concurrency` child processes, one job at a time in each.
+                It may then hold the GIL or crash, and the time limit kills it. Each child imports
+                the handler's module. A blocking handler gets a blocking `Job` there.
 
         Raises:
+            TypeError: The handler does not take a job, or cannot be sent to a child process.
             PermissionDenied: The user cannot read and write the queue's keys.
         """
         check_count(concurrency, "concurrency")
@@ -218,23 +253,15 @@ class AsyncQueue(AttributeHints, Generic[V]):
             raise TypeError(f"a handler cannot be a generator function: {handler!r}")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
-        grace_s, (start, end) = delay_ms(grace, "grace") / 1000, key_range(self._tickets.root)
-        # Workers that start together must know of each other before their first claims.
-        load = Workload(self._tickets, concurrency, self._time_limit, AsyncWakeups)
-        try:
-            nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
-            await self._clerk.txn(then=[nothing, op.sort(start=start, end=end, limit=0)])
-        except (OutcomeUnknown, Overloaded, Unavailable) as error:
-            logger.warning("the worker is waiting for the cluster: %s", error)
-        except BaseException:
-            load.close()
-            raise
-        worker = AsyncWorker(self._clerk, self._claimer(), load, handler, grace_s)
-        if not background:
-            await worker._run_until_signal()  # noqa: SLF001
-            return None
-        worker._start()  # noqa: SLF001
-        return worker
+        grace_s = delay_ms(grace, "grace") / 1000
+        options = WorkOptions(handler, concurrency, grace_s, self._time_limit, processes)
+        await self._check_permissions()
+        loops = AsyncWorkerLoops(self._clerk, self._claimer(), options)
+        if background:
+            await loops.start()
+            return AsyncWorker(loops)
+        await loops.run_until_signal()
+        return None
 
     async def length(self) -> int:
         """Return how many jobs are waiting, including delayed ones. See also `counts`."""
@@ -251,7 +278,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             *map(op.count, (tickets.waiting, tickets.dead)),
             *tickets.read_taken(),
         )
-        lost = sum(map(len, tickets.orphans(taken, workers)))
+        lost = len(tickets.orphans(taken, workers))
         return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
 
     async def cancel(self, job_id: str) -> bool:
@@ -281,7 +308,9 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
     async def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        return await self._change(job_id, self._tickets.dead, lambda old: old._replace(failures=0))
+        return await self._change(
+            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
+        )
 
     async def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
@@ -314,6 +343,15 @@ class AsyncQueue(AttributeHints, Generic[V]):
         requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
         return ids, Request(op.in_space(self._clerk.target.space, op.txn(then=requests)).command)
 
+    async def _check_permissions(self) -> None:
+        start, end = key_range(self._tickets.root)
+        delete_nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
+        read_nothing = op.sort(start=start, end=end, limit=0)
+        try:
+            await self._clerk.txn(then=[delete_nothing, read_nothing])
+        except (OutcomeUnknown, Overloaded, Unavailable) as error:
+            logger.warning("the worker is waiting for the cluster: %s", error)
+
     async def _send(self, request: Request[Any], txn: AsyncTransaction[Any] | None) -> None:
         if txn is None:
             await self._clerk.call(request)
@@ -324,11 +362,11 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
     async def _claim(self, claimer: AsyncClaimer, *, is_waiting: bool) -> AsyncJob[V] | None:
         with suppress(LeaseExpired):  # this process was paused after a separate grant
-            for claim in await claimer.claim(1, free=int(is_waiting)):
+            for claim in await claimer.claim(Demand(limit=1, free=int(is_waiting))):
                 limited = claimer.limit(claim, self._time_limit)
-                job = AsyncJob(self._clerk, claimer, limited, self._time_limit)
-                job._own_lease()  # noqa: SLF001
-                return job
+                attempt = AsyncJobAttempt(self._clerk, claimer, limited, self._time_limit)
+                attempt.own_lease()
+                return AsyncJob(self._clerk.codec, limited, attempt)
         return None
 
     async def _change(

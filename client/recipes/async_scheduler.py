@@ -1,6 +1,9 @@
 """Runs each firing of a job in one of many processes."""
 
+import asyncio
 import logging
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Self
 
 from ...kv.clerk import op
@@ -10,7 +13,11 @@ from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, Usage
 from .async_base import AsyncClerkLike, check_clerk
 from .async_job_runner import AsyncJobRunner
 from .definitions import BaseScheduler
+from .dispatcher import GRACE_S
 from .firings import Attempt, ScheduledJob
+from .runners.calls import check_not_importing
+from .signals import stopping_on_signals
+from .tickets import delay_ms
 
 logger = logging.getLogger("kvorum")
 
@@ -37,13 +44,16 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
         Raises:
             UsageError: The scheduler is already running in this process.
             PermissionDenied: The user cannot read and write the scheduler's keys.
+            TypeError: A child process cannot load a job that has `processes=True`.
         """
+        check_not_importing("start")
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = AsyncJobRunner(
             self._clerk, self._store, self._jobs, self._ttl
         )
         try:
+            await runner.check_functions()
             for job in list(self._jobs.values()):
                 await runner.register(job)
         except (OutcomeUnknown, Overloaded, Unavailable) as error:
@@ -60,18 +70,33 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
             False if some still run after `timeout` seconds. They keep their claims until they
             finish, the clerk is closed or the process exits.
         """
-        if runner := self._runner:
-            runner.stop()
-        return await self.wait(timeout=timeout)
+        runner = self._runner
+        if runner is None:
+            return True
+        runner.stop()
+        return await runner.join(timeout)
 
-    async def wait(self, *, timeout: float | None = None) -> bool:
+    async def wait(self, *, timeout: float | None = None, grace: op.Duration = GRACE_S) -> bool:
         """Wait until the scheduler has stopped, in a process that does nothing but run jobs.
+
+        On the main thread, SIGTERM and Ctrl-C stop the scheduler. The runs in progress then get
+        `grace` seconds to finish, after which their attempts are lost. A second signal ends the
+        grace period.
 
         Returns:
             False if it is still running after `timeout` seconds.
         """
+        grace_s = delay_ms(grace, "grace") / 1000
         runner = self._runner
-        return runner is None or await runner.join(timeout)
+        if runner is None:
+            return True
+        stop_within: Callable[[float], object] = runner.stop
+        # async-only: begin
+        # A signal handler may interrupt the event loop anywhere.
+        stop_within = partial(asyncio.get_running_loop().call_soon_threadsafe, runner.stop)
+        # async-only: end
+        with stopping_on_signals(stop_within, grace_s):
+            return await runner.join(timeout)
 
     async def jobs(self) -> list[ScheduledJob]:
         """List the jobs that any process has registered."""

@@ -1,30 +1,19 @@
 """Runs a recipe's background work in tasks or on threads."""
 
 import asyncio
-import inspect
-import logging
-import signal
+import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
-from contextvars import copy_context
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from queue import Empty
 from typing import Any
 
-from ...actors.clerk.forks import Process, current_process
+from ...actors.clerk.forks import current_process
 from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
-
-logger = logging.getLogger("kvorum")
 
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
-
-_stoppers: list[tuple[Process, Callable[[], bool]]] = []
-"""The callbacks of `stopping_on_signals`, each with its process."""
-
-_replaced_handlers: dict[int, Any] = {}
 
 
 class AsyncGroup:
@@ -46,35 +35,6 @@ class AsyncGroup:
                 return False
             await asyncio.wait(others, timeout=deadline - time.monotonic())
         return True
-
-    @property
-    def has_caller(self) -> bool:
-        return asyncio.current_task() in self._running
-
-    def cancel(self) -> None:
-        for task in self._running:
-            task.cancel()
-
-    @staticmethod
-    async def call(function: Callable[[], object]) -> None:
-        """Await a coroutine function, or run a blocking function on a thread of its own."""
-        future = Future[object]()
-
-        def run() -> None:
-            if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(function())
-                except StopIteration as error:  # which asyncio's futures refuse
-                    future.set_exception(RuntimeError(repr(error)))
-                except BaseException as error:  # noqa: BLE001 - raised in the task
-                    future.set_exception(error)
-
-        if inspect.iscoroutinefunction(function):
-            await _await(function())
-            return
-        threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
-        if inspect.isawaitable(result := await _await(asyncio.wrap_future(future))):
-            await _await(result)
 
 
 class Group:
@@ -108,19 +68,6 @@ class Group:
                 lambda: self._running <= {threading.current_thread()}, timeout
             )
 
-    @property
-    def has_caller(self) -> bool:
-        return threading.current_thread() in self._running
-
-    def cancel(self) -> None:
-        """Do nothing, because a thread cannot be interrupted."""
-
-    @staticmethod
-    def call(function: Callable[[], object]) -> None:
-        """Call a blocking function, or run a coroutine function on an event loop of its own."""
-        if inspect.isawaitable(result := function()):
-            asyncio.run(_await(result))
-
 
 class AsyncWakeups:
     """Wakes waiting tasks. Any thread or signal handler may call `wake`."""
@@ -134,9 +81,9 @@ class AsyncWakeups:
         with suppress(RuntimeError):  # the event loop is closed
             self._loop.call_soon_threadsafe(_top_up, self._tokens, count)
 
-    async def wait(self, timeout: float | None = None) -> None:
+    async def wait(self, timeout: float = math.inf) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(_as_timeout(timeout)):
                 await self._tokens.get()
 
 
@@ -150,48 +97,40 @@ class Wakeups:
         """End `count` waits, which may be later ones."""
         _top_up(self._tokens, count)
 
-    def wait(self, timeout: float | None = None) -> None:
+    def wait(self, timeout: float = math.inf) -> None:
         with suppress(Empty):
-            self._tokens.get(timeout=timeout)
+            self._tokens.get(timeout=_as_timeout(timeout))
         park_if_forked()
 
 
-@contextmanager
-def stopping_on_signals(stop: Callable[[], bool]) -> Iterator[None]:
-    """Call `stop` on SIGTERM and Ctrl-C, provided that the main thread is in such a block.
+class AsyncMailbox:
+    """Passes messages from any thread to one task."""
 
-    If it returns False, the signal ends the process.
-    """
-    stopper, is_main = (
-        (current_process(), stop),
-        threading.current_thread() is threading.main_thread(),
-    )
-    _stoppers.append(stopper)
-    if not (is_main or _replaced_handlers):
-        logger.warning("only `work` in the main thread handles signals; use background=True here")
-    if is_main and not _replaced_handlers:
-        for number in signal.SIGTERM, signal.SIGINT:
-            _replaced_handlers[number] = signal.signal(number, _on_signal) or signal.SIG_DFL
-    try:
-        yield
-    finally:
-        _stoppers.remove(stopper)
-        if is_main and not _stoppers:
-            _restore_handlers()
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._messages = asyncio.Queue[object]()
+
+    def put(self, message: object) -> None:
+        with suppress(RuntimeError):  # the event loop is closed
+            self._loop.call_soon_threadsafe(self._messages.put_nowait, message)
+
+    async def get(self) -> object:
+        return await self._messages.get()
 
 
-def _on_signal(number: int, _frame: object) -> None:
-    is_handled = [stop() for process, stop in _stoppers if process.is_current]
-    if not any(is_handled):
-        _restore_handlers()
-        if is_handled:  # otherwise this may be a child that a job has forked
-            signal.signal(number, signal.SIG_DFL)
-        signal.raise_signal(number)
+class Mailbox:
+    """Passes messages from any thread to one thread."""
 
+    def __init__(self) -> None:
+        self._messages: Any = new_wakeups()
 
-def _restore_handlers() -> None:
-    while _replaced_handlers:
-        signal.signal(*_replaced_handlers.popitem())
+    def put(self, message: object) -> None:
+        self._messages.put(message)
+
+    def get(self) -> object:
+        message = self._messages.get()
+        park_if_forked()
+        return message
 
 
 def _top_up(tokens: Any, count: int) -> None:  # noqa: ANN401 - either kind of queue
@@ -199,11 +138,5 @@ def _top_up(tokens: Any, count: int) -> None:  # noqa: ANN401 - either kind of q
         tokens.put_nowait(None)
 
 
-async def _await(awaitable: Awaitable[object]) -> object:
-    """Await something. If it is cancelled and the current task is not, that is an error."""
-    try:
-        return await awaitable
-    except asyncio.CancelledError as error:
-        if (task := asyncio.current_task()) and task.cancelling():
-            raise
-        raise RuntimeError("the job has awaited something that was cancelled") from error
+def _as_timeout(seconds: float) -> float | None:
+    return None if seconds > threading.TIMEOUT_MAX / 2 else max(seconds, 0)

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
@@ -14,9 +14,16 @@ from ..errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ..lease import Terms
 from ..watch import Watch
 from .base import ClerkLike, is_sharded, read_clock, read_together
-from .claims import FALSE_ALARM_S, SURVEY_S, BaseClaimer, Claim, Ending
+from .claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from .common import random_lease_id
+from .surveys import Listing
 from .tickets import TIMER_MS, Step, Tickets
+
+
+class _Written(NamedTuple):
+    revision: int
+    results: list[Any]
+    is_full: bool  # the write was sent in its form for a full store
 
 
 class Claimer(BaseClaimer):
@@ -31,50 +38,43 @@ class Claimer(BaseClaimer):
         self._watch: Watch | None = None
         self._is_interrupted = False
 
-    def claim(
-        self,
-        limit: int,
-        free: int,
-        endings: Sequence[Ending] = (),
-        *,
-        is_shared: Callable[[], bool] = bool,
-    ) -> list[Claim]:
-        """End attempts and claim up to `limit` jobs, in one write.
+    def claim(self, demand: Demand) -> list[ClaimedJob]:
+        """End attempts and claim jobs, in one write.
 
-        If fewer than `free` jobs are available, this worker becomes the newest idle one. After an
-        error, the next call of `claim` or `leave` returns any jobs that were claimed. `is_shared`
-        says whether other workers run in this process.
+        After an error, the next call of `claim` or `leave` returns any jobs that were claimed.
         """
         self.may_sleep = False
-        if time.monotonic() >= self._surveyed_at + SURVEY_S:
+        if self._surveys.is_due:
             self.survey()
         terms = Terms.starting_now(self._ttl, None)
-        lease, first = self._find_lease()
-        build = partial(self._claim, endings=endings, now_ms=self._now_for(endings))
-        offer, self._idle_since = self._offer(limit, free, lease, first, is_shared=is_shared()), 0
+        offer = self._offer(demand, self._find_lease())
         try:
-            revision, (taken, _, ended, look), is_full = self._write(partial(build, offer))
-            self._unconfirmed = [offer.prefix] if taken.succeeded else []
-        except BaseException as error:
-            if isinstance(error, TooLarge) and endings:
-                self.finish(endings)
-                return self.claim(limit, free, is_shared=is_shared)
-            if not isinstance(error, NotApplied):
-                self._on_uncertain(offer)
-            raise
+            written = self._send_offer(offer)
+        except TooLarge:
+            if not demand.endings:
+                raise
+            self.finish(demand.endings)
+            return self.claim(demand._replace(endings=()))
+
+        taken, _, ended, look, *turn = written.results
+        self._unconfirmed = [offer.prefix] if taken.succeeded else []
         self._on_ended(ended)
-        self._on_look(offer.idle_key, revision, look.results)
-        if not taken.succeeded:  # the lease has ended, so the next call begins a new one
+        self._on_look(offer.idle_key, written.revision, look.results)
+        if not taken.succeeded:  # the lease has ended, so begin a new one
             self.close(is_reusable=False)
-            return self.claim(limit, free, is_shared=is_shared)
-        if first:
-            self._lease = self._keeper.hold(lease, terms)
-        claims = self._read_claims(taken.results[-1])
-        if self.look.is_timer_late and not is_full:  # large values have cut the batch short
+            return self.claim(demand._replace(endings=()))
+        if offer.lease.is_new:
+            self._lease = self._keeper.hold(offer.lease.id, terms)
+        self._noted = offer.time
+
+        claims = self._accept(offer, moved=taken.results[-1])
+        if turn and turn[0].succeeded:
+            self.survey()
+        if self.look.is_timer_late and not written.is_full:  # large values cut the batch short
             self._write(partial(self.tickets.wake, 1))
         self._unconfirmed = []
-        is_covered = is_full or (self._idle_since > 0 and self._is_timer_set(offer))
-        self.may_sleep = is_covered and not self.look.next
+        will_be_woken = self._idle_since > 0 and self._is_timer_set(offer)
+        self.may_sleep = (will_be_woken or written.is_full) and not self.look.next
         self._uses_alarm |= bool(claims)
         return claims
 
@@ -94,7 +94,8 @@ class Claimer(BaseClaimer):
         if cleanup := self._cleanup():
             with suppress(KvorumError):  # the lease and the idle key expire instead
                 self._clerk.txn(then=cleanup)
-                self._idle_key, self._unconfirmed = b"", []
+                self._idle_key = b""
+                self._unconfirmed = []
 
     def revoke(self) -> None:
         """Revoke the lease, so that other workers recover whatever it still holds."""
@@ -115,8 +116,12 @@ class Claimer(BaseClaimer):
             self._uses_alarm = bool(woken_by) or (self._uses_alarm and time.monotonic() < alarm_at)
             if time.monotonic() >= alarm_at:
                 return
+            is_timer = self.tickets.timer in woken_by
+            if woken_by and not is_timer:
+                self._on_workers_ended(revision=max(woken_by.values()))
+                continue
             self.survey()
-            if woken_by == {self.tickets.timer} and self._idle_since and not self.look.next:
+            if is_timer and self._idle_since and not self.look.next:
                 time.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
@@ -128,53 +133,97 @@ class Claimer(BaseClaimer):
     def survey(self) -> None:
         """Look at the queue, and repair what dead workers and a wrong clock have left."""
         tickets = self.tickets
-        reads = [*tickets.read_taken(), op.sort(tickets.starts, limit=1, reverse=True)]
-        reads += self._look_at(self._idle_key or tickets.idle)
+        self._surveys.begin()
         while True:
-            try:
-                revision, results = read_together(self._clerk, *reads)
-            except Compacted:  # writes can overtake a long read, but not a log entry
-                revision, results, _ = self._write(lambda **_: reads)
-            taken, workers, latest, *look = results
+            revision, (workers, latest_start, *look) = self._read(
+                self._surveys.read(),
+                op.sort(tickets.starts, limit=1, reverse=True),
+                *self._look_at(self._idle_key or tickets.idle),
+            )
             self._on_look(self._idle_key, revision, look)
-            start, end = tickets.future_starts(self.look.wall_ms)
-            if orphans := tickets.orphans(taken, workers):
-                for jobs in orphans:
-                    self.apply(tickets.recover(jobs))
-            elif latest and latest[0].key >= start:
-                read = op.sort(start=start, end=end, limit=tickets.batch_max)
-                starts = self._clerk.call(read)
-                self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
-                # The steps do nothing for jobs that are taken.
-                self._clerk.txn(then=[op.delete(item.key) for item in starts])
+            listing = self._surveys.on_read(workers)
+            future_start, _ = tickets.future_starts(self.look.wall_ms)
+            if listing is None:
+                continue
+            if listing.orphans:
+                self._recover(listing.orphans)
+            elif latest_start and latest_start[0].key >= future_start:
+                self._restart_delays()
             else:
-                self._surveyed_at = self.look.seen_at
+                self._end_survey(listing, revision)
                 return
 
-    def _find_lease(self) -> tuple[int, list[Request[Any]]]:
-        """Return a lease, and the requests with which a write must begin if it is a new one."""
+    def _recover(self, orphans: list[bytes]) -> None:
+        size = self.tickets.batch_max
+        for start in range(0, len(orphans), size):
+            self.apply([self.tickets.recover(key) for key in orphans[start : start + size]])
+
+    def _restart_delays(self) -> None:
+        """Restart one batch of the delays that began while the clock was ahead."""
+        tickets = self.tickets
+        start, end = tickets.future_starts(self.look.wall_ms)
+        starts = self._clerk.call(op.sort(start=start, end=end, limit=tickets.batch_max))
+        self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
+        # The steps do nothing for jobs that are taken.
+        self._clerk.txn(then=[op.delete(item.key) for item in starts])
+
+    def _end_survey(self, listing: Listing, revision: int) -> None:
+        if record_census := self._surveys.end(listing, revision):
+            with suppress(DiskFull):  # the next survey then lists the claims again
+                self._clerk.call(record_census)
+
+    def _on_workers_ended(self, revision: int) -> None:
+        """Make sure that one of the idle workers, which have all been woken, surveys the queue."""
+        if self._surveys.is_crowded:
+            self._surveys.begin()  # if the write fails, this worker may have got the turn
+            (turn,) = (self._write(partial(self._surveys.take_turn, revision))).results
+            if not turn.succeeded:
+                self._surveys.skip()
+                self._idle_since = revision
+                return
+        self._surveys.distrust_census()  # older workers join without deleting it
+        self.survey()
+
+    def _find_lease(self) -> ClaimLease:
         if self._lease and not self._lease.is_lost:
-            return self._lease.id, []
+            return ClaimLease(self._lease.id, is_new=False, needs_grant=False)
         self.close(is_reusable=False)
         lease = random_lease_id()
-        grant = op.grant(self._ttl, lease=lease)
-        put = op.put(self.tickets.worker_key(lease), b"", lease=lease)
         if not is_sharded(self._clerk):
-            return lease, [grant, put]
-        self._clerk.call(grant)  # leases are in another region
-        return lease, [put]
+            return ClaimLease(lease, is_new=True, needs_grant=True)
+        self._clerk.call(op.grant(self._ttl, lease=lease))  # leases are in another region
+        return ClaimLease(lease, is_new=True, needs_grant=False)
 
-    def _read_claims(self, moved: Sequence[tuple[bytes, bytes | None]]) -> list[Claim]:
-        claims, early = list[Claim](), list[Step]()
-        for key, returned in moved:
-            if step := self._too_early(key):
-                early.append(step)
+    def _send_offer(self, offer: Offer) -> _Written:
+        ended_at_ms = self._now_for(offer.demand.endings)
+        self._idle_since = 0
+        try:
+            return self._write(partial(self._claim, offer, ended_at_ms))
+        except NotApplied:
+            raise
+        except BaseException:
+            self._on_uncertain(offer)
+            raise
+
+    def _accept(
+        self, offer: Offer, moved: Sequence[tuple[bytes, bytes | None]]
+    ) -> list[ClaimedJob]:
+        """Return the jobs that a claim has moved, after putting back those it must not keep."""
+        runners = max(offer.demand.free, 1)  # `take(timeout=0)` has one, but never becomes idle
+        claims: list[ClaimedJob] = []
+        unwanted: list[Step] = []
+        for key, small_value in moved:
+            ticket = self.tickets.ticket_of(key)
+            if step := self._put_back(key, ticket, has_runner=len(claims) < runners):
+                unwanted.append(step)
                 continue
-            value = self._clerk.call(op.get(key, None)) if returned is None else returned
+            value = small_value
+            if value is None:
+                value = self._clerk.call(op.get(key, None))
             if value is not None and self._lease:  # or it was recovered during a pause
-                claims.append(Claim(key, self.tickets.ticket_of(key), value, self._lease))
-        if early:
-            self.apply(early)
+                claims.append(ClaimedJob(key, ticket, value, self._lease, offer.time))
+        if unwanted:
+            self.apply(unwanted)
             self.survey()
         return claims
 
@@ -184,36 +233,56 @@ class Claimer(BaseClaimer):
             return (read_clock(self._clerk, self.tickets.timer))[1]
         return 0
 
-    def _write(self, build: Callable[..., list[Request[Any]]]) -> tuple[int, list[Any], bool]:
-        """Send a transaction, or else its form for a full store, and also return which it was."""
+    def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:
         try:
-            response = self._clerk.call(op.with_revision(op.txn(then=build(is_full=False))))
+            return read_together(self._clerk, *reads)
+        except Compacted:  # writes can overtake a long read, but not a log entry
+            written = self._write(lambda **_: list(reads))
+            return written.revision, written.results
+
+    def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:
+        """Send a transaction, or else its form for a full store."""
+
+        def send(*, is_full: bool) -> _Written:
+            request = op.with_revision(op.txn(then=build(is_full=is_full)))
+            revision, transaction = self._clerk.call(request)
+            return _Written(revision, transaction.results, is_full)
+
+        try:
+            return send(is_full=False)
         except (DiskFull, TooLarge):
-            response = self._clerk.call(op.with_revision(op.txn(then=build(is_full=True))))
-            return response[0], response[1].results, True
-        return response[0], response[1].results, False
+            return send(is_full=True)
 
     def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:
         """Change jobs in one write, or in several if their values are too large for one."""
         try:
-            return (self._write(partial(build, jobs)))[1]
+            return (self._write(partial(build, jobs))).results
         except TooLarge:
-            if not (half := len(jobs) // 2):  # the last part has several jobs, as `recover` needs
+            if len(jobs) <= 1:
                 raise
+        half = len(jobs) // 2
         return self._write_all(build, jobs[:half]) + self._write_all(build, jobs[half:])
 
-    def _wait(self, deadline: float) -> set[bytes]:
-        """Wait until the idle key, the timer or a worker's key is deleted, and return which."""
-        tickets, own, after = self.tickets, self._idle_key, self._idle_since or None
-        _, end = key_range(tickets.workers)
+    def _wait(self, deadline: float) -> dict[bytes, int]:
+        """Wait until the own idle key, the timer or a worker's key is deleted.
+
+        Returns:
+            The revision at which each such key was deleted. It is empty after the deadline.
+        """
+        timer = self.tickets.timer
+        _, end = key_range(self.tickets.workers)
         with self._clerk.watch(
-            start=own or tickets.timer, end=end, after=after, puts=False
+            start=self._idle_key or timer, end=end, after=self._idle_since or None, puts=False
         ) as self._watch:
             try:
                 while not self._is_interrupted and (seconds := deadline - time.monotonic()) > 0:
-                    keys = {event.key for event in self._watch.poll_batch(seconds)}
-                    if keys := {key for key in keys if key == own or key >= tickets.timer}:
-                        return keys
+                    deleted = {
+                        event.key: event.revision
+                        for event in self._watch.poll_batch(seconds)
+                        if event.key == self._idle_key or event.key >= timer
+                    }
+                    if deleted:
+                        return deleted
             except Compacted:
-                return {tickets.timer}
-        return set()
+                return {timer: 0}
+        return {}

@@ -4,13 +4,14 @@ import logging
 import math
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
-from functools import partial
 from itertools import count, groupby
 from operator import attrgetter
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
+
+from msgspec import Struct, json
 
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
@@ -20,13 +21,11 @@ from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
 from ..lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms
-from .common import CLOCK_CHECK_S
-from .tickets import IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
+from .common import CLOCK_CHECK_S, process_name
+from .surveys import IDLE_SURVEY_S, Surveys
+from .tickets import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
 
 logger = logging.getLogger("kvorum")
-
-SURVEY_S = 1.0
-"""How often a busy worker looks for the jobs of dead ones."""
 
 FALSE_ALARM_S = 0.1
 """An idle worker's pause after it was woken in vain. Without history, every write wakes it."""
@@ -37,17 +36,37 @@ TIMER_ERROR_MS = 300
 _claim_numbers = count()
 
 
-class Claim(NamedTuple):
+class ClaimTime(NamedTuple):
+    """When a worker made its claims, from the one with `first_number` up to the next such entry."""
+
+    first_number: int
+    unix_s: int
+
+
+class WorkerNote(Struct, frozen=True):
+    """The value of a worker's key, which tells monitoring tools who runs a job, and since when.
+
+    A claim rewrites it at most once a second. The value is empty instead if the worker runs an
+    older version, or if the store is full.
+    """
+
+    holder: str  # host:pid
+    times: list[ClaimTime]  # of all claims that the worker may still hold
+
+    def claimed_at(self, number: int) -> int:
+        """Return when the worker made the claim with this number, in Unix seconds."""
+        latest = min(self.times, key=lambda each: (number - each.first_number) % CLAIM_NUMBERS)
+        return latest.unix_s
+
+
+class ClaimedJob(NamedTuple):
     """A job that a worker has taken."""
 
     key: bytes
     ticket: Ticket
     value: bytes
     lease: Lease | AsyncLease
-
-    def mark(self) -> "Ending":
-        """Record that a job which must run alone starts, or that another job is no longer alone."""
-        return Ending(self.lease.id, Step(self.key, None, is_mark=True))
+    time: ClaimTime
 
 
 class Ending(NamedTuple):
@@ -57,17 +76,34 @@ class Ending(NamedTuple):
     step: Step
 
 
-class Offer(NamedTuple):
-    """What one write offers to claim."""
+class Demand(NamedTuple):
+    """What a worker asks of its next claim."""
 
-    limit: int
-    free: int  # if fewer jobs are available, the worker becomes idle
-    lease: int
-    first: list[Request[Any]]  # what sets up the lease, if it is new
-    prefix: bytes
+    limit: int  # the most jobs to claim
+    free: int  # how many could start at once; if fewer are available, the worker becomes idle
+    endings: Sequence[Ending] = ()  # the attempts to end in the same write
+    held: Collection[ClaimTime] = ()  # when the jobs that the worker still holds were claimed
+
+
+class ClaimLease(NamedTuple):
+    """The lease under which a write claims jobs."""
+
+    id: int
+    is_new: bool  # the write creates the worker's key
+    needs_grant: bool  # the write also grants the lease
+
+
+class Offer(NamedTuple):
+    """Everything that determines a claim's write, so that it can be rebuilt for a full store."""
+
+    demand: Demand
+    lease: ClaimLease
+    time: ClaimTime
+    prefix: bytes  # of the claimed jobs' new keys
     idle_key: bytes
     now_ms: int
     due_ms: float  # no further job was known to become due before this
+    wants_turn: bool  # to survey the queue
 
 
 class Look(NamedTuple):
@@ -87,9 +123,11 @@ class Look(NamedTuple):
     @property
     def next(self) -> Ticket | None:
         """The job that has been due the longest."""
-        due = [each for each in self.delayed[:1] if each.due_ms < self.now_ms]
-        is_first = due and not (self.ready and self.ready.since_ms < due[0].due_ms)
-        return due[0] if is_first else self.ready
+        if not self.delayed or self.delayed[0].due_ms >= self.now_ms:
+            return self.ready
+        if self.ready and self.ready.since_ms < self.delayed[0].due_ms:
+            return self.ready
+        return self.delayed[0]
 
     @property
     def is_timer_late(self) -> bool:
@@ -106,7 +144,8 @@ class _Spare(NamedTuple):
     lease: int
     terms: Terms
     look: Look
-    surveyed_at: float
+    surveys: Surveys
+    noted: ClaimTime | None
 
     @property
     def is_usable(self) -> bool:
@@ -135,7 +174,8 @@ class BaseClaimer:
         self._keeper = keeper
         self._spare_key = current_process(), space, tickets.root, ttl
         self._lease: Lease | AsyncLease | None = None
-        self._surveyed_at = -math.inf
+        self._surveys = Surveys(tickets)
+        self._noted: ClaimTime | None = None  # the latest entry of the stored `WorkerNote`
         self._idle_key = b""  # set while it may exist
         self._idle_since = 0  # the revision at which it was last known to exist, or else 0
         self._unconfirmed: list[bytes] = []  # the prefixes of claims whose jobs nobody has received
@@ -146,13 +186,15 @@ class BaseClaimer:
         with suppress(KeyError, IndexError):
             if (spare := _spares[self._keeper][self._spare_key].pop()).is_usable:
                 self._lease = self._keeper.hold(spare.lease, spare.terms)
-                self.look, self._surveyed_at = spare.look, spare.surveyed_at
+                self.look = spare.look
+                self._surveys = spare.surveys
+                self._noted = spare.noted
 
     def guard(self, lease: int) -> Compare:
         """Return a compare that holds until a worker's lease ends."""
         return op.in_space(self.space, op.lease(self.tickets.worker_key(lease)) == lease)
 
-    def limit(self, claim: Claim, seconds: float) -> Claim:
+    def limit(self, claim: ClaimedJob, seconds: float) -> ClaimedJob:
         """Let the lease of the only claim expire after a time limit."""
         if seconds == math.inf:
             return claim
@@ -164,48 +206,89 @@ class BaseClaimer:
 
     def close(self, *, is_reusable: bool) -> None:
         """Stop renewing the lease. If it holds no claim, the next claimer may use it."""
-        if lease := self._lease:
-            self._lease, is_reusable = None, is_reusable and not lease.is_lost
-            lease.forget()
-            if is_reusable and not self._unconfirmed:
-                spares = _spares.setdefault(self._keeper, {})
-                for key, each in list(spares.items()):
-                    if not any(spare.is_usable for spare in each[-1:]):
-                        spares.pop(key, None)
-                spare = _Spare(lease.id, lease._terms, self.look, self._surveyed_at)  # noqa: SLF001
-                spares.setdefault(self._spare_key, []).append(spare)
+        lease = self._lease
+        if lease is None:
+            return
+        self._lease = None
+        is_spare = is_reusable and not lease.is_lost and not self._unconfirmed
+        lease.forget()
+        if is_spare:
+            self._keep_spare(lease)
+
+    def _keep_spare(self, lease: Lease | AsyncLease) -> None:
+        by_queue = _spares.setdefault(self._keeper, {})
+        for queue, spares in list(by_queue.items()):
+            if not any(newest.is_usable for newest in spares[-1:]):
+                by_queue.pop(queue, None)
+        spare = _Spare(lease.id, lease._terms, self.look, self._surveys, self._noted)  # noqa: SLF001
+        by_queue.setdefault(self._spare_key, []).append(spare)
 
     # Claiming
 
-    def _offer(
-        self, limit: int, free: int, lease: int, first: list[Request[Any]], *, is_shared: bool
-    ) -> Offer:
-        prefix = self.tickets.claim_prefix(lease, next(_claim_numbers), is_shared=is_shared)
+    def _offer(self, demand: Demand, lease: ClaimLease) -> Offer:
+        head = self.look.next
+        if head and head.was_lost:  # those behind it were probably lost too, and would go back
+            demand = demand._replace(limit=max(demand.free, 1))
+        number = next(_claim_numbers) % CLAIM_NUMBERS
+        now_ms = self.look.now_ms
+        claim_time = ClaimTime(number, now_ms // 1000)
+        if self._noted and self._noted.unix_s == claim_time.unix_s:
+            claim_time = self._noted
         # The newest idle worker sorts first.
-        name = b"%016x%s" % (2**64 - time.time_ns(), secrets.token_hex(4).encode())
-        idle_key, now_ms = self.tickets.idle + name, self.look.now_ms
-        due_ms = self.look.next_due_ms(now_ms)
-        return Offer(limit, free, lease, first, prefix, idle_key, now_ms, due_ms)
+        idle_name = b"%016x%s" % (2**64 - time.time_ns(), secrets.token_hex(4).encode())
+        return Offer(
+            demand,
+            lease,
+            claim_time,
+            prefix=self.tickets.claim_prefix(lease.id, number),
+            idle_key=self.tickets.idle + idle_name,
+            now_ms=now_ms,
+            due_ms=self.look.next_due_ms(now_ms),
+            wants_turn=self._surveys.wants_turn,
+        )
 
-    def _claim(
-        self, offer: Offer, endings: Sequence[Ending], now_ms: int, *, is_full: bool
-    ) -> list[Request[Any]]:
-        """Return the four parts of a claim's write."""
-        tickets, ready = self.tickets, self.look.ready
-        start, end = tickets.waiting, tickets.due_before(offer.now_ms)
-        take = list[Request[Any]]()
-        if ready and self.look.next is not ready:  # delayed jobs sort last, but take their turn
-            start, end = tickets.due_before(1), min(end, tickets.due_before(ready.since_ms + 1))
-        elif not is_full:
-            take.append(self._if_drained(offer))
-        move = MoveFirst(Bound(start), Bound(end), Key(offer.prefix), offer.limit, with_values=1)
-        when = [] if offer.first else [self.guard(offer.lease)]
-        return [
-            op.txn(when, [*offer.first, *take, Request(move)]),
+    def _claim(self, offer: Offer, ended_at_ms: int, *, is_full: bool) -> list[Request[Any]]:
+        """Return the parts of a claim's write."""
+        parts = [
+            self._take(offer, is_full=is_full),
             op.txn(then=self._cleanup()),
-            *self._end(endings, now_ms, is_full=is_full),
+            *self._end(offer.demand.endings, ended_at_ms, is_full=is_full),
             op.txn(then=self._look_at(offer.idle_key)),
         ]
+        if offer.wants_turn:
+            parts += self._surveys.take_turn(is_full=is_full)
+        return parts
+
+    def _take(self, offer: Offer, *, is_full: bool) -> Request[Any]:
+        """Move jobs to the claim's prefix. The last result lists them."""
+        tickets = self.tickets
+        requests = self._announce(offer, is_full=is_full)
+        start = tickets.waiting
+        end = tickets.due_before(offer.now_ms)
+        ready = self.look.ready
+        if ready and self.look.next is not ready:
+            # Delayed jobs sort last, so skip the ready ones that have not waited as long.
+            start = tickets.due_before(1)
+            end = min(end, tickets.due_before(ready.since_ms + 1))
+        elif not is_full:
+            requests.append(self._if_drained(offer))
+        limit = offer.demand.limit
+        move = MoveFirst(Bound(start), Bound(end), Key(offer.prefix), limit, with_values=1)
+        when = [] if offer.lease.is_new else [self.guard(offer.lease.id)]
+        return op.txn(when, [*requests, Request(move)])
+
+    def _announce(self, offer: Offer, *, is_full: bool) -> list[Request[Any]]:
+        """Create this worker's key, or bring its note up to date."""
+        lease = offer.lease
+        if not lease.is_new and offer.time == self._noted:
+            return []
+        key = self.tickets.worker_key(lease.id)
+        times = sorted({*offer.demand.held, offer.time})
+        note = b"" if is_full else json.encode(WorkerNote(process_name(), times))
+        if not lease.is_new:
+            return [op.put(key, note, keep_lease=True)]
+        grant = [op.grant(self._ttl, lease=lease.id)] if lease.needs_grant else []
+        return [*grant, op.put(key, note, lease=lease.id), self._surveys.join()]
 
     def _if_drained(self, offer: Offer) -> Request[Any]:
         """If a claim leaves no job that is due, postpone the timer, and perhaps become idle."""
@@ -218,8 +301,9 @@ class BaseClaimer:
         ttl = min((offer.due_ms - offer.now_ms + TIMER_MS) / 1000, IDLE_S)
         none_earlier = op.missing(start=end, end=tickets.due_before(offer.due_ms))
         postpone = op.txn([none_earlier], [op.put(tickets.timer, b"", ttl=ttl)])
-        register = op.txn([fewer_than(offer.free)], [op.put(offer.idle_key, b"", ttl=IDLE_S)])
-        return op.txn([fewer_than(offer.limit + 1)], [postpone, register])
+        become_idle = op.put(offer.idle_key, b"", ttl=IDLE_S)
+        register = op.txn([fewer_than(offer.demand.free)], [become_idle])
+        return op.txn([fewer_than(offer.demand.limit + 1)], [postpone, register])
 
     def _cleanup(self) -> list[Request[Any]]:
         """Stop being idle, and return the jobs that failed claims may have taken."""
@@ -237,12 +321,16 @@ class BaseClaimer:
         self._idle_key = offer.idle_key
         self._unconfirmed.append(offer.prefix)
 
-    def _too_early(self, key: bytes) -> Step | None:
-        """Return how to put back a claimed job, if a wrong clock has made it seem due."""
-        ticket, now_ms = self.tickets.ticket_of(key), self.look.wall_ms
+    def _put_back(self, key: bytes, ticket: Ticket, *, has_runner: bool) -> Step | None:
+        """Return how to put back a job that was claimed but must not be kept, if it is one."""
+        now_ms = self.look.wall_ms
         if ticket.is_early(now_ms):
             return Step(key, ticket.delayed(ticket.asked_ms - ticket.wait_ms, ticket.wait_ms))
-        return Step(key, ticket) if ticket.due_ms >= now_ms else None
+        if ticket.due_ms >= now_ms:  # a wrong clock has made it seem due
+            return Step(key, ticket)
+        if ticket.was_lost and not has_runner:  # a crash would cost it an attempt that never ran
+            return Step(key, ticket)
+        return None
 
     def _is_timer_set(self, offer: Offer) -> bool:
         """Return whether the timer covers the next delayed job after a claim."""
@@ -253,11 +341,12 @@ class BaseClaimer:
     # Ending attempts
 
     def _end(self, endings: Sequence[Ending], now_ms: int, *, is_full: bool) -> list[Request[Any]]:
-        tickets, groups = self.tickets, list[Request[Any]]()
+        tickets = self.tickets
+        groups: list[Request[Any]] = []
         for lease, group in groupby(endings, attrgetter("lease")):
             requests: list[Request[Any]] = []
             for _, step in group:
-                if step.new is None and not step.is_mark:  # only the lease's worker moves the job
+                if step.new is None:  # only the lease's worker moves the job
                     requests += tickets.remove(step.key)
                 else:
                     requests.append(tickets.apply(step, now_ms, is_full=is_full))
@@ -277,21 +366,27 @@ class BaseClaimer:
     # Looking and waiting
 
     def _look_at(self, idle_key: bytes) -> list[Request[Any]]:
-        delayed, (ready, end) = self.tickets.due_before(1), key_range(self.tickets.waiting)
-        head = partial(op.sort, keys_only=True)
-        heads = head(start=ready, end=delayed, limit=1), head(start=delayed, end=end, limit=2)
-        return [op.wall_clock(), op.ttl(self.tickets.timer), op.contains(idle_key), *heads]
+        ready, end = key_range(self.tickets.waiting)
+        delayed = self.tickets.due_before(1)
+        return [
+            op.wall_clock(),
+            op.ttl(self.tickets.timer),
+            op.contains(idle_key),
+            op.sort(start=ready, end=delayed, limit=1, keys_only=True),
+            op.sort(start=delayed, end=end, limit=2, keys_only=True),
+        ]
 
     def _on_look(self, idle_key: bytes, revision: int, results: list[Any]) -> None:
-        wall_ms, timer_s, is_idle, *heads = results
-        ready, delayed = (tuple(self.tickets.ticket_of(i.key) for i in items) for items in heads)
-        timer_ms = -math.inf if timer_s is None else wall_ms + 1000 * timer_s
-        self.look = Look(wall_ms, time.monotonic(), next(iter(ready), None), delayed, timer_ms)
-        self._idle_key, self._idle_since = (idle_key, revision) if is_idle else (b"", 0)
-
-    def forget_head(self) -> None:
-        """Know of no waiting job until the next look."""
-        self.look = self.look._replace(ready=None, delayed=())
+        wall_ms, timer_s, is_idle, ready, delayed = results
+        self.look = Look(
+            wall_ms,
+            seen_at=time.monotonic(),
+            ready=self.tickets.ticket_of(ready[0].key) if ready else None,
+            delayed=tuple(self.tickets.ticket_of(item.key) for item in delayed),
+            timer_ms=-math.inf if timer_s is None else wall_ms + 1000 * timer_s,
+        )
+        self._idle_key = idle_key if is_idle else b""
+        self._idle_since = revision if is_idle else 0
 
     def _alarm_at(self) -> float:
         """Return when an idle worker claims the next delayed job."""
@@ -305,6 +400,7 @@ class BaseClaimer:
 
         That is a worker that has died between the last survey and the watch, and a jumping clock.
         """
-        if self._surveyed_at < self.look.seen_at:
-            return self._surveyed_at + SURVEY_S
-        return self._surveyed_at + (CLOCK_CHECK_S if self.look.delayed else math.inf)
+        surveyed_at = self._surveys.surveyed_at
+        if surveyed_at < self.look.seen_at:
+            return self.look.seen_at + IDLE_SURVEY_S
+        return surveyed_at + CLOCK_CHECK_S if self.look.delayed else math.inf

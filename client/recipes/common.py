@@ -2,11 +2,13 @@
 
 import math
 import secrets
+import socket
 import threading
 import time
 from traceback import format_exception_only
 from typing import Any, Generic, TypeVar
 
+from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
 from ...kv.clerk.op.values import to_bytes, to_milliseconds
@@ -135,6 +137,11 @@ def together(*reads: Request[Any]) -> Request[op.WithRevision[op.TxnResult]]:
 def random_lease_id() -> int:
     """Choose a lease ID, above those that the cluster allocates, so that one write can use it."""
     return 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
+
+
+def process_name() -> str:
+    """Return `host:pid`, which tells operators where a job runs."""
+    return f"{socket.gethostname()}:{current_process().pid}"
 
 
 def check_count(count: int, name: str) -> int:

@@ -1,6 +1,7 @@
 """How scheduled jobs are defined, and the state of a scheduler. It is the same for both halves."""
 
-import socket
+import math
+import time
 from collections.abc import Callable, Mapping
 from datetime import tzinfo
 from typing import Generic, TypeVar
@@ -9,11 +10,14 @@ from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
+from ...kv.commands.transaction import Compare
 from ..hints import ProcessLocal
 from ..watch import BaseWatch
-from .common import L, LeaseHolder, check_limits, key_prefix
-from .firings import Attempt, Definition, Options, takes_run
+from .background import AsyncWakeups, Wakeups
+from .common import L, LeaseHolder, check_limits, key_prefix, process_name
+from .firings import Definition, Options, takes_run
 from .job_store import JobStore
+from .runners.calls import RunArgument, UnusableFunction
 from .schedules import Cron, Interval, Schedule
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -29,19 +33,26 @@ class BaseRunner:
         self._store = store
         self._jobs = jobs
         self._ttl = ttl
-        self._holder = f"{socket.gethostname()}:{self.process.pid}"
+        self._holder = process_name()
         self._since_ms: dict[str, int] = {}  # when this process registered each job
         self._watch: BaseWatch | None = None
+        self._abort_at = math.inf  # when the grace period ends, on the monotonic clock
+        self._supervisors: set[AsyncWakeups | Wakeups] = set()  # one for each run in progress
 
     def wake(self) -> None:
         """Look for new definitions."""
         if self._watch is not None:
             self._watch.request_progress()
 
-    def stop(self) -> None:
-        self.is_stopping = True
-        if self._watch is not None:
-            self._watch.close()
+    def stop(self, grace: float = math.inf) -> None:
+        """Claim no more firings, and abort the runs that are in progress after `grace` seconds."""
+        self._abort_at = min(self._abort_at, time.monotonic() + grace)
+        for supervisor in self._supervisors.copy():
+            supervisor.wake()
+        if not self.is_stopping:
+            self.is_stopping = True
+            if self._watch is not None:
+                self._watch.close()
 
 
 class BaseScheduler(ProcessLocal, Generic[R]):
@@ -60,7 +71,7 @@ class BaseScheduler(ProcessLocal, Generic[R]):
         """Whether the scheduler claims firings in this process."""
         return self._runner is not None and not self._runner.is_stopping
 
-    def cron(
+    def cron(  # noqa: PLR0913
         self,
         expression: str,
         *,
@@ -71,6 +82,7 @@ class BaseScheduler(ProcessLocal, Generic[R]):
         overlap: bool = False,
         coalesce: bool = True,
         time_limit: op.Duration | None = None,
+        processes: bool = False,
     ) -> Callable[[F], F]:
         """Return a decorator that runs a function at the times of a cron expression.
 
@@ -88,14 +100,17 @@ class BaseScheduler(ProcessLocal, Generic[R]):
                 processes died or lost their leases. None never gives up.
             overlap: Start a firing even while an earlier one is running.
             coalesce: Run missed firings as one. If False, each of them runs, oldest first.
-            time_limit: An attempt is lost when it has run this long. The function is not
-                interrupted, but its fence fails.
+            time_limit: An attempt is lost when it has run this long. A child process is then
+                killed, and a coroutine is cancelled. A thread continues, but its fence fails.
+            processes: Run each attempt in a child process, which imports the function's module.
+                The function may then hold the GIL or crash.
 
         Raises:
             ValueError: An argument is invalid, or this scheduler already has a job of that name.
-            TypeError: The function needs more than one argument.
+            TypeError: The function needs more than one argument, or cannot be sent to a child.
         """
-        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
+        attempts = 1 if at_most_once else max_attempts
+        options = Options(attempts, overlap, coalesce, time_limit, processes)
         return self._decorator(name, Cron(expression, timezone), options)
 
     def every(
@@ -108,13 +123,15 @@ class BaseScheduler(ProcessLocal, Generic[R]):
         overlap: bool = False,
         coalesce: bool = True,
         time_limit: op.Duration | None = None,
+        processes: bool = False,
     ) -> Callable[[F], F]:
         """Return a decorator that runs a function once per interval, in seconds or as a timedelta.
 
         The job fires at the multiples of the interval since 1970, so `every(3600)` fires on the
         hour. The other arguments and the exceptions are those of `cron`.
         """
-        options = Options(1 if at_most_once else max_attempts, overlap, coalesce, time_limit)
+        attempts = 1 if at_most_once else max_attempts
+        options = Options(attempts, overlap, coalesce, time_limit, processes)
         return self._decorator(name, Interval(interval), options)
 
     def __repr__(self) -> str:
@@ -132,6 +149,9 @@ class BaseScheduler(ProcessLocal, Generic[R]):
             if job in self._jobs:
                 raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
             key_prefix(job, b"")  # checks the name
+            # Pickling must wait, because a decorated function is not in its module yet.
+            if options.processes and "<" in getattr(function, "__qualname__", ""):
+                raise UnusableFunction(function, "it is a lambda or a local function")
             self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
             if runner := self._runner:
                 runner.wake()
@@ -148,22 +168,23 @@ class BaseScheduler(ProcessLocal, Generic[R]):
 class BaseRun(LeaseHolder[L]):
     """One attempt of a scheduled job."""
 
-    def __init__(
-        self,
-        clerk: object,
-        key: bytes,
-        lease: L,
-        job: Definition,
-        attempt: Attempt,
-        token: int,
-    ) -> None:
-        super().__init__(clerk, key, lease)
-        self.name = job.name
-        self.scheduled_at = attempt.scheduled_at.astimezone(job.schedule.timezone)
-        self.attempt = attempt.attempt
-        self.coalesced = attempt.coalesced
-        self.is_manual = attempt.is_manual
-        self.token = token
+    def __init__(self, argument: RunArgument, lease: L) -> None:
+        super().__init__(clerk=None, lease=lease)
+        self.name = argument.name
+        self.scheduled_at = argument.scheduled_at
+        self.attempt = argument.attempt
+        self.coalesced = argument.coalesced
+        self.is_manual = argument.is_manual
+        self.token = argument.token
+        self._fence = argument.fence
+
+    @property
+    def fence(self) -> Compare:
+        """A transaction condition that holds only while this attempt has its claim.
+
+        Add it to the `when` list of a transaction, which may use any space.
+        """
+        return self._fence
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.name!r} {self.scheduled_at} attempt={self.attempt}>"

@@ -74,6 +74,7 @@ class Options(NamedTuple):
     overlap: bool
     coalesce: bool
     time_limit: Duration | None
+    processes: bool = False
 
 
 class Definition(NamedTuple):

@@ -1,22 +1,31 @@
 # Generated from client/recipes/async_job.py by `python -m tests.unasync`. Do not edit.
-"""One attempt at a job of a queue."""
+"""A job of a queue, as the application sees it."""
 
-import time
-from contextlib import suppress
-from typing import Any, Self
+from collections.abc import Sequence
+from typing import Any, Generic, Protocol, Self
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import V
-from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown
-from .attempts import BaseJob
-from .base import ClerkLike
-from .claimer import Claimer
-from .claims import Claim, Ending
-from .tickets import Step, delay_ms
+from ...kv.clerk.op.values import Codec, V, decode_value
+from ...kv.commands.transaction import Compare
+from ..errors import LeaseExpired
+from ..hints import ProcessLocal
+from .claims import ClaimedJob
+from .tickets import delay_ms, describe_failure
 
 
-class Job(BaseJob[V]):
+class AttemptLike(Protocol):
+    """An `JobAttempt`, or its proxy in a child process."""
+
+    def state(self) -> str: ...
+    def fence(self) -> Compare: ...
+    def done(self, writes: Sequence[Request[Any]]) -> None: ...
+    def requeue(self, wait_ms: int) -> None: ...
+    def fail(self, error: str) -> None: ...
+    def leave_block(self, error: str | None, *, is_interrupt: bool) -> None: ...
+
+
+class Job(ProcessLocal, Generic[V]):
     """A job that this worker has claimed from a queue.
 
     Use it in a `with` block. The job is completed if the block ends normally. The attempt
@@ -28,14 +37,40 @@ class Job(BaseJob[V]):
         attempt: 1, plus the number of attempts that have failed.
     """
 
-    _claimer: Claimer
+    _instead = "pass its `value`, and its `fence` to guard writes"
 
-    def __init__(
-        self, clerk: ClerkLike[V], claimer: Claimer, claim: Claim, time_limit: float
-    ) -> None:
-        super().__init__(clerk.codec, claimer, claim, time_limit)
-        self._clerk = clerk
-        self._unconfirmed_completions = 0
+    def __init__(self, codec: Codec[V], claim: ClaimedJob, attempt: AttemptLike) -> None:
+        self.id = claim.ticket.id.decode()
+        self.attempt = claim.ticket.failures + 1
+        self._codec = codec
+        self._claim = claim
+        self._attempt = attempt
+
+    @property
+    def value(self) -> V:
+        """The job's value, decoded by the clerk's codec."""
+        return decode_value(self._codec, self._claim.ticket.id, self._claim.value)
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether this attempt has ended, or another worker may have claimed the job."""
+        return self._attempt.state() != "claimed"
+
+    def check(self) -> None:
+        """Raise `LeaseExpired` if `is_lost`.
+
+        The claim can still expire right after this check. To guard a write, use `fence` instead.
+        """
+        if self.is_lost:
+            raise LeaseExpired(f"the claim on job {self.id!r} has ended")
+
+    @property
+    def fence(self) -> Compare:
+        """A transaction condition that holds only during this attempt.
+
+        Add it to the `when` list of a transaction, which may use any space.
+        """
+        return self._attempt.fence()
 
     def done(self, *writes: Request[Any]) -> None:
         """Remove the job from the queue, and apply `writes` in the same transaction.
@@ -49,23 +84,7 @@ class Job(BaseJob[V]):
                 call `done` again.
             UsageError: The job was already completed or requeued.
         """
-        self._check_unfinished()
-        self._was_done_called = True
-        request = op.txn([self.fence], [*self._claimer.tickets.remove(self._claim.key), *writes])
-        self._unconfirmed_completions += 1
-        try:
-            is_in_time = time.monotonic() < self._deadline
-            is_done = is_in_time and (self._clerk.call(request)).succeeded
-        except NotApplied:
-            self._unconfirmed_completions -= 1
-            raise
-        self._unconfirmed_completions -= 1
-        if not is_done and self._unconfirmed_completions:
-            raise OutcomeUnknown(f"an earlier call may have completed job {self.id!r}")
-        if not is_done:
-            raise LeaseExpired(f"the claim on job {self.id!r} has expired")
-        self._is_finished = True
-        self._on_ended()
+        self._attempt.done(writes)
 
     def requeue(self, *, delay: op.Duration = 0) -> None:
         """Return the job to the queue without counting this attempt.
@@ -76,7 +95,7 @@ class Job(BaseJob[V]):
         Raises:
             UsageError: The job was already completed or requeued.
         """
-        self._release(self._claimer.tickets.requeue(self._claim.key, delay_ms(delay)))
+        self._attempt.requeue(delay_ms(delay))
 
     def fail(self, error: Exception | str = "") -> None:
         """End this attempt. The job is retried after the backoff, or becomes a dead letter.
@@ -84,31 +103,15 @@ class Job(BaseJob[V]):
         Raises:
             UsageError: The job was already completed or requeued.
         """
-        self._release(self._failure(error))
+        self._attempt.fail(describe_failure(error))
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, _type: object, error: BaseException | None, *_: object) -> None:
-        if not self._process.is_current:  # a forked child is exiting, and its parent has the job
-            return
-        try:
-            # After a failed `done`, completing the job here would lose that call's writes.
-            if error is None and not (self._is_finished or self._was_done_called):
-                self.done()
-        finally:
-            if not self._is_finished:
-                with suppress(KvorumError):  # the claim expires instead
-                    if error is None or isinstance(error, Exception | SystemExit):
-                        self._release(self._failure(error))
-                    else:
-                        self.requeue()
+        text = None if error is None else describe_failure(error)
+        is_interrupt = not isinstance(error, Exception | SystemExit | None)
+        self._attempt.leave_block(text, is_interrupt=is_interrupt)
 
-    def _release(self, step: Step) -> None:
-        self._check_unfinished()
-        self._is_finished, self._unconfirmed_step = True, step
-        try:
-            self._claimer.finish([Ending(self._claim.lease.id, step)])
-            self._unconfirmed_step = None
-        finally:
-            self._on_ended()
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id!r} {self._attempt.state()}>"

@@ -6,24 +6,33 @@ import math
 import secrets
 import time
 from collections.abc import Mapping
+from concurrent.futures import Future
+from contextvars import ContextVar
 from functools import partial
 
 from ...kv.clerk import op
+from ...kv.clerk.op.values import to_seconds
 from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ..lease import Lease
 from ..link import drive
 from ..watch import Watch
-from .background import Group
+from .background import Group, Wakeups
 from .base import ClerkLike, abandon, is_sharded, read_clock
-from .common import deadline_after, describe_error, seconds_until
+from .common import deadline_after, seconds_until
 from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
 from .job_store import JobStore
+from .runners.calls import Call, Failure, RunArgument, UnusableFunction
+from .runners.inline import InlineRunner
+from .runners.process import ProcessRunner, Runner
 
 logger = logging.getLogger("kvorum")
 
 RETRY_S = 1.0
 """The pause after a failed request."""
+
+_running_for = ContextVar[object]("kvorum_scheduler", default=None)
+"""In a job's function, the runner that has called it."""
 
 
 class Run(BaseRun[Lease]):
@@ -64,7 +73,17 @@ class JobRunner(BaseRunner):
     def start(self) -> None:
         self._group.spawn(self._run, "kvorum-scheduler")
 
+    def check_functions(self) -> None:
+        """Raise TypeError unless child processes can load the functions that need one."""
+        for job in list(self._jobs.values()):
+            if job.options.processes:
+                runner = ProcessRunner(job.function)
+                runner.prepare()
+                runner.close()
+
     def join(self, timeout: float | None) -> bool:
+        if _running_for.get() is self:  # a job that stops its scheduler would wait for itself
+            return self.is_stopping
         return self._group.join(deadline_after(timeout))
 
     def _run(self) -> None:
@@ -121,34 +140,86 @@ class JobRunner(BaseRunner):
         return seconds_until(due_ms, draft.now_ms)
 
     def _claim(self, job: Definition, draft: Draft) -> None:
-        claim, since_ms, is_started = secrets.token_hex(8), self._since_ms[job.name], False
+        claim = secrets.token_hex(8)
+        since_ms = self._since_ms[job.name]
         attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
         draft.attempts.append(attempt)
         key = self._store.claim_key(job.name, claim)
-        lease = self._clerk.lease(self._ttl, time_limit=job.options.time_limit)
+        limit = job.options.time_limit
+        deadline = deadline_after(None if limit is None else to_seconds(limit, "time_limit"))
+        lease = self._clerk.lease(self._ttl, time_limit=limit)
+        is_started = False
         try:
             steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
             if drive(steps, self._clerk.call):
-                run = Run(self._clerk, key, lease, job, attempt, draft.revision)
-                self._group.spawn(partial(self._execute, job, run, claim), f"kvorum-job-{job.name}")
+                argument = RunArgument(
+                    name=job.name,
+                    scheduled_at=attempt.scheduled_at.astimezone(job.schedule.timezone),
+                    attempt=attempt.attempt,
+                    coalesced=attempt.coalesced,
+                    is_manual=attempt.is_manual,
+                    token=draft.revision,
+                    fence=op.in_space(self._clerk.target.space, op.lease(key) == lease.id),
+                    lease=lease.id,
+                    ttl=lease.ttl,
+                )
+                execute = partial(self._execute, job, argument, lease, claim, deadline)
+                self._group.spawn(execute, "kvorum-scheduler")
                 is_started = True
         finally:
             if not is_started:
                 abandon(lease)
 
-    def _execute(self, job: Definition, run: Run, claim: str) -> None:
+    def _execute(
+        self, job: Definition, argument: RunArgument, lease: Lease, claim: str, deadline: float
+    ) -> None:
+        """Supervise one attempt, and record how it has ended."""
+        run = Run(argument, lease)
+        call = Call((run,) if job.takes_run else (), lambda: argument, lease)
+        runner_type = ProcessRunner if job.options.processes else InlineRunner
+        runner = runner_type(job.function)
+        outcome = Future[Failure | None]()
+        Group().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
         try:
-            failure = ""
-            try:
-                self._group.call(partial(job.function, run) if job.takes_run else job.function)
-            except (Exception, SystemExit) as error:
-                if not self.process.is_current:  # a child that the job has forked is exiting
-                    raise
-                logger.exception("%r has failed", run)
-                failure = describe_error(error)
-            self._finish(run, claim, failure)
+            self._wait_for(outcome, deadline)
+            if not outcome.done():
+                reason = "time limit" if deadline <= self._abort_at else "grace period"
+                logger.error("%r has exceeded its %s, so the attempt is lost", run, reason)
+                runner.abort()
+                abandon(lease)
+            elif failure := outcome.result():
+                failure.log(repr(run))
+                self._finish(run, claim, failure.summary)
+            else:
+                self._finish(run, claim, "")
         finally:
-            run.lease.forget()
+            lease.forget()
+            if self.process.is_current:
+                runner.close()
+
+    def _call(self, runner: Runner, call: Call, outcome: Future[Failure | None]) -> None:
+        _running_for.set(self)
+        try:
+            runner.prepare()
+            failure = runner.run(call)
+        except (UnusableFunction, OSError) as error:
+            failure = Failure.of(error)
+        if self.process.is_current:  # and not a child that the function has forked
+            outcome.set_result(failure)
+
+    def _wait_for(self, outcome: Future[Failure | None], deadline: float) -> None:
+        """Wait for a call's outcome, but only until its deadline or the end of the grace period."""
+        wakeups = Wakeups()
+        outcome.add_done_callback(lambda _: wakeups.wake())
+        self._supervisors.add(wakeups)
+        try:
+            while not outcome.done():
+                seconds = min(deadline, self._abort_at) - time.monotonic()
+                if seconds <= 0:
+                    return
+                wakeups.wait(seconds)
+        finally:
+            self._supervisors.remove(wakeups)
 
     def _finish(self, run: Run, claim: str, failure: str) -> None:
         """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""

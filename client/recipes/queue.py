@@ -18,11 +18,12 @@ from ...kv.commands.sequences import DeleteFirst
 from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import AttributeHints
 from ..txn import Transaction
-from .attempts import Workload
-from .background import Wakeups
+from .attempt import JobAttempt
 from .base import ClerkLike, check_clerk, read_clock, read_together
 from .claimer import Claimer
+from .claims import Demand
 from .common import check_count, check_limits, deadline_after, key_prefix
+from .dispatcher import GRACE_S, WorkOptions
 from .job import Job
 from .schedules import to_datetime
 from .tickets import (
@@ -37,7 +38,7 @@ from .tickets import (
     delay_ms,
     encode_id,
 )
-from .worker import Worker
+from .worker import Worker, WorkerLoops
 
 logger = logging.getLogger("kvorum")
 
@@ -78,7 +79,7 @@ class Queue(AttributeHints, Generic[V]):
         self._name = name
         self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
         self._time_limit = math.inf if time_limit is None else to_seconds(time_limit, "")
-        self._ttl = min(to_milliseconds(ttl) / 1000, self._time_limit)
+        self._ttl = to_milliseconds(ttl) / 1000
 
     def put(
         self,
@@ -94,7 +95,8 @@ class Queue(AttributeHints, Generic[V]):
             value: What the worker gets as `job.value`.
             delay: No worker gets the job before this has passed, in seconds or as a timedelta.
             id: The job's ID, of up to 200 bytes. The call does nothing while a job with this ID is
-                waiting, running or a dead letter. It can therefore be repeated after an error.
+                waiting, running or a dead letter. Repeating it after an error is therefore safe,
+                but only until the job has been completed.
             txn: Add the job only if and when this transaction commits.
 
         Raises:
@@ -149,7 +151,10 @@ class Queue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        deadline, claimer, job = deadline_after(timeout), self._claimer(), None
+        deadline = deadline_after(timeout)
+        # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
+        claimer = Claimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
+        job = None
         claimer.reuse_lease()
         try:
             while time.monotonic() < deadline:
@@ -177,8 +182,9 @@ class Queue(AttributeHints, Generic[V]):
         handler: Callable[[Job[V]], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
+        processes: bool = False,
     ) -> None: ...
     @overload
     def work(
@@ -186,16 +192,18 @@ class Queue(AttributeHints, Generic[V]):
         handler: Callable[[Job[V]], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
         background: Literal[True],
+        processes: bool = False,
     ) -> Worker: ...
     def work(
         self,
-        handler: Callable[[Job[V]], object],
+        handler: Callable[[Any], object],
         *,
         concurrency: int = 1,
-        grace: op.Duration = 25.0,
+        grace: op.Duration = GRACE_S,
         background: bool = False,
+        processes: bool = False,
     ) -> Worker | None:
         """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
 
@@ -210,8 +218,12 @@ class Queue(AttributeHints, Generic[V]):
                 queue. A second signal ends the grace period.
             background: Return the running worker at once, and leave the signals alone. Use this
                 outside the main thread, which alone can handle them.
+            processes: Run the handler in `concurrency` child processes, one job at a time in each.
+                It may then hold the GIL or crash, and the time limit kills it. Each child imports
+                the handler's module. A blocking handler gets a blocking `Job` there.
 
         Raises:
+            TypeError: The handler does not take a job, or cannot be sent to a child process.
             PermissionDenied: The user cannot read and write the queue's keys.
         """
         check_count(concurrency, "concurrency")
@@ -219,23 +231,15 @@ class Queue(AttributeHints, Generic[V]):
             raise TypeError(f"a handler cannot be a generator function: {handler!r}")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
-        grace_s, (start, end) = delay_ms(grace, "grace") / 1000, key_range(self._tickets.root)
-        # Workers that start together must know of each other before their first claims.
-        load = Workload(self._tickets, concurrency, self._time_limit, Wakeups)
-        try:
-            nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
-            self._clerk.txn(then=[nothing, op.sort(start=start, end=end, limit=0)])
-        except (OutcomeUnknown, Overloaded, Unavailable) as error:
-            logger.warning("the worker is waiting for the cluster: %s", error)
-        except BaseException:
-            load.close()
-            raise
-        worker = Worker(self._clerk, self._claimer(), load, handler, grace_s)
-        if not background:
-            worker._run_until_signal()  # noqa: SLF001
-            return None
-        worker._start()  # noqa: SLF001
-        return worker
+        grace_s = delay_ms(grace, "grace") / 1000
+        options = WorkOptions(handler, concurrency, grace_s, self._time_limit, processes)
+        self._check_permissions()
+        loops = WorkerLoops(self._clerk, self._claimer(), options)
+        if background:
+            loops.start()
+            return Worker(loops)
+        loops.run_until_signal()
+        return None
 
     def length(self) -> int:
         """Return how many jobs are waiting, including delayed ones. See also `counts`."""
@@ -252,7 +256,7 @@ class Queue(AttributeHints, Generic[V]):
             *map(op.count, (tickets.waiting, tickets.dead)),
             *tickets.read_taken(),
         )
-        lost = sum(map(len, tickets.orphans(taken, workers)))
+        lost = len(tickets.orphans(taken, workers))
         return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
 
     def cancel(self, job_id: str) -> bool:
@@ -282,7 +286,9 @@ class Queue(AttributeHints, Generic[V]):
 
     def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
-        return self._change(job_id, self._tickets.dead, lambda old: old._replace(failures=0))
+        return self._change(
+            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
+        )
 
     def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
@@ -315,6 +321,15 @@ class Queue(AttributeHints, Generic[V]):
         requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
         return ids, Request(op.in_space(self._clerk.target.space, op.txn(then=requests)).command)
 
+    def _check_permissions(self) -> None:
+        start, end = key_range(self._tickets.root)
+        delete_nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
+        read_nothing = op.sort(start=start, end=end, limit=0)
+        try:
+            self._clerk.txn(then=[delete_nothing, read_nothing])
+        except (OutcomeUnknown, Overloaded, Unavailable) as error:
+            logger.warning("the worker is waiting for the cluster: %s", error)
+
     def _send(self, request: Request[Any], txn: Transaction[Any] | None) -> None:
         if txn is None:
             self._clerk.call(request)
@@ -325,11 +340,11 @@ class Queue(AttributeHints, Generic[V]):
 
     def _claim(self, claimer: Claimer, *, is_waiting: bool) -> Job[V] | None:
         with suppress(LeaseExpired):  # this process was paused after a separate grant
-            for claim in claimer.claim(1, free=int(is_waiting)):
+            for claim in claimer.claim(Demand(limit=1, free=int(is_waiting))):
                 limited = claimer.limit(claim, self._time_limit)
-                job = Job(self._clerk, claimer, limited, self._time_limit)
-                job._own_lease()  # noqa: SLF001
-                return job
+                attempt = JobAttempt(self._clerk, claimer, limited, self._time_limit)
+                attempt.own_lease()
+                return Job(self._clerk.codec, limited, attempt)
         return None
 
     def _change(

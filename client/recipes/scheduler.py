@@ -2,6 +2,7 @@
 """Runs each firing of a job in one of many processes."""
 
 import logging
+from collections.abc import Callable
 from typing import Any, Self
 
 from ...kv.clerk import op
@@ -10,8 +11,12 @@ from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, Usage
 from ..link import drive
 from .base import ClerkLike, check_clerk
 from .definitions import BaseScheduler
+from .dispatcher import GRACE_S
 from .firings import Attempt, ScheduledJob
 from .job_runner import JobRunner
+from .runners.calls import check_not_importing
+from .signals import stopping_on_signals
+from .tickets import delay_ms
 
 logger = logging.getLogger("kvorum")
 
@@ -38,11 +43,14 @@ class Scheduler(BaseScheduler[JobRunner]):
         Raises:
             UsageError: The scheduler is already running in this process.
             PermissionDenied: The user cannot read and write the scheduler's keys.
+            TypeError: A child process cannot load a job that has `processes=True`.
         """
+        check_not_importing("start")
         if self.is_running:
             raise UsageError(f"{self!r} is already running")
         runner = self._latest_runner = JobRunner(self._clerk, self._store, self._jobs, self._ttl)
         try:
+            runner.check_functions()
             for job in list(self._jobs.values()):
                 runner.register(job)
         except (OutcomeUnknown, Overloaded, Unavailable) as error:
@@ -59,18 +67,29 @@ class Scheduler(BaseScheduler[JobRunner]):
             False if some still run after `timeout` seconds. They keep their claims until they
             finish, the clerk is closed or the process exits.
         """
-        if runner := self._runner:
-            runner.stop()
-        return self.wait(timeout=timeout)
+        runner = self._runner
+        if runner is None:
+            return True
+        runner.stop()
+        return runner.join(timeout)
 
-    def wait(self, *, timeout: float | None = None) -> bool:
+    def wait(self, *, timeout: float | None = None, grace: op.Duration = GRACE_S) -> bool:
         """Wait until the scheduler has stopped, in a process that does nothing but run jobs.
+
+        On the main thread, SIGTERM and Ctrl-C stop the scheduler. The runs in progress then get
+        `grace` seconds to finish, after which their attempts are lost. A second signal ends the
+        grace period.
 
         Returns:
             False if it is still running after `timeout` seconds.
         """
+        grace_s = delay_ms(grace, "grace") / 1000
         runner = self._runner
-        return runner is None or runner.join(timeout)
+        if runner is None:
+            return True
+        stop_within: Callable[[float], object] = runner.stop
+        with stopping_on_signals(stop_within, grace_s):
+            return runner.join(timeout)
 
     def jobs(self) -> list[ScheduledJob]:
         """List the jobs that any process has registered."""

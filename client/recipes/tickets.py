@@ -13,13 +13,16 @@ Other keys help to find jobs and workers:
     start/TICKET          lists a delay by when it began; one in the future reveals a wrong clock
     wake/idle/TIME        an idle worker, newest first; a new job deletes one, which wakes it
     wake/timer            expires when a job has waited too long, which wakes all idle workers
-    wake/worker/LEASE     expires with a worker's lease, which wakes them too
+    wake/worker/LEASE     expires with a worker's lease, which wakes them too; see `WorkerNote`
+    wake/census           how many workers a crowded queue had at its last survey (surveys.py)
+    wake/check            exists for a second after a worker has taken its turn to survey
 
 Each step reads only the head of a range, so its cost does not depend on the length of the queue.
 Times are Unix milliseconds on the cluster's wall clock.
 """
 
 import logging
+import random
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from itertools import count
@@ -30,7 +33,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Duration, Item, Request
 from ...kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound, Key, Value
-from ...kv.commands.put import KEEP_EARLIER, KEEP_LEASE, KEEP_VALUE, PutWithOptions
+from ...kv.commands.put import KEEP_EARLIER, PutWithOptions
 from ...kv.commands.sequences import (
     STAMP,
     STAMP_BYTES,
@@ -53,20 +56,35 @@ TIMER_MS = 500
 IDLE_S = 3_600
 """The TTL of an idle worker's key, and of the timer while no job waits."""
 
-BATCH_MAX, BATCH_KEY_BYTES = 256, 100_000
-"""The most jobs that one write claims or changes, and the size of their keys, which it repeats."""
+BATCH_MAX = 256
+"""The most jobs that one write claims or changes."""
 
-CLAIM_EXPIRED = "the worker died, lost its lease or exceeded the time limit"
+BATCH_KEY_BYTES = 100_000
+"""Limits the total size of a batch's keys, because a write repeats each key several times."""
+
+CLAIM_NUMBERS = 16**6
+"""The numbers of a worker's claims wrap around at this value."""
+
+JITTER_MS_MIN = 500
+"""After a repeated loss, the backoff grows by up to half, or by up to this if that is more."""
+
+WORKER_LOST = "its worker was lost, and the claim has expired"
 
 ID_BYTES_MAX = 200
 
-ERROR_BYTES_MAX, SHORT_ERROR_BYTES = 4_000, 48
-"""How much of an error is stored, and how much of it on a full store."""
+ERROR_BYTES_MAX = 4_000
+"""How much of an error is stored."""
 
-_TAKEN, _FIELDS = b"taken/%016x%06x/", b"%08x%06x%x%012x"
-_PREFIX_BYTES, _FIELDS_BYTES = len(_TAKEN % (0, 0)), len(_FIELDS % (0, 0, 0, 0))
-_ORDERS, _FAILURES_MAX = 16**8, 16**6 - 1
-_SHARED = 0x800000  # the bit of a claim's number which says that its process has other workers
+SHORT_ERROR_BYTES = 48
+"""How much of an error is stored on a full store. Each job reserves this much."""
+
+_TAKEN = b"taken/%016x%06x/"
+_FIELDS = b"%08x%06x%x%012x"
+_PREFIX_BYTES = len(_TAKEN % (0, 0))
+_FIELDS_BYTES = len(_FIELDS % (0, 0, 0, 0))
+_LEASE_BYTES = 16
+_ORDERS = 16**8
+_FAILURES_MAX = 16**6 - 1
 _NO_ERROR = b" " * SHORT_ERROR_BYTES
 _orders = count()
 
@@ -124,15 +142,22 @@ class Ticket(NamedTuple):
     since_ms: int  # when it was added, or when its delay began
     order: int  # among the jobs of one revision
     failures: int
-    is_solo: bool  # it was lost together with other jobs, so it must run alone
+    was_lost: bool  # it has lost a worker before, so the next loss counts as a failure
     asked_ms: int  # when its delay was to end, if that was restarted because the clock went back
     id: bytes
 
     @classmethod
     def parse(cls, name: bytes) -> Self:
-        stamp = int(name[:12], 16), int(name[12:28], 16), int(name[28:40], 16)
-        order, failures, asked_ms = int(name[40:48], 16), int(name[48:54], 16), int(name[55:67], 16)
-        return cls(*stamp, order, failures, name[54:55] == b"1", asked_ms, name[67:])
+        return cls(
+            due_ms=int(name[:12], 16),
+            revision=int(name[12:28], 16),
+            since_ms=int(name[28:40], 16),
+            order=int(name[40:48], 16),
+            failures=int(name[48:54], 16),
+            was_lost=name[54:55] == b"1",
+            asked_ms=int(name[55:67], 16),
+            id=name[67:],
+        )
 
     @property
     def name(self) -> bytes:
@@ -159,7 +184,6 @@ class Step(NamedTuple):
     wait_ms: int = 0  # a delay that begins when the step is sent
     error: str | None = None  # None keeps the last one
     is_dead: bool = False
-    is_mark: bool = False  # the job stays taken; see `Claim.mark`
 
 
 def default_backoff(failures: int) -> float:
@@ -210,6 +234,8 @@ class Tickets:
         self.idle = root + b"wake/idle/"
         self.timer = root + b"wake/timer"
         self.workers = root + b"wake/worker/"
+        self.census = root + b"wake/census"
+        self.turn = root + b"wake/check"
         key_bytes_max = len(self.waiting) + STAMP_BYTES + _FIELDS_BYTES + ID_BYTES_MAX
         self.batch_max = min(BATCH_MAX, BATCH_KEY_BYTES // key_bytes_max)
         self._max_attempts = max_attempts
@@ -219,8 +245,13 @@ class Tickets:
         """Return the ticket of a waiting, taken or dead job."""
         return Ticket.parse(key[len(self.waiting) :])
 
-    def claim_prefix(self, lease: int, number: int, *, is_shared: bool) -> bytes:
-        return self.root + _TAKEN % (lease, is_shared * _SHARED + number % _SHARED)
+    def claim_prefix(self, lease: int, number: int) -> bytes:
+        return self.root + _TAKEN % (lease, number)
+
+    def claim_of(self, key: bytes) -> tuple[int, int]:
+        """Return the lease and the claim number of a taken job."""
+        claim = key[len(self.taken) : len(self.waiting) - 1]
+        return int(claim[:_LEASE_BYTES], 16), int(claim[_LEASE_BYTES:], 16)
 
     def worker_key(self, lease: int) -> bytes:
         return self.workers + b"%016x" % lease
@@ -252,25 +283,24 @@ class Tickets:
         """Read the arguments of `orphans`."""
         return [op.sort(prefix, keys_only=True) for prefix in (self.taken, self.workers)]
 
-    def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[list[Item]]:
-        """Return the taken jobs whose workers are gone, grouped by worker."""
-        alive, lost = {item.key[len(self.workers) :] for item in workers}, dict[bytes, Any]()
-        for item in taken:
-            if (lease := item.key[len(self.taken) :][:16]) not in alive:
-                lost.setdefault(lease, []).append(item)
-        return list(lost.values())
+    def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[bytes]:
+        """Return the keys of the taken jobs whose workers are gone."""
+        alive = {self.taken + worker.key.removeprefix(self.workers) for worker in workers}
+        return [job.key for job in taken if job.key[: len(self.taken) + _LEASE_BYTES] not in alive]
 
-    def recover(self, jobs: list[Item]) -> list[Step]:
-        """Return one batch of a dead worker's jobs. Others may be doing the same."""
-        keys = [job.key for job in jobs]
-        is_shared = int(keys[0][len(self.taken) + 16 :][:6], 16) >= _SHARED
-        # A mark overrides what was known at the time of the claim.
-        is_alone = self.ticket_of(keys[0]).is_solo if jobs[0].version > 1 else not is_shared
-        if len(keys) == 1 and is_alone:
-            return [self.fail(keys[0], CLAIM_EXPIRED)]
-        # Nobody knows which job has killed the process. A batch never leaves just one behind.
-        keys = keys[: len(keys) % self.batch_max or self.batch_max]
-        return [Step(key, self.ticket_of(key)._replace(is_solo=True)) for key in keys]
+    def recover(self, key: bytes) -> Step:
+        """Return a job whose worker was lost. Its first loss is free, and later ones are failures.
+
+        The jitter separates a job that crashes its process from the jobs that were lost with it.
+        """
+        ticket = self.ticket_of(key)
+        if not ticket.was_lost:
+            return Step(key, ticket._replace(was_lost=True))
+        step = self.fail(key, WORKER_LOST)
+        if step.is_dead:
+            return step
+        jitter_ms = random.randrange(max(step.wait_ms // 2, JITTER_MS_MIN))
+        return step._replace(wait_ms=step.wait_ms + jitter_ms)
 
     def add(
         self, jobs: Sequence[tuple[bytes, bytes]], wait_ms: int, *, is_unique: bool = False
@@ -295,22 +325,22 @@ class Tickets:
         """Wake the newest idle workers now, and all of them if jobs due in `wait_ms` are left."""
         ttl_ms = min(wait_ms + TIMER_MS, IDLE_S * 1000)
         start, end = map(Bound, key_range(self.idle))
-        timer = PutWithOptions(Key(self.timer), Value(b""), 0, ttl_ms, KEEP_EARLIER)
-        return [Request(DeleteFirst(start, end, count)), *[Request[Any](timer)] * (not is_full)]
+        requests = [Request[Any](DeleteFirst(start, end, count))]
+        if not is_full:
+            timer = PutWithOptions(Key(self.timer), Value(b""), 0, ttl_ms, KEEP_EARLIER)
+            requests.append(Request(timer))
+        return requests
 
     def wake_for(self, steps: Sequence[Step], *, is_full: bool) -> list[Request[Any]]:
         """Wake a worker for each job that steps return to the queue."""
         waits = [step.wait_ms for step in steps if step.new is not None and not step.is_dead]
         return self.wake(len(waits), min(waits), is_full=is_full) if waits else []
 
-    def is_last_attempt(self, ticket: Ticket) -> bool:
-        return self._max_attempts is not None and ticket.failures + 1 >= self._max_attempts
-
     def fail(self, key: bytes, error: str) -> Step:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""
         old = self.ticket_of(key)
         ticket = old._replace(failures=min(old.failures + 1, _FAILURES_MAX))
-        if self.is_last_attempt(old):
+        if self._max_attempts is not None and ticket.failures >= self._max_attempts:
             return Step(key, ticket._replace(due_ms=0, asked_ms=0), 0, error, is_dead=True)
         return Step(key, ticket, self._backoff_ms(ticket.failures), error)
 
@@ -325,10 +355,7 @@ class Tickets:
 
     def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
         """Take a step if the job is still under its key. On a full store, it must not grow."""
-        key, new, wait_ms, error, is_dead, is_mark = step
-        if is_mark:  # only the version changes, as the fence names the key; a full store allows it
-            touch = PutWithOptions(Key(key), Value(b""), 0, 0, KEEP_VALUE | KEEP_LEASE)
-            return op.txn([op.exists(key)], [Request(touch)])
+        key, new, wait_ms, error, is_dead = step
         if new is None:
             return op.txn([op.exists(key)], self.remove(key))
         new = new.delayed(now_ms, wait_ms) if wait_ms else new
@@ -339,10 +366,11 @@ class Tickets:
             if new.due_ms and not is_full:
                 requests.append(op.put(self._start_key(new), b"%d" % new.wait_ms))
         if error is not None:
-            text = error.rpartition("\n")[2].encode()[:SHORT_ERROR_BYTES] if is_full else b""
-            requests.append(
-                op.put(self.id_key(name), (text or error.encode()).ljust(len(_NO_ERROR)))
-            )
+            text = error.encode()
+            if is_full:
+                last_line = text.rpartition(b"\n")[2]
+                text = last_line[:SHORT_ERROR_BYTES]
+            requests.append(op.put(self.id_key(name), text.ljust(SHORT_ERROR_BYTES)))
         return op.txn([op.exists(key)], requests)
 
     def _unlist(self, name: bytes) -> list[Request[Any]]:

@@ -1,31 +1,50 @@
 # Generated from client/recipes/async_worker.py by `python -m tests.unasync`. Do not edit.
 """Runs a handler for each job of a queue.
 
-One task claims jobs whenever a runner is free, and ends the finished attempts in the same write.
-The runners call the handler. A supervisor sends what has waited too long, and stops the worker.
+The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the
+waiting and the I/O, and hold one lock whenever they call it:
+
+- The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write.
+- A *run loop* for each runner passes one job at a time to the handler.
+- The *send loop* ends the attempts that cannot wait for the next claim.
+- The *supervisor* enforces the time limit and the grace period, and shuts the worker down.
 """
 
 import logging
 import math
+import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from functools import partial
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
-from ..errors import ClerkClosed, KvorumError
+from ..errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
 from ..hints import ProcessLocal
-from .attempts import HOLD_OFF_POLL_S, RETRY_S, Workload
-from .background import Group, stopping_on_signals
+from .attempt import JobAttempt
+from .background import Group, Wakeups
 from .base import ClerkLike
 from .claimer import Claimer
-from .claims import SURVEY_S, Ending
+from .claims import ClaimedJob, Demand, Ending
 from .common import deadline_after
+from .dispatcher import RETRY_S, Dispatcher, WorkOptions
 from .job import Job
+from .runners.calls import Call, JobArgument, UnusableFunction, check_not_importing
+from .runners.inline import InlineRunner
+from .runners.process import ProcessRunner, Runner
+from .signals import can_handle_signals, stopping_on_signals
+from .tickets import Step
 
 logger = logging.getLogger("kvorum")
+
+_TEMPORARY = OutcomeUnknown, Overloaded, Unavailable, ClerkClosed
+"""The errors that say nothing against the write itself."""
+
+_running_for = ContextVar[object]("kvorum_worker", default=None)
+"""In a handler, the loops that have called it."""
 
 
 class Worker(ProcessLocal):
@@ -34,39 +53,27 @@ class Worker(ProcessLocal):
     Leaving its `with` block calls `stop`.
     """
 
-    def __init__(
-        self,
-        clerk: ClerkLike[Any],
-        claimer: Claimer,
-        load: Workload,
-        handler: Callable[[Job[Any]], object],
-        grace: float,
-    ) -> None:
-        self._clerk = clerk
-        self._claimer = claimer
-        self._load = load
-        self._handler = handler
-        self._grace = grace
-        self._process = current_process()
-        self._main, self._requests, self._runners = Group(), Group(), Group()
+    def __init__(self, loops: "WorkerLoops") -> None:
+        self._loops = loops
 
     @property
     def is_running(self) -> bool:
         """Whether the worker claims jobs in this process."""
-        return not self._load.is_stopping and self._process.is_current
+        return self._loops.is_running
 
     def stop(self, *, grace: op.Duration | None = None) -> None:
         """Claim no more jobs, return those that have not started, and wait for the running ones.
 
         Jobs that still run after `grace`, by default that of `work`, go back to the queue.
         """
-        self._load.stop_within(self._grace if grace is None else to_seconds(grace, "grace"))
-        if not self._runners.has_caller:  # a handler would wait for itself
+        seconds = self._loops.options.grace if grace is None else to_seconds(grace, "grace")
+        self._loops.stop_within(seconds)
+        if _running_for.get() is not self._loops:  # a handler would wait for itself
             self.wait()
 
     def wait(self, *, timeout: float | None = None) -> bool:
         """Wait until the worker has stopped. Return False if `timeout` seconds pass first."""
-        return not self._process.is_current or self._main.join(deadline_after(timeout))
+        return self._loops.join(deadline_after(timeout))
 
     def __enter__(self) -> Self:
         return self
@@ -75,121 +82,322 @@ class Worker(ProcessLocal):
         self.stop()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self._claimer.tickets.root!r} jobs={len(self._load.held)}>"
+        return repr(self._loops)
 
-    def _start(self) -> None:
-        for _ in range(self._load.concurrency):
-            self._add_runner()
-        self._requests.spawn(self._claim_jobs, "kvorum-worker")
-        self._main.spawn(self._supervise, "kvorum-worker")
 
-    def _add_runner(self) -> None:
-        self._runners.spawn(self._run_jobs, "kvorum-job")
+class _Running(NamedTuple):
+    claim: ClaimedJob
+    attempt: JobAttempt
+    runner: Runner
 
-    def _run_until_signal(self) -> None:
-        with stopping_on_signals(partial(self._load.on_signal, self._grace)):
+
+class WorkerLoops:
+    """The loops of one worker."""
+
+    def __init__(self, clerk: ClerkLike[Any], claimer: Claimer, options: WorkOptions) -> None:
+        check_not_importing("work")
+        self.options = options
+        self._clerk = clerk
+        self._claimer = claimer
+        self._process = current_process()
+
+        self._lock = threading.RLock()  # reentrant, because a signal handler may stop the worker
+        self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
+        self._running: dict[bytes, _Running] = {}  # what the supervisor needs to abort each job
+
+        # Once the loops have started, only the supervisor changes these.
+        self._runners: set[Runner] = set()
+        self._is_shutting_down = False
+
+        self._for_claims = Wakeups()
+        self._for_runners = Wakeups()
+        self._for_sends = Wakeups()
+        self._for_supervisor = Wakeups()
+        self._request_loops = Group()
+        self._supervisor = Group()
+
+    @property
+    def is_running(self) -> bool:
+        return not self._dispatcher.is_stopping and self._process.is_current
+
+    def start(self) -> None:
+        """Start the loops, once one runner has shown that it can run the handler."""
+        first = self._new_runner()
+        first.prepare()
+        self._add_runner(first)
+        for _ in range(self.options.concurrency - 1):
+            self._add_runner(self._new_runner())
+        self._spawn(self._request_loops, self._claim_loop, "kvorum-worker")
+        self._spawn(self._request_loops, self._send_loop, "kvorum-worker")
+        self._spawn(self._supervisor, self._supervise, "kvorum-worker")
+
+    def run_until_signal(self) -> None:
+        if not can_handle_signals():
+            logger.warning("only `work` in the main thread handles signals; use background=True")
+        with stopping_on_signals(self.stop_within, self.options.grace):
             try:
-                self._start()
-                self.wait()
+                self.start()
+                self.join(math.inf)
             finally:
-                self.stop(grace=0)
+                self.stop_within(0)
+                self.join(math.inf)
 
-    def _claim_jobs(self) -> None:
-        while self.is_running:
+    def stop_within(self, seconds: float) -> None:
+        if not self._process.is_current:  # a forked child may have inherited a held lock
+            return
+        with self._lock:
+            self._dispatcher.stop(time.monotonic() + seconds)
+        self._for_claims.wake()
+        self._for_runners.wake(self.options.concurrency)
+        self._for_supervisor.wake()
+
+    def join(self, deadline: float) -> bool:
+        return not self._process.is_current or self._supervisor.join(deadline)
+
+    def __repr__(self) -> str:
+        return f"<Worker {self._claimer.tickets.root!r} jobs={len(self._dispatcher)}>"
+
+    def _spawn(self, group: Group, loop: Callable[[], Any], name: str) -> None:
+        def run() -> None:
             try:
-                self._claim_or_wait()
+                loop()
+            except BaseException:  # such as a cancellation; the other loops cannot go on alone
+                self.stop_within(0)
+                raise
+
+        group.spawn(run, name)
+
+    # The claim loop
+
+    def _claim_loop(self) -> None:
+        while self.is_running:
+            with self._lock:
+                demand = self._dispatcher.next_demand()
+            if demand is None:
+                self._for_claims.wait()
+                continue
+            try:
+                self._claim(demand)
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
-                self._claimer.forget_head()  # or other workers would keep making way for it
                 self._on_error("claim", error)
                 self._claimer.leave()
-                self._load.for_claims.wait(RETRY_S)
+                self._for_claims.wait(RETRY_S)
         self._claimer.leave()
 
-    def _claim_or_wait(self) -> None:
-        claimer, load = self._claimer, self._load
-        suspect = ticket if (ticket := claimer.look.next) and ticket.is_solo else None
-        if (is_held_off := load.is_held_off) or not load.free:
-            claimer.leave()
-            load.for_claims.wait(HOLD_OFF_POLL_S if is_held_off else None)
-        elif suspect and not load.reserve_for(suspect):
-            claimer.leave()
-            load.for_claims.wait(SURVEY_S)
-            claimer.survey()  # another worker may have taken it
-        else:
-            limit, endings = 1 if suspect else load.limit, load.take_unsent()
+    def _claim(self, demand: Demand) -> None:
+        try:
+            jobs = self._claimer.claim(demand)
+        except Exception as error:
+            self._on_written(demand.endings, error)
+            raise
+        with self._lock:
+            self._dispatcher.on_claimed(jobs, time.monotonic())
+            is_idle = self._claimer.may_sleep and self._dispatcher.free > 0
+            self._for_runners.wake(min(self._dispatcher.waiting, self.options.concurrency))
+        self._on_written(demand.endings, None)
+        if is_idle:
+            self._claimer.sleep(math.inf)
+
+    # The run loops
+
+    def _new_runner(self) -> Runner:
+        if self.options.processes:
+            return ProcessRunner(self.options.handler, self._clerk.codec)
+        return InlineRunner(self.options.handler)
+
+    def _add_runner(self, runner: Runner) -> None:
+        self._runners.add(runner)
+        self._spawn(Group(), partial(self._run_loop, runner), "kvorum-job")
+
+    def _run_loop(self, runner: Runner) -> None:
+        """Run jobs until the worker stops, or until the supervisor aborts this runner."""
+        _running_for.set(self)
+        while self._prepare(runner):
+            with self._lock:
+                self._dispatcher.add_runner()
+            self._for_claims.wake()
+            while self.is_running and runner.is_ready:
+                running = self._start_next(runner)
+                if running is None:
+                    self._for_runners.wait()
+                elif not self._run(running):
+                    return
+            with self._lock:
+                self._dispatcher.remove_runner()
+            self._for_runners.wake()  # in case this runner was woken for a job
+
+    def _prepare(self, runner: Runner) -> bool:
+        """Give a runner a child process, if it lacks one. Return False if the worker stops."""
+        while self.is_running and not runner.is_ready:
             try:
-                free = min(load.free, limit)
-                claims = claimer.claim(limit, free, endings, is_shared=load.is_shared)
-            except BaseException:
-                load.send_later(endings, RETRY_S)
-                raise
-            load.on_sent(endings)
-            if returned := load.accept(claims):
-                self._send(returned)
-                claimer.survey()
-            elif claimer.may_sleep and load.free:
-                claimer.sleep(math.inf)
+                runner.prepare()
+            except (UnusableFunction, OSError) as error:
+                if self.is_running:
+                    self._on_error("run", error)
+                    time.sleep(RETRY_S)
+        return self.is_running
 
-    def _run_jobs(self) -> None:
-        load = self._load
-        while self.is_running:
-            if (claim := load.next_claim()) is None:
-                load.for_runners.wait()
-                continue
-            if claim.ticket.is_solo:  # a crash must not count against one that is only passing by
-                self._send([claim.mark()])
-            job = Job(self._clerk, self._claimer, claim, load.time_limit)
-            if load.start(job) and not self._run(job):
-                return
+    def _start_next(self, runner: Runner) -> _Running | None:
+        with self._lock:
+            claim = self._dispatcher.start_next(time.monotonic())
+            if claim is None:
+                return None
+            attempt = JobAttempt(self._clerk, self._claimer, claim, self.options.time_limit)
+            running = self._running[claim.key] = _Running(claim, attempt, runner)
+            return running
 
-    def _run(self, job: Job[Any]) -> bool:
-        started_at, error = time.monotonic(), None
-        try:
-            self._runners.call(partial(self._handler, job))
-        except BaseException as failure:
-            if self._process.is_current:
-                logger.exception("job %r has failed in attempt %d", job.id, job.attempt)
-            error = failure
-        return self._load.on_handled(job, error, time.monotonic() - started_at)
+    def _run(self, running: _Running) -> bool:
+        """Run one job. Return False if it was aborted, or if this is a child that it has forked."""
+        claim, attempt, runner = running
+        may_start = not claim.lease.is_lost
+        failure = None
+        if may_start:
+            job = Job(self._clerk.codec, claim, attempt)
+            failure = runner.run(Call((job,), partial(JobArgument.of, claim), attempt))
+        if not self._process.is_current:
+            return False
+        with self._lock:
+            if not self._dispatcher.on_returned(claim.key, time.monotonic()):
+                return False
+        if not may_start:
+            self._end(claim, attempt.abort(is_overdue=False))
+        elif failure:
+            failure.log(f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}")
+            self._end(claim, attempt.conclude(failure.details))
+        else:
+            self._end(claim, attempt.conclude(None))
+        return True
 
-    def _supervise(self) -> None:
-        load, claimer = self._load, self._claimer
-        try:
-            while not load.is_stopping:
-                load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
-            claimer.interrupt()
-            while load.held and time.monotonic() < load.stop_at:
-                load.for_supervisor.wait(load.tend(self._send_soon, self._add_runner))
-            load.give_up()
-            self._runners.cancel()
-            self._requests.join(math.inf)
-            while endings := load.take_last():
-                claimer.finish(endings)
-                load.on_sent(endings)
-            claimer.revoke()
-        except KvorumError as error:
-            if load.held:
-                logger.warning("%r has stopped, and its claims will expire: %s", self, error)
-        finally:
-            claimer.close(is_reusable=False)
-            load.close()
+    def _end(self, claim: ClaimedJob, step: Step | None) -> None:
+        dispatcher = self._dispatcher
+        with self._lock:
+            del self._running[claim.key]
+            send_at = dispatcher.send_at
+            dispatcher.end(claim.key, step, time.monotonic())
+            if dispatcher.free:
+                self._for_claims.wake()
+            if dispatcher.send_at < send_at:
+                self._for_sends.wake()
+            if dispatcher.is_stopping:
+                self._for_supervisor.wake()
 
-    def _send_soon(self, endings: list[Ending]) -> None:
-        if endings:
-            self._requests.spawn(partial(self._send, endings), "kvorum-worker")
+    # The send loop
 
-    def _send(self, endings: list[Ending]) -> None:
+    def _send_loop(self) -> None:
+        while not self._is_shutting_down:
+            now = time.monotonic()
+            with self._lock:
+                endings = self._dispatcher.next_endings(now)
+                send_at = self._dispatcher.send_at
+            if endings:
+                self._send(endings)
+            else:
+                self._for_sends.wait(send_at - now)
+
+    def _send(self, endings: Sequence[Ending]) -> None:
         try:
             self._claimer.finish(endings)
-        except KvorumError as error:
-            self._load.send_later(endings, RETRY_S)
+        except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
             self._on_error("finish", error)
+            self._on_written(endings, error)
         else:
-            self._load.on_sent(endings)
-            self._load.for_claims.wake()
+            self._on_written(endings, None)
+
+    def _on_written(self, endings: Sequence[Ending], error: Exception | None) -> None:
+        with self._lock:
+            if error is None:
+                self._dispatcher.on_sent(endings)
+            elif isinstance(error, _TEMPORARY):
+                self._dispatcher.on_unavailable(endings, time.monotonic())
+            else:
+                self._dispatcher.on_rejected(endings, time.monotonic())
+        self._for_supervisor.wake()
 
     def _on_error(self, action: str, error: Exception) -> None:
         if isinstance(error, ClerkClosed):
-            self._load.stop_within(0)
+            self.stop_within(0)
         else:
             logger.warning("%r cannot %s jobs, and will retry: %s", self, action, error)
+
+    # The supervisor
+
+    def _supervise(self) -> None:
+        try:
+            while (seconds := self._tick()) is not None:
+                self._for_supervisor.wait(seconds)
+            self._end_request_loops()
+            self._request_loops.join(math.inf)
+            self._send_remaining()
+            self._claimer.revoke()
+        except KvorumError as error:
+            if len(self._dispatcher):
+                logger.warning("%r has stopped, and its claims will expire: %s", self, error)
+        finally:
+            self._claimer.close(is_reusable=False)
+            if self._process.is_current:
+                self._end_request_loops()
+                self._close_runners()
+
+    def _tick(self) -> float | None:
+        """Do what is due. Return the seconds until the next tick, or None to shut down."""
+        dispatcher = self._dispatcher
+        now = time.monotonic()
+        with self._lock:
+            free = dispatcher.free
+            overdue = [self._running[claim.key] for claim in dispatcher.tick(now)]
+            if dispatcher.free > free:
+                self._for_claims.wake()
+            has_grace_ended = now >= dispatcher.stop_at
+        for running in overdue:
+            self._abort(running, has_grace_ended=has_grace_ended)
+        with self._lock:
+            may_exit = dispatcher.may_exit(now)
+            tick_at = dispatcher.tick_at
+            if not has_grace_ended:
+                tick_at = min(tick_at, dispatcher.stop_at)
+            if dispatcher.send_at < math.inf:
+                self._for_sends.wake()
+        if dispatcher.is_stopping:
+            self._claimer.interrupt()
+        return None if may_exit else tick_at - time.monotonic()
+
+    def _abort(self, running: _Running, *, has_grace_ended: bool) -> None:
+        claim, attempt, runner = running
+        job_id = claim.ticket.id.decode()
+        if has_grace_ended:
+            logger.warning("job %r is still running, and goes back to the queue", job_id)
+        else:
+            limit = self.options.time_limit
+            logger.error("job %r has exceeded its time limit of %g s", job_id, limit)
+        step = attempt.abort(is_overdue=not has_grace_ended)
+        runner.abort()
+        self._end(claim, step)
+        if self.is_running:
+            self._runners.remove(runner)
+            self._add_runner(self._new_runner())
+
+    def _end_request_loops(self) -> None:
+        self._is_shutting_down = True
+        self._for_sends.wake()
+        self._claimer.interrupt()
+
+    def _send_remaining(self) -> None:
+        """Make one last try to end each claim, including those of a claim that was in flight."""
+        with self._lock:
+            self._dispatcher.tick(time.monotonic())
+            writes = list(iter(partial(self._dispatcher.next_endings, math.inf), []))
+        for endings in writes:
+            try:
+                self._claimer.finish(endings)
+            except _TEMPORARY:
+                raise
+            except KvorumError as error:
+                logger.warning("%r cannot finish a job, which will run again: %s", self, error)
+            self._on_written(endings, None)
+
+    def _close_runners(self) -> None:
+        closing = Group()
+        for runner in self._runners:
+            if isinstance(runner, ProcessRunner):
+                closing.spawn(runner.close, "kvorum-worker")
+        closing.join(math.inf)

@@ -61,7 +61,7 @@ def examples() -> dict[str, list[Any]]:
         "lease": [Lease(1, 2, None), Lease(1, 2, b"ann", 3, ((b"s", b"a", b"z"),), ((4, 5),))],
         "user": [User("ab" * 16, (bytes(32),), (b"reader",), b"hash")],
         "role": [(Permission(READ, b"s", b"a", b"z"), Permission(WRITE, None))],
-        "queued job": [Ticket(1, 2, 3, 4, 5, is_solo=True, asked_ms=6, id=b"own")],
+        "queued job": [Ticket(1, 2, 3, 4, 5, was_lost=True, asked_ms=6, id=b"own")],
         "scheduled job": [JobState("@daily", 1, 2, 3, 4, 5, claims, retries, attempt)],
         "scheduled attempt": [attempt],
         "celery entry": [_EntryState(TIME, 3)],

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from kvorum import AsyncClerk, AsyncJob, Clerk, Job, LeaseExpired, op
 from kvorum.kv.clerk.op import Request
+from tests.recipes import handlers
 
 T = TypeVar("T")
 
@@ -87,22 +88,57 @@ def serve_async(clerk: Clerk, name: str) -> None:
     asyncio.run(main())
 
 
-def serve_two(clerk: Clerk, name: str) -> None:
-    """Serve two queues. The job of one crashes the process while that of the other may run."""
+def serve_one(clerk: Clerk, name: str) -> None:
+    clerk.queue(name, ttl=TTL_S, max_attempts=3, backoff=0).work(handlers.obey)
 
-    def crash(_job: object) -> None:
-        is_running.wait(TTL_S)
-        os._exit(1)
 
-    def work_a_while(_job: object) -> None:
-        is_running.set()
-        threading.Event().wait(TTL_S)  # a job that takes a while
-        is_running.clear()
+def serve_processes(clerk: Clerk, name: str) -> None:
+    clerk.queue(name).work(handlers.obey, processes=True)
 
-    is_running = threading.Event()
-    clerk.queue(f"{name}/other", ttl=TTL_S, max_attempts=1).work(work_a_while, background=True)
-    is_running.wait(TTL_S)  # the first claim precedes the second worker
-    clerk.queue(name, ttl=TTL_S, max_attempts=1).work(crash)
+
+def hold_fifty(clerk: Clerk, name: str) -> None:
+    clerk.queue(name, ttl=TTL_S).work(lambda _: threading.Event().wait(), concurrency=50)
+
+
+def serve_crowd(clerk: Clerk, name: str) -> None:
+    """Run 250 workers, which hold eight jobs each."""
+
+    async def hold(_job: object) -> None:
+        await asyncio.Event().wait()
+
+    async def main() -> None:
+        queue = AsyncClerk(clerk.target, timeout=30).queue(name, ttl=60)
+        for _ in range(250):
+            await queue.work(hold, concurrency=8, background=True)
+        await asyncio.Event().wait()
+
+    asyncio.run(main())
+
+
+def die_after_done(clerk: Clerk, name: str) -> None:
+    def complete(job: Job[bytes]) -> None:
+        if job.value == b"last":
+            job.done()
+            os._exit(1)
+
+    clerk.queue(name, ttl=TTL_S, max_attempts=1).work(complete)
+
+
+def schedule_until_signal(clerk: Clerk, name: str) -> None:
+    """Start one run that ends soon after the signal, and one that never ends."""
+    scheduler = clerk.scheduler(name, ttl=600)
+
+    @scheduler.every(0.1)
+    def brief():
+        while scheduler.is_running:
+            threading.Event().wait(0.01)
+
+    @scheduler.every(0.1)
+    def endless():
+        threading.Event().wait()
+
+    with scheduler:
+        scheduler.wait(grace=2)
 
 
 def serve_forks(clerk: Clerk, name: str) -> None:
@@ -128,8 +164,6 @@ def serve_cut_off(clerk: Clerk, name: str) -> None:
 
 def handle(clerk: Clerk, name: str, job: Job[bytes] | AsyncJob[bytes]) -> None:
     clerk.append(f"{name}/started", job.value + b" ")
-    if job.value == b"crash":
-        os._exit(1)
     while job.value == b"hang" or (job.value == b"wait" and not clerk.exists(f"{name}/proceed")):
         threading.Event().wait(0.01)
 
@@ -151,9 +185,6 @@ def schedule(clerk: Clerk, name: str) -> None:
 
 if __name__ == "__main__":
     _, endpoints, task, name, calls, number = sys.argv
-    functions = report, count, lead, work, serve, serve_async, schedule
-    more = serve_two, serve_forks, serve_cut_off
-    tasks = {function.__name__: function for function in (*functions, *more)}
     logging.disable()  # a warning from another thread could end up inside the last line
     with FaultyClerk(endpoints, int(calls), signal.Signals(int(number))) as clerk:
-        tasks[task](clerk, name)
+        globals()[task](clerk, name)

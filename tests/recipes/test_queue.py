@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
-from kvorum.client.recipes.claims import Ending
+from kvorum.client.recipes.claims import Demand, Ending
 from kvorum.client.recipes.tickets import Ticket
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
@@ -125,7 +125,10 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
     queue = clerk.with_codec("json").queue("poison", max_attempts=3, backoff=0.1)
     job_id, began = clerk.queue("poison").put("not JSON"), time.monotonic()
     queue.take().fail()
-    clerk.revoke(queue.take()._claim.lease)  # as if its worker had died
+    for _ in range(2):
+        job = queue.take()
+        assert job.attempt == 2, "the first loss is free"
+        clerk.revoke(job._claim.lease)  # as if its worker had died
     with pytest.raises(ValueError, match="decode"), queue.take() as job:
         print(job.value)
     assert time.monotonic() - began >= 0.1 + 0.2
@@ -145,7 +148,7 @@ def test_job_is_taken_from_a_live_worker_at_its_time_limit(clerk, ttl):
     clerk.queue(name).put("endless")
     stuck = clerk.queue(name, ttl=ttl, time_limit=1.5).take()
     with clerk.queue(name).take(timeout=30) as job:
-        assert job.attempt == 2 and stuck.is_lost and time.monotonic() - began >= 1.5
+        assert job.attempt == 1 and stuck.is_lost and time.monotonic() - began >= 1.5
         with pytest.raises(LeaseExpired):
             stuck.done()
 
@@ -161,8 +164,9 @@ def test_interrupted_job_keeps_its_attempts(clerk):
 def test_a_broken_backoff_function_does_not_block_the_queue(clerk, caplog):
     queue = clerk.queue("backoff", backoff=lambda failures: [0][failures])
     queue.put("job")
-    clerk.revoke(queue.take()._claim.lease)
-    assert queue.take(timeout=0).attempt == 2 and "IndexError" in caplog.text
+    for _ in range(2):
+        clerk.revoke(queue.take(timeout=0)._claim.lease)
+    assert queue.take(timeout=30).attempt == 2 and "IndexError" in caplog.text
 
 
 def test_a_forked_child_that_leaves_the_block_does_not_release_the_job(clerk):
@@ -275,7 +279,7 @@ def test_cancel_and_purge_spare_running_jobs(clerk):
 def test_purge_removes_jobs_that_were_copied_from_a_cluster_with_higher_revisions(clerk):
     tickets = clerk.queue("copied")._tickets
     clerk.put(
-        tickets.waiting + Ticket(0, 2**60, 0, 0, 0, is_solo=False, asked_ms=0, id=b"a").name, ""
+        tickets.waiting + Ticket(0, 2**60, 0, 0, 0, was_lost=False, asked_ms=0, id=b"a").name, ""
     )
     assert clerk.queue("copied").purge() == 1
 
@@ -309,17 +313,17 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     claimer, tickets = queue._claimer(), queue._tickets
 
     def claim_all():
-        return [claim for _ in ids for claim in claimer.claim(256, 0)]
+        return [claim for _ in ids for claim in claimer.claim(Demand(256, 0))]
 
     assert len(claim_all()) == queue.counts().running == len(ids)
     claimer.revoke()
     claimer.survey()
-    assert queue.counts() == (len(ids), 0, 0, 0), "claims that are lost together do not count"
+    assert queue.counts() == (len(ids), 0, 0, 0), "the first loss is free"
 
     error = "boom " * 100 + "end"
     endings = [Ending(each.lease.id, tickets.fail(each.key, error)) for each in claim_all()]
     last = queue.put(value)
-    (claim,) = claimer.claim(256, 0, endings)
+    (claim,) = claimer.claim(Demand(256, 0, endings))
     assert claim.ticket.id.decode() == last
     assert [(each.id, each.error) for each in queue.dead_letters()] == [(i, error) for i in ids]
     assert queue.retry(ids[0])
@@ -335,7 +339,7 @@ def test_a_dropped_job_returns_and_a_fence_ends_with_its_attempt(clerk):
     job.requeue()
     job = queue.take()  # with the same lease
     queue.take()
-    assert queue.take(timeout=30).attempt == 2
+    assert queue.take(timeout=30).value == b"dropped"
     assert [clerk.txn([fence]).succeeded for fence in (first_fence, job.fence)] == [False, True]
 
 

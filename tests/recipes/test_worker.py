@@ -10,8 +10,11 @@ from typing import Any
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, Unavailable, op
+from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
+from kvorum.client.recipes.claims import Demand
+from kvorum.client.recipes.surveys import Surveys
 from tests.cluster.harness.cluster import until
+from tests.recipes import handlers
 
 
 def count_requests(clerk: Clerk, counts: Counter[str]) -> Clerk:
@@ -34,20 +37,11 @@ def wait_for_idle(clerk: Clerk, name: str, workers: int) -> None:
     until(lambda: clerk.count(f"{name}//queue/wake/idle/") == workers)
 
 
-def put_suspect(queue) -> None:
-    """Add a job to an empty queue, and lose its claim as a process with two workers would."""
-    queue.put("suspect")
+def lose(queue, jobs: int) -> None:
+    """Claim the first jobs of a queue, and lose them as a killed worker would."""
     claimer = queue._claimer()
-    claimer.claim(limit=1, free=1, is_shared=lambda: True)
+    assert len(claimer.claim(Demand(limit=jobs, free=jobs))) == jobs
     claimer.revoke()
-
-
-def hold(running: threading.Event, may_end: threading.Event):
-    def handle(_job):
-        running.set()
-        may_end.wait(30)
-
-    return handle
 
 
 @pytest.fixture(scope="module")
@@ -212,16 +206,15 @@ def test_work_warns_that_another_thread_gets_no_signals(cluster, caplog):
 def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk, run):
     def is_drained():
         if workers[-1].exit_code is not None:
-            workers.append(run("serve", "crash"))
-        return queue.counts() == (0, 0, 0, 2)
+            workers.append(run("serve_one", "crash"))
+        return sum(queue.counts()[:3]) == 0
 
-    queue, values = clerk.queue("crash"), [str(number) for number in range(60)]
-    queue.put_many([*values[:40], "crash", *values[40:50], "crash", *values[50:]])
-    workers = [run("serve", "crash")]
+    queue = clerk.queue("crash")
+    queue.put_many(["fine"] * 100 + ["exit"] + ["fine"] * 100)
+    workers = [run("serve_one", "crash")]
     until(is_drained)
-    started = Counter(clerk.get("crash/started").decode().split())
-    assert [letter.value for letter in queue.dead_letters()] == [b"crash"] * 2
-    assert started.keys() == {*values, "crash"} and started["crash"] <= 2 * (1 + 1)
+    (letter,) = queue.dead_letters()
+    assert (letter.value, letter.attempts) == (b"exit", 3) and "worker was lost" in letter.error
 
 
 @pytest.mark.slow
@@ -242,99 +235,170 @@ def test_paused_idle_workers_delay_a_job_by_less_than_a_second(clerk, run):
 
 
 @pytest.mark.slow
-def test_a_crash_takes_no_job_of_another_queue_to_the_dead_letters(clerk, run):
-    def is_drained():
-        if workers[-1].exit_code is not None:
-            workers.append(run("serve_two", "two"))
-        return poisoned.counts().dead == 2
-
-    poisoned, innocent = clerk.queue("two"), clerk.queue("two/other")
-    innocent.put("job")
-    poisoned.put_many(["first", "second"])
-    workers = [run("serve_two", "two")]
-    until(is_drained)
-    until(lambda: sum(innocent.counts()[:3]) == 0)
-    assert not innocent.counts().dead
+def test_the_jobs_of_a_killed_worker_run_together_again(clerk, run):
+    queue = clerk.queue("fifty", max_attempts=1)
+    queue.put_many(["job"] * 50)
+    victim = run("hold_fifty", "fifty")
+    until(lambda: queue.counts().running == 50)
+    all_running = threading.Barrier(50, timeout=30)
+    with queue.work(lambda _: all_running.wait(), concurrency=50, background=True):
+        victim.kill()
+        until(lambda: not any(queue.counts()))
 
 
-@pytest.mark.parametrize("max_attempts", [1, 2])
-def test_the_workers_of_a_process_make_way_only_for_the_last_attempt_of_a_suspect(
-    clerk, max_attempts
-):
-    def run_suspect(_job):
-        events.append("suspect")
-        may_end["suspect"].wait(30)
-
-    def run_other(job):
-        events.append(job.value.decode())
-        may_end["other"].wait(30)
-
-    name, events = f"way{max_attempts}", list[str]()
-    may_end = {"suspect": threading.Event(), "other": threading.Event()}
-    queue, other = clerk.queue(name, max_attempts=max_attempts), clerk.queue(f"{name}/other")
-    put_suspect(queue)
-    other.put_many(["first", "second"])
-    with other.work(run_other, background=True):
-        until(lambda: events)
-        with queue.work(run_suspect, background=True) as worker:
-            until(lambda: "suspect" in events or worker._load._reserved_until)
-            assert ("suspect" in events) == (max_attempts == 2)
-            may_end["other"].set()
-            until(lambda: "suspect" in events and ("second" in events or max_attempts == 1))
-            assert ("second" in events) == (max_attempts == 2)
-            may_end["suspect"].set()
-            until(lambda: not any(queue.counts() + other.counts()))
+@pytest.mark.slow
+def test_a_job_that_was_claimed_ahead_survives_the_death_of_its_worker(clerk, run):
+    queue = clerk.queue("ahead", max_attempts=1)
+    queue.put_many(["fast"] * 40 + ["last", "ahead"])
+    run("die_after_done", "ahead").join()
+    attempts: dict[bytes, int] = {}
+    with queue.work(lambda job: attempts.update({job.value: job.attempt}), background=True):
+        until(lambda: not any(queue.counts()))
+    assert attempts[b"ahead"] == 1 and b"last" not in attempts
 
 
-def test_a_suspect_that_was_claimed_only_to_be_returned_loses_no_attempt(clerk, monkeypatch):
-    def crash(endings):
-        monkeypatch.undo()
-        clerk.call(op.revoke(endings[0].lease))
-        crashed.set()
-
-    queue, other = clerk.queue("unstarted", max_attempts=1), clerk.queue("unstarted/other")
-    running, crashed, done = threading.Event(), threading.Event(), list[object]()
-    put_suspect(queue)
-    with other.work(hold(running, crashed), background=True):
-        other.put("poison")
-        assert running.wait(30)
-        claimer = queue._claimer()
-        monkeypatch.setattr(claimer, "finish", crash)
-        monkeypatch.setattr(queue, "_claimer", lambda: claimer)
-        with queue.work(done.append, background=True):
-            until(lambda: done or queue.counts().dead)
-    assert len(done) == 1 and not any(queue.counts())
+def test_a_lost_job_keeps_its_place_but_is_not_claimed_ahead(clerk):
+    queue = clerk.queue("lost")
+    queue.put_many(["first", "lost 1", "lost 2", "last"])
+    first = queue.take()
+    lose(queue, 2)
+    first.requeue()
+    claimer = queue._claimer()
+    claimed = claimer.claim(Demand(limit=4, free=2))
+    assert [job.value for job in claimed] == [b"first", b"lost 1", b"last"]
+    assert queue.take(timeout=0).value == b"lost 2"
 
 
-def test_a_suspect_can_wait_for_a_suspect_of_another_worker(clerk, monkeypatch):
-    monkeypatch.setattr("kvorum.client.recipes.attempts.HOLD_OFF_S", 0.2)
-    parents, children = clerk.queue("parents"), clerk.queue("children")
-    running, has_child_run = threading.Event(), threading.Event()
-    put_suspect(parents)
-    put_suspect(children)
-    with parents.work(hold(running, has_child_run), background=True):
-        assert running.wait(30)
-        with children.work(lambda _: has_child_run.set(), background=True):
-            assert has_child_run.wait(10)
+def test_a_second_worker_in_the_process_repeats_no_job_of_the_first(clerk):
+    queue = clerk.queue("backlog")
+    ids = queue.put_many(["job"] * 600)
+    ran: list[str] = []
+    with ExitStack() as workers:
+
+        def handle(job):
+            ran.append(job.id)
+            if len(ran) == 200:
+                workers.enter_context(clerk.queue("second").work(print, background=True))
+
+        with queue.work(handle, background=True):
+            until(lambda: not any(queue.counts()))
+    assert sorted(ran) == sorted(ids)
 
 
-def test_a_worker_that_cannot_claim_its_suspect_does_not_stop_the_others(clerk, monkeypatch):
-    def refuse(*_: object, **__: object):
-        refusals.append(None)
-        raise Unavailable("its region has no leader")
+@pytest.mark.slow
+def test_a_completion_that_is_always_rejected_holds_up_no_other(cluster, clerk):
+    def reject(request):
+        if b"id/cursed" in repr(request.command).encode():
+            raise TooLarge("injected")
+        return send(request)
 
-    monkeypatch.setattr("kvorum.client.recipes.attempts.HOLD_OFF_S", 0.5)
-    monkeypatch.setattr("kvorum.client.recipes.worker.RETRY_S", 0.05)
-    queue, other = clerk.queue("refused", max_attempts=1), clerk.queue("refused/other")
-    put_suspect(queue)
-    broken, refusals, done = queue._claimer(), list[None](), threading.Event()
-    broken.survey()
-    monkeypatch.setattr(broken, "claim", refuse)
-    monkeypatch.setattr(queue, "_claimer", lambda: broken)
-    with queue.work(print, background=True), other.work(lambda _: done.set(), background=True):
-        until(lambda: refusals)
-        other.put("job")
-        assert done.wait(10)
+    queue = clerk.queue("rejected")
+    queue.put_many(["job"] * 30)
+    queue.put("job", id="cursed")
+    queue.put_many(["job"] * 30)
+    with cluster.clerk(timeout=30) as db:
+        send = db._transport.call
+        db._transport.call = reject
+        with db.queue("rejected").work(lambda _: None, concurrency=4, background=True):
+            until(lambda: queue.counts() == (0, 0, 1, 0))
+
+
+@pytest.mark.slow
+def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
+    def on_read(surveys, result):
+        has_listed.append(result.succeeded)
+        return interpret(surveys, result)
+
+    def keep_busy():
+        if not len(queue):
+            queue.put_many(["quick"] * 20)
+        return len(has_listed)
+
+    has_listed: list[bool] = []
+    interpret = Surveys.on_read
+    monkeypatch.setattr(Surveys, "on_read", on_read)
+    monkeypatch.setattr("kvorum.client.recipes.claims.IDLE_SURVEY_S", 600)
+    monkeypatch.setattr("kvorum.client.recipes.tickets.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.claims.TIMER_MS", 30_000)
+    queue = clerk.queue("crowd")
+    queue.put_many(["held"] * 4_000)
+    crowds = [run("serve_crowd", "crowd") for _ in range(2)]
+    until(lambda: not len(queue), seconds=180)
+    victim = next(iter(clerk.scan("crowd//queue/wake/worker/"))).lease
+
+    done: list[bytes] = []
+    with ExitStack() as workers:
+        for _ in range(12):
+            workers.enter_context(queue.work(lambda job: done.append(job.value), background=True))
+        wait_for_idle(clerk, "crowd", 12)
+        queue._claimer().survey()
+        has_listed.clear()
+        began = time.monotonic()
+        until(lambda: keep_busy() >= 3)
+        assert not any(has_listed)
+        assert len(has_listed) <= 2 + time.monotonic() - began
+
+        wait_for_idle(clerk, "crowd", 12)
+        clerk.revoke(victim)
+        until(lambda: done.count(b"held") == 8)
+    for crowd in crowds:
+        crowd.kill()
+    clerk.delete_prefix("crowd//")
+
+
+@pytest.mark.slow
+def test_a_handler_can_terminate_a_pool(clerk, run):
+    queue = clerk.queue("pools")
+    queue.put("pools")
+    run("serve_one", "pools")
+    until(lambda: not any(queue.counts()))
+
+
+def test_a_cancelled_or_overdue_coroutine_fails_its_attempt(cluster, clerk):
+    async def handle(job):
+        task = asyncio.current_task()
+        if task and job.value == b"cancel":
+            task.cancel()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append(job.value)
+
+    async def main():
+        async with cluster.async_clerk(timeout=30) as db:
+            worker = await db.queue("tasks", **options).work(handle, background=True)
+            async with worker:
+                await asyncio.to_thread(until, lambda: len(ended) == 2)
+
+    ended: list[bytes] = []
+    options: dict[str, Any] = {"max_attempts": 1, "time_limit": 0.5}
+    queue = clerk.queue("tasks", **options)
+    queue.put_many(["cancel", "hang"])
+    asyncio.run(main())
+    queue.put_many(["cancel", "hang"])
+    with queue.work(handle, background=True):
+        until(lambda: len(ended) == 4)
+    errors = ["its task was cancelled", "it exceeded its time limit of 0.5 s"]
+    assert [letter.error for letter in queue.dead_letters()] == 2 * errors
+
+
+@pytest.mark.slow
+def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
+    with clerk.lease(0.5):
+        handlers.hold_the_gil(2)
+    (warning,) = [message for message in caplog.messages if "processes=True" in message]
+    assert float(warning.partition("at least ")[2].split()[0]) > 1.5
+
+
+@pytest.mark.slow
+def test_sigterm_gives_scheduled_runs_a_grace_period(clerk, run):
+    scheduler = clerk.scheduler("graceful")
+    program = run("schedule_until_signal", "graceful")
+    until(lambda: sum(len(job.running) for job in scheduler.jobs()) == 2)
+    program.terminate()
+    program.join()
+    assert program.exit_code == 0
+    assert [job.last.outcome for job in scheduler.jobs()] == ["succeeded", "lost"]
 
 
 def test_without_history_idle_workers_do_not_read_after_every_write(cluster, clerk):
@@ -363,16 +427,16 @@ def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
 def test_a_worker_that_a_delayed_job_wakes_is_idle_again_after_one_write(clerk):
     queue = clerk.queue("alarm")
     claimer = queue._claimer()
-    claimer.claim(limit=1, free=1)
+    claimer.claim(Demand(limit=1, free=1))
     queue.put("job", delay=600)
-    assert not claimer.claim(limit=1, free=1) and claimer.may_sleep
+    assert not claimer.claim(Demand(limit=1, free=1)) and claimer.may_sleep
     assert 500 < clerk.ttl("alarm//queue/wake/timer") < 601
 
 
 def test_a_large_job_that_a_batch_leaves_behind_does_not_wait_for_a_dead_idle_worker(clerk):
     queue = clerk.queue("behind")
     queue.put_many([bytes(100_000)] * 2)
-    assert len(queue._claimer().claim(limit=8, free=1)) == 1
+    assert len(queue._claimer().claim(Demand(limit=8, free=1))) == 1
     assert (clerk.ttl("behind//queue/wake/timer") or 0) < 1
 
 
@@ -383,7 +447,7 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
         queue.put_many(["job"] * 100)
     lost = queue._claimer()
     while len(queue):
-        lost.claim(limit=256, free=0)
+        lost.claim(Demand(limit=256, free=0))
     lost.revoke()
     queue.take(timeout=0).done()
     assert queue.purge() == 299
@@ -391,7 +455,7 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
 
 def test_a_stopping_worker_retries_its_completions_during_the_grace_period(cluster, monkeypatch):
     def handle(_job):
-        monkeypatch.setattr(worker._claimer, "finish", fail_once)
+        monkeypatch.setattr(worker._loops._claimer, "finish", fail_once)
         worker.stop()
 
     def fail_once(_endings):

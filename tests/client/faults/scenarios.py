@@ -12,6 +12,7 @@ from typing import Any
 from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
+from tests.recipes.handlers import fail_once_and_count
 
 Scenario = Callable[[AsyncClerk, Trial], Any]
 
@@ -274,14 +275,14 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
 
 @scenario
 async def failing_job_is_in_exactly_one_state(db: AsyncClerk, trial: Trial):
-    queue, observer = db.queue("queue", max_attempts=2, backoff=0.001), trial.other.queue("queue")
+    queue, observer = db.queue("queue", max_attempts=1, backoff=0.001), trial.other.queue("queue")
     observer.put("job", delay=0.001)
     lost = observer.take()
     lost._claim.lease.revoke()
     with trial.attempt(TimeoutError):
         await (await queue.take(timeout=0.5)).fail("broken")
         (letter,) = [letter async for letter in queue.dead_letters()]
-        assert (letter.attempts, letter.error) == (2, "broken")
+        assert (letter.attempts, letter.error) == (1, "broken")
         assert await queue.retry(letter.id) and await queue.length() == 1
     assert sum(observer.counts()) == 1
 
@@ -305,6 +306,17 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
         async with await queue.work(handle, concurrency=2, background=True):
             await until(lambda: not any(observer.counts()))
         assert count(trial) == 1 and sorted(returned) == [b"a", b"b", b"fails"]
+
+
+@scenario
+async def child_process_completes_its_job_once(db: AsyncClerk, trial: Trial):
+    observer = trial.other.queue("queue")
+    observer.put("job")
+    with trial.attempt():
+        queue = db.queue("queue", backoff=0)
+        async with await queue.work(fail_once_and_count, processes=True, background=True):
+            await until(lambda: not any(observer.counts()))
+        assert count(trial) == 1
 
 
 @scenario

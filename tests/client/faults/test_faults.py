@@ -23,7 +23,8 @@ def _short_pauses(monkeypatch):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}job_runner.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}worker.RETRY_S", 0)
-    monkeypatch.setattr("kvorum.client.recipes.attempts.BATCH_S", 0.005)
+    monkeypatch.setattr("kvorum.client.recipes.dispatcher.BATCH_S", 0.005)
+    monkeypatch.setattr("kvorum.client.recipes.dispatcher.RETRY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:

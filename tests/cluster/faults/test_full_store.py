@@ -94,9 +94,7 @@ def fill_and_empty(connect: Connect) -> None:
         letters = [(letter.id, letter.error[:9]) for letter in queue.dead_letters()]
         assert [error for _, error in letters] == ["boom boom"] * backlog
         assert all(queue.retry(job) for job, _ in letters)
-        job = queue.take(timeout=30)
-        job._claimer.finish([job._claim.mark()])
-        job.requeue()
+        queue.take(timeout=30).requeue()
         for _ in range(backlog // 2):
             job = queue.take(timeout=30)
             job.done(op.put(f"jobs//queue/result/{job.id}", b"ok"))

@@ -1,0 +1,8 @@
+"""Runners call the application's functions, for both the queue's worker and the scheduler.
+
+A runner makes one call at a time, and can be aborted. There are two kinds:
+
+- inline.py calls the function in this process, on a thread or in a task.
+- async_process.py calls it in a child process. child_process.py starts and kills that process,
+  child_main.py is its program, and channel.py has the messages between the two.
+"""

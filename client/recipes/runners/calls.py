@@ -1,0 +1,94 @@
+"""What a runner is asked to do, and what it reports."""
+
+import logging
+from collections.abc import Callable
+from contextvars import ContextVar
+from datetime import datetime
+from typing import NamedTuple, Self
+
+from ....kv.commands.transaction import Compare
+from ...errors import UsageError
+from ..claims import ClaimedJob, ClaimTime
+from ..common import describe_error
+from ..tickets import Ticket, describe_failure
+
+logger = logging.getLogger("kvorum")
+
+is_importing = ContextVar("kvorum_is_importing", default=False)
+"""True while a child process imports the module of its function."""
+
+
+class UnusableFunction(TypeError):
+    """A function cannot be sent to a child process, or the child cannot load it."""
+
+    def __init__(self, function: object, reason: object) -> None:
+        super().__init__(
+            f"cannot run {function!r} in a child process. With processes=True, the function and any"
+            f" custom codec must be defined at the top level of an importable module: {reason}"
+        )
+
+
+class JobArgument(NamedTuple):
+    """What a child process needs to build a `Job`."""
+
+    key: bytes
+    ticket: Ticket
+    value: bytes
+    time: ClaimTime
+    lease: int
+    ttl: float
+
+    @classmethod
+    def of(cls, claim: ClaimedJob) -> Self:
+        lease = claim.lease
+        return cls(claim.key, claim.ticket, claim.value, claim.time, lease.id, lease.ttl)
+
+
+class RunArgument(NamedTuple):
+    """What any process needs to build a `Run`."""
+
+    name: str
+    scheduled_at: datetime
+    attempt: int
+    coalesced: int
+    is_manual: bool
+    token: int
+    fence: Compare
+    lease: int
+    ttl: float
+
+
+class Call(NamedTuple):
+    """One call of a runner's function."""
+
+    arguments: tuple[object, ...]  # for a call in this process
+    describe: Callable[[], JobArgument | RunArgument]  # for a call in a child process
+    target: object  # answers the child's questions: the attempt of a job, or the lease of a run
+
+
+class Failure(NamedTuple):
+    """Why a call has failed."""
+
+    summary: str
+    details: str  # with the traceback
+    exception: BaseException | None = None  # if it was raised in this process
+
+    @classmethod
+    def of(cls, error: BaseException | str) -> Self:
+        exception = None if isinstance(error, str) else error
+        return cls(describe_error(error), describe_failure(error), exception)
+
+    def log(self, subject: str) -> None:
+        if self.exception is None:
+            logger.error("%s has failed: %s", subject, self.details)
+        else:
+            logger.error("%s has failed", subject, exc_info=self.exception)
+
+
+def check_not_importing(method: str) -> None:
+    """Raise UsageError in a child process that would otherwise start children without end."""
+    if is_importing.get():
+        raise UsageError(
+            f"the module calls {method}() when a child process imports it; put that call under"
+            ' `if __name__ == "__main__":`, or move the function to another module'
+        )

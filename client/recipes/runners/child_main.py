@@ -1,0 +1,124 @@
+"""The program of a runner's child process, which loads one function and calls it on request."""
+
+import asyncio
+import inspect
+import io
+import pickle
+import socket
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
+from multiprocessing import spawn
+from typing import Any
+
+from ....actors.clerk.forks import after_fork, current_process
+from ..async_job import AsyncJob
+from ..async_job_runner import AsyncRun
+from ..claims import ClaimedJob
+from ..job import Job
+from ..job_runner import Run
+from ..signals import ignore_stop_signals
+from .calls import Failure, JobArgument, RunArgument, is_importing
+from .channel import Channel, Returned, Setup, Start
+from .child_logging import ForwardingHandler
+from .proxies import AsyncParentAttempt, Parent, ParentAttempt, ParentLease
+
+
+def main(descriptor: int) -> None:
+    """Serve the parent at the other end of a socket, until it shuts that down."""
+    # systemd sends SIGTERM to all processes of a service, but the job is owed its grace period.
+    ignore_stop_signals()
+    # The parent learns of this process's death when the socket closes, so nobody may inherit it.
+    connection = socket.socket(fileno=descriptor)
+    connection.set_inheritable(False)
+    after_fork(connection.close)
+    channel = Channel(connection)
+
+    setup = channel.receive()
+    if setup is None:
+        return
+    try:
+        program = _Program(channel, setup)
+    except BaseException as error:  # noqa: BLE001 - reported by the parent
+        channel.send(Returned(_describe(error)))
+        return
+    channel.send(Returned(None))
+    with closing(program):
+        while start := channel.receive():
+            channel.send(Returned(program.call(start)))
+
+
+class _Program:
+    """The application's function."""
+
+    def __init__(self, channel: Channel, setup: Setup) -> None:
+        self._channel = channel
+        self._process = current_process()
+        # All calls share one event loop, so that the module's async clients stay usable.
+        self._event_loop = asyncio.Runner()
+        sys.argv[:] = setup.argv
+        log_handler = ForwardingHandler(channel, setup.log_levels)
+        log_handler.install()
+        is_importing.set(True)
+        self._function, self._codec = _Loader(setup).load()
+        is_importing.set(False)
+        log_handler.install()  # again, because the import may have configured logging
+        self._is_async = setup.is_async and _is_coroutine_function(self._function)
+
+    def call(self, start: Start) -> Failure | None:
+        parent = Parent(self._channel)
+        failure = None
+        try:
+            arguments = [] if start.argument is None else [self._build(start.argument, parent)]
+            result = self._function(*arguments)
+            if inspect.isawaitable(result):
+                self._event_loop.run(_await(result))
+        except BaseException as error:
+            if not self._process.is_current:  # a process that the function has forked is exiting
+                raise
+            failure = _describe(error)
+        if not self._process.is_current:
+            sys.exit()
+        parent.end_call()
+        with suppress(OSError, ValueError, AttributeError):  # the function may have closed it
+            sys.stdout.flush()  # or killing this process during a later job would lose the output
+        return failure
+
+    def close(self) -> None:
+        self._event_loop.close()
+
+    def _build(self, argument: JobArgument | RunArgument, parent: Parent) -> object:
+        lease: Any = ParentLease(parent, argument.lease, argument.ttl)
+        if isinstance(argument, RunArgument):
+            return AsyncRun(argument, lease) if self._is_async else Run(argument, lease)
+        claim = ClaimedJob(argument.key, argument.ticket, argument.value, lease, argument.time)
+        attempt = ParentAttempt(parent, self._codec)
+        if self._is_async:
+            return AsyncJob(self._codec, claim, AsyncParentAttempt(attempt))
+        return Job(self._codec, claim, attempt)
+
+
+class _Loader(pickle.Unpickler):
+    """Unpickles the function. It imports the parent's main script only if that is needed."""
+
+    def __init__(self, setup: Setup) -> None:
+        super().__init__(io.BytesIO(setup.program))
+        self._main = setup.main
+
+    def find_class(self, module: str, name: str) -> object:
+        if module in ("__main__", "__mp_main__"):
+            spawn.prepare(self._main)  # it does nothing the second time
+        return super().find_class(module, name)
+
+
+def _is_coroutine_function(function: Callable[..., object]) -> bool:
+    candidates = function, inspect.unwrap(function), type(function).__call__
+    return any(map(inspect.iscoroutinefunction, candidates))
+
+
+def _describe(error: BaseException) -> Failure:
+    return Failure.of(error)._replace(exception=None)  # which may not be picklable
+
+
+async def _await(awaitable: Awaitable[object]) -> None:
+    await awaitable

@@ -1,0 +1,149 @@
+# Generated from client/recipes/runners/async_process.py by `python -m tests.unasync`. Do not edit.
+"""A runner that calls a function in a long-lived child process."""
+
+import inspect
+import logging
+import pickle
+import sys
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from ....kv.clerk.op.values import BYTES, Codec
+from ..background import Mailbox, Wakeups
+from .calls import Call, Failure, UnusableFunction
+from .channel import Answer, Question, Returned, Setup, Start
+from .child_process import EXIT_S, ChildProcess, Exited
+from .inline import InlineRunner
+
+
+class ProcessRunner:
+    """Sends calls to a child process, and answers its questions.
+
+    One caller at a time may use `prepare` and `run`. Anyone may call `abort` and `close`, after
+    which the runner starts no further child.
+    """
+
+    def __init__(self, function: Callable[..., object], codec: Codec[Any] = BYTES) -> None:
+        self._function = function
+        self._codec = codec
+        self._lock = threading.Lock()  # so that no child starts while the runner is being closed
+        self._is_closed = False
+        self._child: _Child | None = None
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the runner has a live child."""
+        return self._child is not None and self._child.is_loaded and self._child.process.is_alive
+
+    def prepare(self) -> None:
+        """Start a child, and wait until it has loaded the function.
+
+        Raises:
+            UnusableFunction: The function cannot be pickled, or the child cannot load it.
+            OSError: The process could not be started.
+        """
+        setup = self._setup()
+        with self._lock:
+            if self._is_closed:
+                raise ChildProcessError("the runner has been closed")
+            child = self._child = _Child()
+        if failure := child.load(setup):
+            child.stop()
+            raise UnusableFunction(self._function, failure.details)
+
+    def run(self, call: Call) -> Failure | None:
+        assert self._child is not None
+        start = Start(call.describe() if call.arguments else None)
+        return self._child.request(start, call.target)
+
+    def abort(self) -> None:
+        """Kill the child, and the processes that it has started."""
+        if child := self._mark_closed():
+            child.process.kill()
+
+    def close(self) -> None:
+        """Let the child exit, and wait for that."""
+        if child := self._mark_closed():
+            child.stop()
+
+    def _mark_closed(self) -> "_Child | None":
+        with self._lock:
+            self._is_closed = True
+            return self._child
+
+    def _setup(self) -> Setup:
+        try:
+            program = pickle.dumps((self._function, self._codec))
+        except Exception as error:
+            raise UnusableFunction(self._function, error) from error
+        is_async = inspect.iscoroutinefunction(self.run)
+        return Setup(program, is_async, sys.argv, _locate_main(), _log_levels())
+
+
+Runner = InlineRunner | ProcessRunner
+
+
+class _Child:
+    """The conversation with one child process."""
+
+    def __init__(self) -> None:
+        self.is_loaded = False
+        self._messages = Mailbox()
+        self._exit = Wakeups()
+        self.process = ChildProcess(self._on_message)
+
+    def load(self, setup: Setup) -> Failure | None:
+        failure = self.request(setup, target=None)
+        self.is_loaded = failure is None
+        return failure
+
+    def request(self, request: Setup | Start, target: object) -> Failure | None:
+        channel = self.process.channel
+        try:
+            channel.send(request)
+            while isinstance(message := self._messages.get(), Question):
+                channel.send(_answer(message, target))
+        except BaseException:  # after a cancellation, nobody would answer the child
+            self.process.kill()
+            raise
+        return message.failure if isinstance(message, Returned) else Failure.of(str(message))
+
+    def stop(self) -> None:
+        self.process.channel.shut_down()
+        try:
+            self._wait_for_exit()
+        finally:
+            self.process.kill()
+        self._wait_for_exit()
+
+    def _wait_for_exit(self) -> None:
+        if not self.process.is_reaped:
+            self._exit.wait(EXIT_S)
+
+    def _on_message(self, message: object) -> None:
+        self._messages.put(message)
+        if isinstance(message, Exited):
+            self._exit.wake()
+
+
+def _answer(question: Question, target: object) -> Answer:
+    try:
+        result = question.function(target)
+    except Exception as error:  # noqa: BLE001 - raised in the child
+        return Answer(error=error)
+    return Answer(result)
+
+
+def _locate_main() -> dict[str, str]:
+    main = sys.modules["__main__"]
+    if spec := getattr(main, "__spec__", None):
+        return {"init_main_from_name": spec.name}
+    file = Path(getattr(main, "__file__", ""))
+    return {"init_main_from_path": str(file.absolute())} if file.is_file() else {}
+
+
+def _log_levels() -> dict[str, int]:
+    loggers = [logging.root, *logging.root.manager.loggerDict.values()]
+    return {each.name: each.level for each in loggers if isinstance(each, logging.Logger)}
