@@ -1,7 +1,7 @@
 """The workloads that use recipes, each in both its blocking and its async form."""
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
@@ -13,6 +13,7 @@ from ..client.recipes.common import LeaseHolder
 from ..client.recipes.job import Job
 from ..client.recipes.job_runner import Run
 from ..client.recipes.queue import Queue
+from .child_jobs import ChildJob, child_handler, lease_of
 from .clients import Client, to_request
 from .history import RECIPES
 
@@ -20,7 +21,8 @@ T = TypeVar("T")
 
 Holder = LeaseHolder[Any]
 AnyQueue = AsyncQueue[str] | Queue[str]
-AnyJob = AsyncJob[str] | Job[str]
+AnyJob = AsyncJob[str] | Job[str] | ChildJob
+Handed = asyncio.Queue[tuple[AnyJob, Future[None]]]
 
 QUEUE = f"{RECIPES}queue"
 TTL_S = 1.0
@@ -100,16 +102,29 @@ async def _add_jobs(client: Client, db: AsyncClerk[str] | Clerk[str], jobs: AnyQ
 
 async def _work(client: Client, jobs: AnyQueue) -> None:
     """Run `work` for a moment. The workload's task does each job, because it records the calls."""
-    loop, handed = asyncio.get_running_loop(), asyncio.Queue[tuple[AnyJob, Future[None]]]()
-    session, started, worker = client.begin("work"), list[str](), None
+    loop = asyncio.get_running_loop()
+    handed = Handed()
 
     async def hand_over(job: AnyJob) -> None:
         finished = Future[None]()
         loop.call_soon_threadsafe(handed.put_nowait, (job, finished))
         await asyncio.wrap_future(finished)
 
+    if client.rng.random() < 0.2:
+        async with child_handler(hand_over) as handler:
+            await _do_jobs(client, jobs, handed, handler, processes=True)
+    else:
+        await _do_jobs(client, jobs, handed, hand_over, concurrency=2)
+
+
+async def _do_jobs(
+    client: Client, jobs: AnyQueue, handed: Handed, handler: Callable[..., object], **options: int
+) -> None:
+    session = client.begin("work")
+    started: list[str] = []
+    worker = None
     with client.record(session):
-        worker = await client.invoke(jobs.work, hand_over, concurrency=2, background=True)
+        worker = await client.invoke(jobs.work, handler, background=True, **options)
     if worker is None:
         return
     try:
@@ -134,13 +149,14 @@ async def _work(client: Client, jobs: AnyQueue) -> None:
 
 async def _finish(client: Client, jobs: AnyQueue, job: AnyJob) -> None:
     if client.rng.random() < 0.3:
-        give_up = client.rng.choice((job.requeue, job.fail, job.fail))
+        worst = job.crash if isinstance(job, ChildJob) else job.fail
+        give_up = client.rng.choice((job.requeue, job.fail, worst))
         with client.record(client.begin(give_up.__name__, job=job.value)):
             await client.invoke(give_up)
         return
     if client.rng.random() < 0.03:
         await asyncio.sleep(client.rng.uniform(1, 2) * TTL_S)
-    write, lease = client.put("results/queue"), job._claim.lease.id  # noqa: SLF001
+    write, lease = client.put("results/queue"), lease_of(job)
     calls = [client.begin("done", job=job.value, lease=lease, writes=(write,))]
     requests = [to_request(write)]
     if client.rng.random() < 0.1:

@@ -4,6 +4,7 @@ import struct
 import time
 from array import array
 from pathlib import Path
+from typing import Any
 
 VALUE_BYTES = 100
 
@@ -20,6 +21,10 @@ def run_job(value: bytes) -> None:
     """Append the job's waiting time to the log, without syncing it."""
     with _LOG.open("ab", buffering=0) as log:
         log.write(_TIME.pack(time.monotonic() - _TIME.unpack_from(value)[0]))
+
+
+def handle_job(job: Any) -> None:  # noqa: ANN401 - a Kvorum job
+    run_job(job.value)
 
 
 def clear_log() -> None:

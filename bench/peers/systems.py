@@ -24,7 +24,7 @@ from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.testing import reserve_ports
 from ...config import local_nodes
 from ..systems.base import END_WITH_PARENT, STOP_S, run_command, until
-from .job import run_job
+from .job import handle_job, run_job
 
 TASKS = 32
 TIMEOUT_S = 60.0
@@ -61,6 +61,8 @@ class Peer(ABC):
     libraries: tuple[str, ...] = ()
     work_concurrently: Callable[[str], None] | None = None
     """Like `work`, but with many jobs in flight on one event loop."""
+    work_in_child: Callable[[str], None] | None = None
+    """Like `work`, but with the jobs in a child process."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -127,7 +129,10 @@ class Kvorum(Peer):
         return Producer(jobs.put, jobs.put_many)
 
     def work(self, queue: str) -> None:
-        self._db.queue(queue).work(lambda job: run_job(job.value))
+        self._db.queue(queue).work(handle_job)
+
+    def work_in_child(self, queue: str) -> None:
+        self._db.queue(queue).work(handle_job, processes=True)
 
     def work_concurrently(self, queue: str) -> None:
         async def handle(job: Any) -> None:  # noqa: ANN401 - an AsyncJob

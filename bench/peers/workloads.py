@@ -98,9 +98,13 @@ def enqueue(this: Round) -> Figures:
     return _in_child(measure, this)
 
 
-def end_to_end(this: Round, workers: int, *, is_async: bool = False) -> Figures:
+def end_to_end(this: Round, workers: int, kind: str = "worker") -> Figures:
     """Count the jobs that start, while one producer keeps the queue filled."""
-    work = this.peer.work_concurrently if is_async else this.peer.work
+    work = {
+        "worker": this.peer.work,
+        "asyncio worker": this.peer.work_concurrently,
+        "child process": this.peer.work_in_child,
+    }[kind]
     if work is None:
         return {}
     sent = FORK.RawValue("q")
@@ -118,7 +122,7 @@ def end_to_end(this: Round, workers: int, *, is_async: bool = False) -> Figures:
         with _children(*[partial(work, this.name)] * workers):
             _wait(lambda: count_started() >= 10 * workers)
             (rate,) = _rates(this.seconds, count_started)
-    who = "1 asyncio worker" if is_async else f"{workers} worker{'s' * (workers > 1)}"
+    who = f"1 {kind}" if workers == 1 else f"{workers} {kind}s"
     return {f"End to end with {who}, jobs/s": rate}
 
 
@@ -153,7 +157,8 @@ WORKLOADS: dict[str, Callable[[Round], Figures]] = {
     "enqueue": enqueue,
     "one-worker": partial(end_to_end, workers=1),
     "four-workers": partial(end_to_end, workers=4),
-    "async-worker": partial(end_to_end, workers=1, is_async=True),
+    "async-worker": partial(end_to_end, workers=1, kind="asyncio worker"),
+    "child-process": partial(end_to_end, workers=1, kind="child process"),
     "start": start_latency,
 }
 
