@@ -88,7 +88,8 @@ nav:
       - Applications:
           - Embed a node: embedded.md
           - Use the Python client: client.md
-          - Use locks, elections and queues: recipes.md
+          - Use locks, elections and caches: recipes.md
+          - Run a job queue: queue.md
           - Run scheduled jobs: scheduler.md
           - Run Celery beat with failover: celery.md
           - Share APScheduler jobs: apscheduler.md

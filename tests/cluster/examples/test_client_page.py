@@ -34,7 +34,8 @@ def namespace(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("page", "examples_min"), [("client.md", 6), ("recipes.md", 4), ("scheduler.md", 1)]
+    ("page", "examples_min"),
+    [("client.md", 6), ("recipes.md", 4), ("queue.md", 4), ("scheduler.md", 1)],
 )
 def test_examples_run_and_their_assertions_hold(namespace, page, examples_min):
     text = (ROOT / "docs" / page).read_text()
