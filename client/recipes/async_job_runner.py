@@ -187,6 +187,7 @@ class AsyncJobRunner(BaseRunner):
                 logger.error("%r has exceeded its %s, so the attempt is lost", run, reason)
                 runner.abort()
                 await abandon(lease)
+                await self._wait_for(outcome, math.inf)  # a thread goes on, and delays `stop`
             elif failure := outcome.result():
                 failure.log(repr(run))
                 await self._finish(run, claim, failure.summary)

@@ -187,6 +187,7 @@ class JobRunner(BaseRunner):
                 logger.error("%r has exceeded its %s, so the attempt is lost", run, reason)
                 runner.abort()
                 abandon(lease)
+                self._wait_for(outcome, math.inf)  # a thread goes on, and delays `stop`
             elif failure := outcome.result():
                 failure.log(repr(run))
                 self._finish(run, claim, failure.summary)

@@ -175,9 +175,9 @@ def schedule(clerk: Clerk, name: str) -> None:
 
     @scheduler.every(0.2, at_most_once=name == "once")
     def job(run):
+        scheduler.stop()  # or it could claim another firing after the pause, and pause again
         signal.raise_signal(signal.SIGSTOP)
         print(clerk.txn(when=[run.fence]).succeeded, file=sys.stderr)
-        scheduler.stop()
 
     with scheduler:
         scheduler.wait()

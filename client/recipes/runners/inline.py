@@ -71,6 +71,7 @@ class InlineRunner:
 
     def __init__(self, function: Callable[..., object]) -> None:
         self._function = function
+        self._process = current_process()
         self._lock = threading.Lock()  # `abort` comes from another thread
         self._task: asyncio.Task[object] | None = None
         self._is_aborted = False
@@ -85,7 +86,9 @@ class InlineRunner:
                 asyncio.run(self._await(result))
         except asyncio.CancelledError:
             return Failure.of(CANCELLED)
-        except BaseException as error:  # noqa: BLE001 - even SystemExit fails only this call
+        except BaseException as error:
+            if not self._process.is_current:  # let a forked child exit
+                raise
             return Failure.of(error)
         return None
 
