@@ -57,7 +57,7 @@ from .ttl import Clock, Expire, Ttl, WallClock
 from .two_phase import Decide, Finish, GetEpoch, GetFinished, HandleNotice, Prepare
 from .watch import Changes
 
-FEATURE_LEVEL = 1
+FEATURE_LEVEL = 2
 """The highest feature level this version supports. New commands or semantics raise it."""
 
 OPCODE, SUBJECT, SPACE = 0, 1, -1

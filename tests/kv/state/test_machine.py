@@ -338,7 +338,7 @@ def test_a_restored_machine_behaves_like_one_that_never_stopped(seed):
     assert rows_of(stores[0][0]) == rows_of(stores[1][0])
     assert steady.meta() == moved.meta()
     assert steady.sessions.result_bytes == moved.sessions.result_bytes
-    assert decode_meta(moved.meta())[:2] == (FEATURE_LEVEL, (moved.revision, 1, 1))
+    assert decode_meta(moved.meta())[:2] == (1, (moved.revision, 1, 1))
 
 
 def random_request(random):
