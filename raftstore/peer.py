@@ -160,6 +160,7 @@ class Peer:
         self._delayed_sends = DelayedSends()
         self._health_check: HealthCheck | None = None
         self._member_command_index = 0  # of the last membership command that this server appended
+        self._feature_level = 1  # as last reported by the state machine
         self._output = PeerTurn([], [], [])
 
     @property
@@ -430,6 +431,7 @@ class Peer:
             write.base,
             write.first_index,
             write.entries,
+            self._feature_level,
         )
 
     def _explain(self, reason: RoleChangeReason | None) -> str:
@@ -487,6 +489,10 @@ class Peer:
         assert write is not None and write.snapshot is not None
         self._output.to_writer.append(self._log_request(write))
 
+    def _on_applied(self, message: Applied) -> None:
+        self._feature_level = message.feature_level
+        core.applied(self.raft, message.applied_index)
+
     def _on_state_saved(self, message: StateSaved) -> None:
         core.applied(self.raft, message.saved_index)  # the Applied message may arrive later
         core.state_saved(self.raft, message.saved_index)
@@ -504,7 +510,7 @@ class Peer:
 # ruff: noqa: SLF001 - this table belongs to Peer
 _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     LogWritten: Peer._on_log_written,
-    Applied: lambda peer, message: core.applied(peer.raft, message.applied_index),
+    Applied: Peer._on_applied,
     StateSaved: Peer._on_state_saved,
     ReadIndexRequest: Peer._on_read_index_request,
     TransferLeadership: Peer._on_transfer_leadership,

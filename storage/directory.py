@@ -122,7 +122,7 @@ def open_environments(member: MemberFile) -> NodeDirectory:
     Raises:
         Damaged: The log or the state is missing or damaged, or was marked as damaged.
         StorageUnusable: One of them cannot be opened, or has another owner.
-        OutOfSpace: The disk is too full to redo the appends that a power failure rolled back.
+        OutOfSpace: The disk is too full to open the log.
     """
     path, identity = member.directory, member.identity
     with ExitStack() as cleanup:

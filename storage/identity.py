@@ -18,6 +18,13 @@ from .errors import REBUILD_HINT, Damaged, StorageUnusable
 FORMAT = 10
 """The version of the on-disk format. It is frozen: see "Changing a format" in CONTRIBUTING.md."""
 
+REDO_FORMAT = f"{FORMAT} at feature level 2"
+"""The format of a log with a redo area (storage/redo.py).
+
+An older version must refuse such a log before it votes or writes, because it may not see the last
+acknowledged write. The format is all that it checks so early, and its error message shows the text.
+"""
+
 MEMBER_FILE = "member"
 
 _PARSE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, RecursionError, CodecError)
@@ -28,7 +35,7 @@ class Identity(NamedTuple):
 
     cluster: str  # the random cluster ID, because two clusters may have the same name
     node: int
-    format: int = FORMAT
+    format: int | str = FORMAT
 
     def encode(self) -> bytes:
         """Serialize the identity for storage in an LMDB environment."""
@@ -42,10 +49,17 @@ class Identity(NamedTuple):
             Damaged: It does not match its checksum.
         """
         try:
-            owner = Identity(**_parse_line(stored))
+            owner = decode_identity(stored)
         except _PARSE_ERRORS as error:
             raise Damaged(path.name, "the identity record does not match its checksum") from error
+        if owner.format == REDO_FORMAT:
+            owner = owner._replace(format=FORMAT)
         _check_owner(path, owner, self)
+
+
+def decode_identity(stored: bytes) -> Identity:
+    """Decode the identity in an LMDB environment."""
+    return Identity(**_parse_line(stored))
 
 
 class MemberFile:

@@ -11,8 +11,8 @@ import lmdb
 
 from ..messages.meta import DATABASES
 from ..platforms import allocate, mapped_addresses, sync, unmap
-from .errors import Damaged, DiskFailed, OutOfSpace, StorageUnusable
-from .identity import Identity
+from .errors import LOG, Damaged, DiskFailed, OutOfSpace, StorageUnusable
+from .identity import Identity, decode_identity
 from .page_check import META_PAGES, check_pages, claimed_bytes
 
 MAP_BYTES = 1 << 40
@@ -82,6 +82,7 @@ class Disk:
         self._unmap_at = 0.0
         self._addresses = mapped_addresses(self.path / "data.mdb")  # the map never moves
         self._page_bytes = environment.stat()["psize"]
+        self._lmdb_syncs_meta_page = environment.flags()["metasync"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
 
     def track_databases(self, databases: Iterable["lmdb._Database"]) -> None:
@@ -145,8 +146,11 @@ class Disk:
             self._unmap_at = time.monotonic() + UNMAP_INTERVAL_S
 
     @contextmanager
-    def transaction(self) -> Iterator["lmdb.Transaction[bytes]"]:
+    def transaction(self, *, can_redo: bool = False) -> Iterator["lmdb.Transaction[bytes]"]:
         """Run a write transaction that is durable when the block exits.
+
+        With `can_redo`, the log's meta page is not synced. A power failure may then undo the
+        commit, so the block must write a redo record (see storage/redo.py).
 
         Raises:
             OutOfSpace: The disk is full, and nothing was written.
@@ -157,13 +161,17 @@ class Disk:
             raise DiskFailed(f"cannot write to {self.path}, because an earlier write to it failed")
         assert not self._is_busy, "two threads are writing at once"
         self._is_busy = True
+        is_committed = False
         try:
             with self.environment.begin(write=True) as txn:
                 yield txn
                 if self._delay_s:
                     time.sleep(self._delay_s)
-        except lmdb.Error as error:
-            if _is_full(error, self.path):
+            is_committed = True
+            if not (can_redo or self._lmdb_syncs_meta_page):
+                self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
+        except (lmdb.Error, OSError) as error:
+            if not is_committed and _is_full(error, self.path):
                 raise OutOfSpace(
                     f"not enough disk space to write to {self.path}: {error}"
                 ) from error
@@ -265,7 +273,8 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
     copy = _open(path, READERS_MAX, MAP_BYTES)
     with closing(copy), Disk(copy).transaction() as txn:
-        txn.put(IDENTITY_KEY, identity.encode())
+        original = decode_identity(txn.get(IDENTITY_KEY, b""))
+        txn.put(IDENTITY_KEY, identity._replace(format=original.format).encode())
 
 
 def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
@@ -280,7 +289,7 @@ def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
                 mode=0o700,  # by default every user of the machine could read all values
                 max_readers=readers_max,
                 max_dbs=DATABASES_MAX,
-                metasync=True,  # if false, a power cut may undo the last commit
+                metasync=path.name != LOG,  # for the log, `Disk.transaction` decides
                 sync=True,  # if false, a power cut may mix old and new pages
                 writemap=False,  # if true, a full disk would raise SIGBUS
             )

@@ -6,16 +6,19 @@ ID of the peer. If a region moves away from a node and back, its new peer theref
 An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
 payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.
 The hard state and the compaction base are in the root database, which every commit rewrites anyway.
+So are the redo area and the number of the last write (storage/redo.py), if the log has them.
 """
 
 import struct
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from itertools import groupby
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
 import lmdb
+from msgspec import msgpack
 
 from ..messages.codec import CodecError, decode_membership, encode_membership
 from ..messages.peer import (
@@ -28,8 +31,11 @@ from ..messages.peer import (
     Membership,
     Snapshot,
 )
-from .errors import LOG, Damaged
+from . import redo
+from .errors import LOG, Damaged, OutOfSpace
+from .identity import REDO_FORMAT, decode_identity
 from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk
+from .page_check import find_large_value
 
 CHUNK_ENTRIES_MAX = 1_000
 """The maximum number of log entries per LMDB call, to avoid blocking other threads for long."""
@@ -49,13 +55,18 @@ _HARD_STATE = Struct(">QQQ")
 _BASE = Struct(">QQ")
 _CRC = Struct(">I")
 _ENTRIES = b"entries"
+_REDO_AREA = b"redo_area"
+_LAST_WRITE = b"last_write"
 _KINDS = {COMMAND, NOOP, MEMBERSHIP}
 _NO_HARD_STATE = HardState(0, NOBODY, 0)
 _NO_BASE = Snapshot(0, 0, Membership())
 
 
 class LogWrite(NamedTuple):
-    """An atomic update of one region's Raft log: new hard state, entries and compaction point."""
+    """An atomic update of one region's Raft log: new hard state, entries and compaction point.
+
+    Redo records contain these fields, so they are part of the disk format.
+    """
 
     region: int
     hard_state: HardState
@@ -89,6 +100,8 @@ class EntryRange(NamedTuple):
 class LogStore:
     """The Raft logs of all regions on a node. Only one thread may write at a time.
 
+    Creating a `LogStore` repeats any write that a power failure has undone.
+
     Every write raises `OutOfSpace` if the disk is full, in which case nothing was written, and
     `DiskFailed` if the outcome is unknown.
     """
@@ -102,6 +115,27 @@ class LogStore:
             self._disk.track_databases([self._entries])
             cursor = txn.cursor(self._entries)
             self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
+        self._last_write: int | None = None  # writes are numbered once the log has a redo area
+        self._redo_area: redo.RedoArea | None = None  # set while small writes sync only once
+        self._redo_lost_writes()
+
+    def enable_redo(self) -> None:
+        """Sync small writes only once from now on. Older versions can no longer open the log.
+
+        Raises:
+            OutOfSpace: The disk has no room for the redo area.
+        """
+        if self._last_write is None:
+            self._disk.check_space()
+            with self._disk.transaction() as txn:
+                identity = decode_identity(txn.get(IDENTITY_KEY, b""))
+                txn.put(IDENTITY_KEY, identity._replace(format=REDO_FORMAT).encode())
+                txn.put(_REDO_AREA, bytes(redo.AREA_BYTES))
+                txn.put(*_last_write_row(0))
+            self._last_write = 0
+        file = self._disk.path / "data.mdb"
+        offset = find_large_value(file, self._environment.stat()["psize"], _REDO_AREA)
+        self._redo_area = None if offset is None else redo.RedoArea(file, offset)
 
     def load(self, region: int) -> LoadedLog:
         """Read a region's log. A region that was never written has an empty one.
@@ -116,7 +150,8 @@ class LogStore:
         logs: dict[int, LoadedLog] = {}
         try:
             with self._environment.begin() as txn:
-                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, _ENTRIES}))
+                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, _ENTRIES, _REDO_AREA}))
+                root.pop(_LAST_WRITE, None)
                 all_rows = _checked_rows(txn, self._entries)
                 for region, rows in groupby(all_rows, lambda row: int.from_bytes(row[0][:8])):
                     if region in logs:
@@ -155,11 +190,7 @@ class LogStore:
         """
         if any(entry.kind == COMMAND for write in writes for entry in write.entries):
             self._disk.check_space()
-        ranges = self._ranges.copy()
-        with self._disk.transaction() as txn:
-            for write in writes:
-                ranges[write.region] = self._write(txn, write, ranges.get(write.region))
-        self._ranges = ranges
+        self._commit(writes)
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
         """Discard a region's log, so that it continues after the newly installed `snapshot`.
@@ -169,7 +200,7 @@ class LogStore:
         """
         # Raft paper, Figure 13, step 7.
         self._ranges.pop(region, None)
-        with self._disk.transaction() as txn:
+        with self._numbered_transaction() as txn:
             cursor = txn.cursor(self._entries)
             if _is_only_region(cursor, region):
                 txn.drop(self._entries, delete=False)  # faster than one by one
@@ -204,6 +235,52 @@ class LogStore:
     def unmap_pages(self) -> None:
         """Unmap the pages that were read, so that they no longer count as resident memory."""
         self._disk.unmap_pages()
+
+    def _redo_lost_writes(self) -> None:
+        try:
+            with self._environment.begin() as txn:
+                area = txn.get(_REDO_AREA)
+                last_write = txn.get(_LAST_WRITE)
+            if area is None and last_write is None:
+                return
+            self._last_write = int.from_bytes(_checked_body(_LAST_WRITE, last_write or b""))
+            records = redo.records_after(area or b"", self._last_write)
+        except (ValueError, lmdb.Error) as error:
+            raise Damaged(LOG, error) from error
+        # These commits leave the records alone, so the power may fail again at any point.
+        for record in records:
+            self._commit(msgpack.decode(record.data, type=list[LogWrite]))
+
+    def _commit(self, writes: Sequence[LogWrite]) -> None:
+        redo_data = _encode_if_small(writes) if self._redo_area else None
+        ranges = self._ranges.copy()
+        with self._numbered_transaction(redo_data) as txn:
+            for write in writes:
+                ranges[write.region] = self._write(txn, write, ranges.get(write.region))
+        self._ranges = ranges
+
+    @contextmanager
+    def _numbered_transaction(
+        self, redo_data: bytes | None = None
+    ) -> Iterator["lmdb.Transaction[bytes]"]:
+        """Run a durable transaction that changes a log. With `redo_data`, it syncs only once."""
+        if self._last_write is None:
+            with self._disk.transaction() as txn:
+                yield txn
+            return
+        number = self._last_write + 1
+        try:
+            with self._disk.transaction(can_redo=redo_data is not None) as txn:
+                yield txn
+                txn.put(*_last_write_row(number))
+                if redo_data is not None:
+                    assert self._redo_area
+                    self._redo_area.put(redo.Record(number, redo_data))
+        except OutOfSpace:
+            if self._redo_area:
+                self._redo_area.erase(number)
+            raise
+        self._last_write = number
 
     def _write(
         self,
@@ -257,6 +334,19 @@ class LogStore:
             rows = [_encode_entry(region, index, entry) for index, entry in indexed]
             consumed, added = cursor.putmulti(rows, append=is_end)
             assert consumed == added == len(rows), "LMDB skipped an entry"
+
+
+def _encode_if_small(writes: Sequence[LogWrite]) -> bytes | None:
+    """Encode the writes for a redo record, or return None if they do not fit in one."""
+    payload_bytes = sum([len(entry.payload) for write in writes for entry in write.entries])
+    if payload_bytes > redo.DATA_BYTES_MAX:
+        return None  # without copying what may be many megabytes
+    data = msgpack.encode(writes)
+    return data if len(data) <= redo.DATA_BYTES_MAX else None
+
+
+def _last_write_row(number: int) -> tuple[bytes, bytes]:
+    return _row(_LAST_WRITE, number.to_bytes(8))
 
 
 def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
@@ -324,6 +414,13 @@ def _row(key: bytes, body: bytes) -> tuple[bytes, bytes]:
     return key, body + _CRC.pack(crc32(body, crc32(key)))
 
 
+def _checked_body(key: bytes, value: bytes) -> bytes:
+    body = value[: -_CRC.size]
+    if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:
+        raise ValueError(f"the row {key[:24]!r} does not match its checksum")
+    return body
+
+
 def _checked_rows(
     txn: "lmdb.Transaction[bytes]",
     database: "lmdb._Database | None",
@@ -341,10 +438,7 @@ def _checked_rows(
         if value is None:
             raise ValueError(f"corrupt B-tree: a scan finds {key[:24]!r}, but a lookup does not")
         if key not in skipped:
-            body = value[: -_CRC.size]
-            if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:
-                raise ValueError(f"the row {key[:24]!r} does not match its checksum")
-            yield key, body
+            yield key, _checked_body(key, value)
     expected = (txn.stat() if database is None else txn.stat(database))["entries"]
     if count != expected:
         raise ValueError(f"{count} rows are readable, but {expected} were written")

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from struct import Struct
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
 META_PAGES = 2
 
@@ -35,15 +35,21 @@ class _Meta(NamedTuple):
     txn_id: int
 
 
+class _Row(NamedTuple):
+    page: bytes
+    key: bytes
+    flags: int
+    value_bytes: int
+    value_start: int
+
+
 def check_pages(file: Path, page_bytes: int) -> None:
     """Raise ValueError if an LMDB file has an invalid page header, or references a page twice.
 
     Nothing may write to the file during the check.
     """
     with file.open("rb") as stream:
-        first, second = (
-            _Meta(*_META.unpack_from(stream.read(page_bytes))) for _ in range(META_PAGES)
-        )
+        first, second = _read_meta_pages(stream, page_bytes)
         if (first.magic, first.version) != _FORMAT:
             return  # LMDB has accepted the file, so it has a layout that this module does not know
         # LMDB uses the meta page with the higher ID, so a damaged ID could undo the last commit.
@@ -67,9 +73,26 @@ def claimed_bytes(file: Path) -> int:
     Return 0 if the meta pages cannot be read.
     """
     with suppress(OSError, struct.error), file.open("rb") as stream:
-        metas = [_Meta(*_META.unpack_from(stream.read(mmap.PAGESIZE))) for _ in range(META_PAGES)]
+        metas = _read_meta_pages(stream, mmap.PAGESIZE)
         return max(meta.last_page + 1 for meta in metas) * mmap.PAGESIZE
     return 0
+
+
+def find_large_value(file: Path, page_bytes: int, key: bytes) -> int | None:
+    """Return the file offset of a value in the root database that is larger than a page.
+
+    Return None if there is no such value, or if this module does not know the file's layout.
+    """
+    with file.open("rb") as stream:
+        meta = max(_read_meta_pages(stream, page_bytes), key=lambda meta: meta.txn_id)
+        if (meta.magic, meta.version) != _FORMAT:
+            return None
+        walk = _Walk(stream.fileno(), page_bytes, meta.last_page)
+        return walk.find_large_value(meta.main_root, key)
+
+
+def _read_meta_pages(stream: BinaryIO, page_bytes: int) -> list[_Meta]:
+    return [_Meta(*_META.unpack_from(stream.read(page_bytes))) for _ in range(META_PAGES)]
 
 
 class _Walk:
@@ -81,7 +104,7 @@ class _Walk:
         self._is_claimed = bytearray([True] * META_PAGES) + bytes(last_page + 1 - META_PAGES)
 
     def tree(self, root: int, *, is_free_list: bool) -> None:
-        for page, flags, size, start in self._rows(root):
+        for page, _, flags, size, start in self._rows(root):
             if flags & _IN_OVERFLOW:
                 (number,) = _NUMBER.unpack_from(page, start)
                 value = self._overflow(number, size, is_needed=is_free_list)
@@ -94,8 +117,15 @@ class _Walk:
             elif flags & _IS_DATABASE:
                 self.tree(_DATABASE_ROOT.unpack_from(value)[0], is_free_list=False)
 
-    def _rows(self, number: int) -> Iterator[tuple[bytes, int, int, int]]:
-        """Yield (page, flags, value size, value offset) for each row under a B-tree page."""
+    def find_large_value(self, root: int, key: bytes) -> int | None:
+        for row in self._rows(root):
+            if row.key == key and row.flags & _IN_OVERFLOW:
+                (number,) = _NUMBER.unpack_from(row.page, row.value_start)
+                return int(number) * self._page_bytes + _OVERFLOW_PAGE.size
+        return None
+
+    def _rows(self, number: int) -> Iterator[_Row]:
+        """Yield each row under a B-tree page."""
         if number == _NO_PAGE:
             return
         self._claim(number)
@@ -110,7 +140,9 @@ class _Walk:
             if kind == _BRANCH:
                 yield from self._rows(size | flags << 32)
             else:
-                yield page, flags, size, offset + _NODE.size + key_bytes
+                key_start = offset + _NODE.size
+                value_start = key_start + key_bytes
+                yield _Row(page, page[key_start:value_start], flags, size, value_start)
 
     def _overflow(self, number: int, size: int, *, is_needed: bool) -> bytes:
         """Check a large value's overflow pages. Return the value if `is_needed`, or else b""."""
