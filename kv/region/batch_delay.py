@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 
-DELAY_MS_MAX = 20
+DELAY_MS_MAX = 3
 """The longest that a batch waits for more writes."""
 
 LARGE_BATCH_BYTES = 65_536

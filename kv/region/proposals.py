@@ -3,10 +3,10 @@
 A request is first *queued*, then *proposed* to Raft, then *appended* at a log index, and it is
 answered when that index commits with the same term.
 
-One batch is in flight at a time, and requests that arrive meanwhile form the next one. From 64
-clients on, that raises throughput by half (decision 0007), while a single client's request is still
-proposed immediately. If more is queued than a batch can hold, each *account* gets an equal share: a
-user if authentication is enabled, and otherwise a connection.
+Requests that arrive while a batch is in flight form the next one, which follows within a few
+milliseconds. From 64 clients on, that raises throughput by half (decision 0007), while a single
+client's request is still proposed immediately. If more is queued than may be in flight, each
+*account* gets an equal share: a user if authentication is enabled, and otherwise a connection.
 """
 
 from collections.abc import Callable, Collection
@@ -17,12 +17,13 @@ from msgspec import Struct
 from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
 from ..fair_queue import FairQueue
 from ..shares import Shares
+from ..timers import NEVER_MS
 from .batch_delay import BatchDelay
 
-BATCH_MS_MAX = 50
-"""The longest that a batch of writes waits for the previous batch to commit.
+BATCH_MS_MAX = 4
+"""The longest that a batch of writes or reads waits for the previous batch to finish.
 
-After this time the batch is proposed anyway, so a slow network or disk does not stall it.
+After this time it starts anyway, so that on a slow network or disk their round trips overlap.
 """
 
 BATCH_COST_MAX = 1024 * 1024
@@ -130,6 +131,12 @@ class Proposals:
             return False
         self.is_delayed = self.delay.should_wait(self._bytes, now_ms)
         return not self.is_delayed
+
+    def until_overlap_ms(self, now_ms: int) -> int:
+        """Return how soon the queued requests stop waiting for the batches in flight."""
+        if self._cost_in_flight >= BATCH_COST_MAX:
+            return NEVER_MS  # only a commit makes room
+        return max(1, self._proposed_at_ms + BATCH_MS_MAX - now_ms)
 
     def take_batches(self, now_ms: int) -> list[Batch]:
         """Dequeue the requests to propose now, in one batch for each log entry."""

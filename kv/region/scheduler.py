@@ -18,6 +18,9 @@ from .host import Host
 from .proposals import BATCH_MS_MAX
 from .replica import Replica
 
+READ_INDEXES_MAX = 64
+"""No batch starts while this many wait for their read index. That covers a round trip of 250 ms."""
+
 JOB_STEPS = 10
 """The overhead of running a job, in steps. One step is the cost of visiting one key."""
 
@@ -132,9 +135,12 @@ class Scheduler:
 
     def turn(self, now_ms: int) -> bool:
         """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
-        may_start = not self._batches or now_ms - self._batch_started_ms >= BATCH_MS_MAX
-        if self._unbatched and may_start:
-            self._start_batches(now_ms)
+        if self._unbatched and len(self._batches) < READ_INDEXES_MAX:
+            wait_ms = self._batch_started_ms + BATCH_MS_MAX - now_ms
+            if self._batches and wait_ms > 0:
+                self._host.timers.call_within(wait_ms, self._request_turn)
+            else:
+                self._start_batches(now_ms)
         applied_index = self._replica.machine.applied_index
         while self._indexed and self._indexed[0][0] <= applied_index:
             for job in self._indexed.popleft()[1]:
@@ -153,6 +159,9 @@ class Scheduler:
         """Return all jobs."""
         batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
         return [job for jobs in batches for job in jobs] + self._ready.items()
+
+    def _request_turn(self) -> None:
+        self._host.wake(self._replica.id)
 
     def _start_batches(self, now_ms: int) -> None:
         for lease, jobs in self._unbatched.items():

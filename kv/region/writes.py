@@ -121,6 +121,8 @@ class Writes:
                 self._propose(batch)
         elif proposals.is_delayed:
             return 1
+        elif proposals.queue.size and not is_blocked:
+            return proposals.until_overlap_ms(now_ms)
         elif self._replica.is_leader and not is_blocked and proposals.is_idle:
             if (wait_ms := self._until_empty_entry_ms()) > 0:
                 return wait_ms

@@ -171,4 +171,4 @@ def test_the_delay_grows_with_the_commit_latency(commit_ms, is_waiting):
     delay.on_request(b"a")
 
     assert delay.should_wait(1, 0)
-    assert delay.should_wait(1, 5) is is_waiting
+    assert delay.should_wait(1, 2) is is_waiting

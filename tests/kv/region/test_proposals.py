@@ -47,7 +47,7 @@ def test_a_slow_batch_does_not_block_the_next_one(node):
     node.send(b"clerk", put(session, 2))
     assert requests_proposed(node) == [1]
 
-    node.now_ms = node.server.timers.due_ms
+    node.now_ms += 1
     node.turn()
 
     assert requests_proposed(node) == [1, 1]
