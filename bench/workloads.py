@@ -8,7 +8,7 @@ from typing import NamedTuple
 from .measurements import LoadResult
 from .systems.base import Load, System
 
-CLIENTS = (1, 16, 64, 256, 1000)
+CLIENTS = (1, 2, 16, 64, 256, 1000)
 CONNS_MAX = 100
 VALUE_BYTES = 256
 OTHER_VALUE_SIZES = {"64B": 64, "1KiB": 1024, "16KiB": 16 * 1024}

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from kvorum.bench.latency.systems import install_hint
 from kvorum.bench.systems.etcd import PROGRAMS, Etcd
 
 needs_etcd = pytest.mark.skipif(
@@ -48,11 +49,22 @@ def test_limits_serves_every_request_on_both_systems(run):
     assert "failed" not in output
 
 
+@pytest.mark.skipif(bool(install_hint()), reason=install_hint())
+def test_latency_slows_down_the_disks_and_the_network(run):
+    options = ("--profiles=zones", "--rounds=1", "--seconds=0.2")
+    code, output, errors = run("kvorum.bench.latency", *options)
+
+    assert code == 0, errors
+    (row,) = [line for line in output.splitlines() if "One client's puts" in line]
+    _, _, kvorum_ms, etcd_ms, _ = row.split(" | ")
+    assert min(float(kvorum_ms), float(etcd_ms)) >= 4, "one flush and two round trips"
+
+
 def test_versus_refuses_an_unknown_row(run):
-    code, _, errors = run("kvorum.bench.versus", "--rows", "put-2")
+    code, _, errors = run("kvorum.bench.versus", "--rows", "put-3")
 
     assert code == 2
-    assert "unknown workload: put-2" in errors
+    assert "unknown workload: put-3" in errors
 
 
 @pytest.mark.parametrize(("sweep", "xs"), [("clients", [1, 64]), ("uptime", [0.0001])])

@@ -1,0 +1,1 @@
+"""Compares latencies on emulated disks and networks that are as slow as real ones."""
