@@ -167,6 +167,7 @@ class Node:
             directory.path, directory.member.state.incarnation, process.key
         )
         self._directory = directory
+        self._is_new_cluster = False
         self._transport: PeerTransport | None = None  # opened by the Raft thread
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
@@ -249,6 +250,7 @@ class Node:
         base = Snapshot(0, 0, Membership(members))
         self._log_store.reset(SYSTEM_REGION, saved.hard_state, base)
         self._saved = saved._replace(base=base)
+        self._is_new_cluster = True
 
     def _write_initial_auth(self) -> None:
         """Enable authentication in a new cluster's first log entry, if it has an initial admin.
@@ -393,7 +395,12 @@ class Node:
         )
         saved, data = self._saved, self._directory.path
         system = RegionSetup(
-            SYSTEM_REGION, self._server, self._state, saved.base, saved.hard_state.commit_index
+            SYSTEM_REGION,
+            self._server,
+            self._state,
+            saved.base,
+            saved.hard_state.commit_index,
+            is_new_cluster=self._is_new_cluster,
         )
         states = self._peer_states
         regions = [

@@ -115,6 +115,7 @@ class RegionSetup(NamedTuple):
     commit_index: int  # as found in the log at startup; no read is served from an older state
     machine_factory: MachineFactory = StateMachine
     hash_check_ms: int = CHECK_INTERVAL_MS
+    is_new_cluster: bool = False  # this process has taken part in the bootstrap
 
 
 class _Parked(NamedTuple):
@@ -183,6 +184,7 @@ class Replica:
         self.id = setup.id
         self.server_id = setup.server_id
         self.state = setup.state
+        self.is_new_cluster = setup.is_new_cluster
         self.role = RoleChanged(setup.id, "follower", 0, 0)
         self.is_leader = False
         self.clock = LeaderClock()

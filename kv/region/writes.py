@@ -54,7 +54,9 @@ class Writes:
         self.compaction = AutoCompaction(
             limits.history_ms, limits.history_bytes, limits.reserve_bytes
         )
-        self.feature_level = FeatureLevelNegotiation(replica.id, replica.server_id)
+        self.feature_level = FeatureLevelNegotiation(
+            replica.id, replica.server_id, is_new_cluster=replica.is_new_cluster
+        )
         self._replica = replica
         self._host = host
         self._fullness = fullness
@@ -116,6 +118,9 @@ class Writes:
         """Propose the entries that are due, and return in how many ms another may become due."""
         proposals = self.proposals
         self.lease_grace.update(now_ms, is_blocked=is_blocked)
+        replica = self._replica
+        if replica.is_leader and self.feature_level.awaits_first_reports(now_ms, replica.machine):
+            return 1
         if proposals.is_batch_due(now_ms) and not is_blocked:
             for batch in proposals.take_batches(now_ms):
                 self._propose(batch)
@@ -123,7 +128,7 @@ class Writes:
             return 1
         elif proposals.queue.size and not is_blocked:
             return proposals.until_overlap_ms(now_ms)
-        elif self._replica.is_leader and not is_blocked and proposals.is_idle:
+        elif replica.is_leader and not is_blocked and proposals.is_idle:
             if (wait_ms := self._until_empty_entry_ms()) > 0:
                 return wait_ms
             self._propose([])
@@ -220,7 +225,7 @@ class Writes:
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, replica.clock.unlogged_ms, self.lease_grace.ms)
         changes_members = any(pending.changes_members for pending in batch)
-        is_new = replica.id == SYSTEM_REGION and not replica.machine.leases.last_id
+        is_new = replica.id == SYSTEM_REGION and replica.machine.is_unused
         payload = Payload(
             self._agreed_level(),
             replica.clock.take(number),

@@ -69,7 +69,7 @@ from .txn import ReadView, WriteTxn
 Response = SessionOpened | WriteResponse | Sealed | ErrorResponse
 
 INITIAL_FEATURE_LEVEL = 1
-"""The feature level of a new cluster, whichever versions its nodes run."""
+"""The feature level before the first leader has learned which versions the nodes run."""
 
 SESSION_STEPS_MAX = 20_000
 """The most work that one session may do in one log entry, roughly in keys visited.
@@ -220,6 +220,11 @@ class StateMachine:
         self.hashes = HashChain(
             scrub_interval_ms, self.applied_index, meta.state_hash, meta.scrub_position
         )
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether the system region has yet to apply the first command entry of any leader."""
+        return not self.leases.last_id
 
     def meta(self) -> bytes:
         """Serialize the state machine's metadata, which is all of its state except the keys.
@@ -466,7 +471,7 @@ class StateMachine:
         return responses
 
     def _apply_flags(self, payload: Payload) -> None:
-        if payload.first_id and not self.leases.last_id:
+        if payload.first_id and self.is_unused:
             self.skip_ids(payload.first_id)
         if payload.compact:
             self.compact(payload.compact, keep_events=False)

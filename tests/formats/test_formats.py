@@ -17,6 +17,8 @@ from kvorum.messages import client_codec, codec
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import LogRequest
 from kvorum.messages.peer import Membership, Snapshot
+from kvorum.net.keys import read_key
+from kvorum.storage.identity import REDO_FORMAT
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
@@ -96,6 +98,11 @@ def test_an_application_continues_with_its_data(level, source, tmp_path):
                 Restore(db, BackupReader(file), force=True).run(lambda _: None)
         application.check(db)
     until(lambda: not has_supervisor(tmp_path))
+
+    (log,) = tmp_path.glob("*/log")
+    with opened_node(log.parent, read_key(tmp_path).cluster) as machine:
+        assert machine.feature_level == FEATURE_LEVEL
+    assert REDO_FORMAT.encode() in (log / "data.mdb").read_bytes()
 
 
 def unpack(archive: Path, directory: Path) -> dict[str, bytes]:

@@ -3,10 +3,18 @@
 import json
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from kvorum.kv.commands import FEATURE_LEVEL
+from kvorum.messages.payload import decode_payload
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION
+from kvorum.net.keys import read_key
+from kvorum.storage.directory import open_node
+from kvorum.storage.identity import Identity
+from kvorum.storage.log import LogStore
 from kvorum.torture.history import read_history
 from tests import ROOT
 from tests.cluster.harness.clients import ACKNOWLEDGED, get, put
@@ -42,6 +50,21 @@ def test_every_guarantee_holds_during_an_upgrade_and_a_rollback(old_tree, tmp_pa
     assert process.returncode == 0, result
     (fault,) = read_history(Path(result["history"])).faults
     assert fault.detail == f"all nodes are at feature level {NEWER}"
+
+
+def test_the_first_command_of_a_new_cluster_has_the_current_level(make_cluster):
+    cluster = make_cluster(3)
+    assert put(cluster, b"key", b"value") == ACKNOWLEDGED
+    cluster.kill()
+
+    levels = set()
+    for node in cluster.nodes:
+        identity = Identity(read_key(cluster.data(node).parent).cluster, node)
+        with closing(open_node(cluster.data(node), identity)) as directory:
+            entries = LogStore(directory.log).load(SYSTEM_REGION).entries
+        payloads = [entry.payload for entry in entries if entry.kind == COMMAND]
+        levels |= {decode_payload(payload, FEATURE_LEVEL).feature_level for payload in payloads}
+    assert levels == {FEATURE_LEVEL}
 
 
 @pytest.mark.nodes_may_fail

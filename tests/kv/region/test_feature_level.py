@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.kv.region.feature_level import (
+    FIRST_REPORTS_MS_MAX,
     REPORT_INTERVAL_MS,
     REPORT_TTL_MS,
     FeatureLevelNegotiation,
@@ -20,6 +21,16 @@ def machine():
     machine = StateMachine(make_keyspaces(), Snapshot(0, 0, Membership((1, 2, 3))), b"")
     machine.supported_level = NEXT + 1
     return machine
+
+
+def test_a_new_cluster_waits_briefly_for_the_report_of_every_member(machine):
+    level = FeatureLevelNegotiation(0, 1, is_new_cluster=True)
+    level.on_report(SupportedLevel(0, 2, 1, NEXT), now_ms=5)
+    assert level.awaits_first_reports(5, machine)
+    assert not level.awaits_first_reports(5 + FIRST_REPORTS_MS_MAX, machine)
+
+    level.on_report(SupportedLevel(0, 3, 1, NEXT), now_ms=6)
+    assert not level.awaits_first_reports(6, machine)
 
 
 def test_the_agreed_level_is_the_lowest_that_any_member_supports(machine):
