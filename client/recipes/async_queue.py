@@ -3,7 +3,6 @@
 import inspect
 import logging
 import math
-import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -26,6 +25,7 @@ from .claims import Demand
 from .common import check_count, check_limits, deadline_after, key_prefix
 from .dispatcher import GRACE_S, WorkOptions
 from .job import Job
+from .job_ids import new_job_id
 from .schedules import to_datetime
 from .tickets import (
     Backoff,
@@ -337,7 +337,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
     def _add(
         self, values: Sequence[object], delay: op.Duration, job_id: str | None
     ) -> tuple[list[str], Request[Any]]:
-        ids = [secrets.token_hex(10) for _ in values] if job_id is None else [job_id]
+        ids = [new_job_id() for _ in values] if job_id is None else [job_id]
         encode: Callable[[Any], bytes] = self._clerk.codec.encode
         jobs = list(zip(map(encode_id, ids), map(encode, values), strict=True))
         requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
