@@ -102,12 +102,11 @@ class Applier:
                     machine.operations_executed - executed_before
                 )
                 self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
-                self._on_applied(index, entry, stop.value, *self._growth(entry))
+                self._on_applied(index, entry, stop.value, *self._growth())
         self.has_work = bool(self._entries)
 
-    def _growth(self, entry: Entry) -> tuple[int, int]:
+    def _growth(self) -> tuple[int, int]:
         """Estimate the bytes of old key versions that an entry left behind, and of new ones."""
-        stored_before, live_before = self._sizes_before
-        stored, live = self._replica.machine.keyspaces.sizes()
-        size = max(len(entry.payload), stored - stored_before)
-        return max(0, size - max(0, live - live_before)), max(0, stored - stored_before)
+        stored_before, history_before = self._sizes_before
+        stored, history = self._replica.machine.keyspaces.sizes()
+        return max(0, history - history_before), max(0, stored - stored_before)

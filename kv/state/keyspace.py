@@ -140,9 +140,9 @@ class Keyspaces(Protocol):
         """The estimated memory use of the active memtables, in bytes."""
 
     def sizes(self) -> tuple[int, int]:
-        """Return the total size in bytes of `(the changes in the memtables, all live data)`.
+        """Return two counters: the bytes that writes have stored, and have added to the history.
 
-        Live data is the current keys and values, without their history.
+        Only the difference between two calls has a meaning, and only if no flush starts in between.
         """
 
     def __getitem__(self, database: int, /) -> Keyspace: ...

@@ -12,6 +12,12 @@ from .tables import Layout, Tables, VerificationCursor
 Databases = Callable[[int], Database]
 """A function that returns one transaction's view of a database, given the database's number."""
 
+STORED_VERSION_BYTES = 200
+"""The estimated disk space that an old version takes in addition to its key and value.
+
+It covers the version's metadata, the head of a deleted key, and the unused part of their pages.
+"""
+
 
 class Unflushed(NamedTuple):
     """The changes that a flush has to write to each database."""
@@ -32,11 +38,13 @@ class Keyspaces:
         self._databases, self._layout = databases, layout
         self._emptied: set[int] = set()  # since the last freeze
         self._keyspaces: dict[int, Keyspace] = {}
+        self._history_offset = 0  # cancels the effect of loading or clearing a keyspace on `sizes`
 
     def __getitem__(self, database: int) -> Keyspace:
         keyspace = self._keyspaces.get(database)
         if keyspace is None:
             keyspace = self._keyspaces[database] = Keyspace(self._databases(database), self._layout)
+            self._history_offset += keyspace.live_bytes
         return keyspace
 
     @property
@@ -53,16 +61,20 @@ class Keyspaces:
         return size
 
     def sizes(self) -> tuple[int, int]:
-        """Return `(unflushed bytes, live bytes)`, summed over all keyspaces.
+        """Return two counters: the bytes that writes have stored, and have added to the history.
 
-        The first is the size of the changes in the active memtables. The second is the size of all
-        current keys and values, without their history.
+        Only the difference between two calls has a meaning, and only without a `freeze` in between.
         """
-        unflushed = live = 0
+        stored = 0
+        history = self._history_offset
         for keyspace in self._keyspaces.values():
-            unflushed += keyspace.memtable.data_bytes
-            live += keyspace.live_bytes
-        return unflushed, live
+            memtable = keyspace.memtable
+            stored += memtable.data_bytes
+            # Whatever was stored and is no longer current is history.
+            old_versions = len(memtable.versions) - memtable.key_growth
+            history += memtable.data_bytes - keyspace.live_bytes
+            history += old_versions * STORED_VERSION_BYTES
+        return stored, history
 
     @property
     def unflushed_bytes(self) -> int:
@@ -72,8 +84,11 @@ class Keyspaces:
 
     def clear(self, database: int) -> None:
         """Drop all keys of a database. The next flush removes them from disk."""
+        _, history_before = self.sizes()
         self._emptied.add(database)
         self._keyspaces[database] = Keyspace(DictDatabase(), self._layout)
+        _, history = self.sizes()
+        self._history_offset += history_before - history
 
     def freeze(self) -> Unflushed:
         """Freeze the memtables and return them for a flush; further changes go into new ones."""
