@@ -26,6 +26,13 @@ BACKUP_PACE_MS = 10_000
 After this long, half of that addition is available. It keeps growing, so writes keep going.
 """
 
+LARGE_DELETION_BYTES = 16_777_216
+"""A compaction at a revision that deleted this much also discards that revision's events.
+
+The events include the deleted values. If the deletion was the last write, they would otherwise
+occupy the disk until a later write is compacted.
+"""
+
 
 class Checkpoint(NamedTuple):
     """The store's revision and the total bytes of history written, at one point in time.
@@ -52,10 +59,12 @@ class AutoCompaction:
 
     Attributes:
         revision: The revision to compact to.
+        large_deletion: The latest revision that deleted `LARGE_DELETION_BYTES`, or 0.
     """
 
     def __init__(self, history_ms: int, history_bytes: int, reserve_bytes: int = 0) -> None:
         self.revision = 0
+        self.large_deletion = 0
         self._history_ms = history_ms
         self._history_bytes = history_bytes
         self._checkpoints: deque[Checkpoint] = deque()
@@ -70,10 +79,20 @@ class AutoCompaction:
         """Whether a scan or a backup still needs the history."""
         return bool(self._scans)
 
-    def on_applied(self, size: int, stored: int = 0) -> None:
-        """Record that a log entry added `size` bytes to the key history, and stored `stored`."""
+    def on_applied(self, size: int, stored: int = 0, revision: int = 0) -> None:
+        """Record that a log entry added `size` bytes to the key history, and stored `stored`.
+
+        `revision` is the store's revision after that entry.
+        """
+        if size >= LARGE_DELETION_BYTES:
+            self.large_deletion = revision
         self._applied_bytes += size
         self._full_bytes += stored * self._is_full
+
+    def on_compacted(self, revision: int) -> None:
+        """Record the revision up to which the history is compacted, possibly by a client."""
+        if revision == self.large_deletion:
+            self.revision = max(self.revision, revision)
 
     def on_scan(self, now_ms: int, revision: int, *, is_backup: bool = False) -> None:
         """Keep `revision` readable for a client that is in the middle of a scan or a backup."""
@@ -102,7 +121,9 @@ class AutoCompaction:
         while checkpoints and self._is_due(checkpoints[0], now_ms):
             # A watch may start with that revision's events, which need the state before it.
             # A full region cannot keep that, because it holds the values that were deleted last.
-            self.revision = max(self.revision, checkpoints.popleft().revision - (not is_full))
+            expired = checkpoints.popleft().revision
+            keeps_events = not is_full and expired != self.large_deletion
+            self.revision = max(self.revision, expired - keeps_events)
         if (
             not checkpoints
             or (is_full and revision > checkpoints[-1].revision)

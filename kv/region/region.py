@@ -194,6 +194,7 @@ class Region:
         for is_backup, revision in machine.take_unfinished_scans().items():
             writes.compaction.on_scan(now_ms, revision, is_backup=is_backup)
         self.fullness.update()
+        writes.compaction.on_compacted(machine.compacted)
         writes.compaction.update(now_ms, machine.revision, is_full=self.fullness.is_reclaiming)
         if self.fullness.is_reclaiming:
             writes.lift_alarm()
@@ -241,7 +242,7 @@ class Region:
             if target is not None:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self._host.outbox.to_raft.append(transfer)
-        self.writes.compaction.on_applied(history_bytes, stored_bytes)
+        self.writes.compaction.on_applied(history_bytes, stored_bytes, self.replica.machine.revision)
         self.flushes.on_applied(index, len(entry.payload))
 
     def _audit(self, index: int, entry: Entry) -> None:

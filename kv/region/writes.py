@@ -29,6 +29,9 @@ The time since the last entry is lost when the leader changes, which would other
 fixed interval would keep every region with a long TTL from being suspended.
 """
 
+IDLE_COMPACTION_MS = 10_000
+"""How long a compaction waits for a client's write to carry it, before it gets its own entry."""
+
 PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
 """After a long command has made others wait, its account's next one waits about as long."""
 
@@ -193,7 +196,7 @@ class Writes:
         """Return how soon the leader must append a log entry even though no client is writing.
 
         Some changes take effect only when an entry is applied: renewing a lease, expiring a lease,
-        key or session, upgrading the log format, and compacting history to free a full disk.
+        key or session, upgrading the log format, and compacting the history.
         """
         machine, disk = self._replica.machine, self._host.disk
         if machine.is_sealed:
@@ -202,10 +205,20 @@ class Writes:
             return 0
         if not disk.has_space_for_deletions:
             return NEVER_MS
-        if self._fullness.is_reclaiming and machine.has_history_before(self.compaction.revision):
-            return 0
         if self.renewals.needs_entry or self._agreed_level() > machine.feature_level:
             return 0
+        return min(self._until_compaction_ms(), self._until_clock_update_ms())
+
+    def _until_compaction_ms(self) -> int:
+        revision = self.compaction.revision
+        if not self._replica.machine.has_history_before(revision):
+            return NEVER_MS
+        if self._fullness.is_reclaiming or revision == self.compaction.large_deletion:
+            return 0
+        return IDLE_COMPACTION_MS - self._replica.clock.unlogged_ms
+
+    def _until_clock_update_ms(self) -> int:
+        machine = self._replica.machine
         timeout_ms = machine.next_timeout_ms(self.lease_grace.ms)
         if timeout_ms is None:
             return NEVER_MS
