@@ -186,6 +186,7 @@ class StorageSettings(Struct, frozen=True):
     disk_reserve_bytes: Annotated[int, Meta(ge=MIB, le=BYTES_MAX)] = 64 * MIB
     quota_bytes: Size = 0
     verify_interval_ms: Annotated[int, Meta(ge=100, le=10**12)] = 3_600_000
+    defragment_delay_ms: Timeout = 60_000  # how long most of a file must have been free
 
 
 class RegionSettings(Struct, frozen=True):
@@ -386,7 +387,7 @@ INTERNAL = frozenset(
         *("tick_ms", "check_quorum", "unapplied_bytes_max", "log_behind_bytes_max"),
         *("key_bytes_max", "pending_bytes_max", "reads_max", "flush_bytes"),
         *("flush_keys", "flush_ms", "verify_interval_ms", "region_load_max"),
-        *("merge_idle_ms", "stop_timeout_ms"),
+        *("merge_idle_ms", "stop_timeout_ms", "defragment_delay_ms"),
     }
 )
 """The fields that only tune internals. Tests change them to reach rare states quickly."""

@@ -25,7 +25,7 @@ limits:  # client requests; see docs/limits.md
 
 storage:  # history and disk space
   history_ms: 600000            # how long old revisions stay readable by scans, watches and backups
-  history_bytes: 268435456      # compact earlier if the replaced values exceed this size
+  history_bytes: 268435456      # compact earlier if the old versions take this much disk space
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 

@@ -1,31 +1,37 @@
 """The LogWriter actor: the thread that writes the Raft log to disk.
 
-The logic is in storage/log_writer.py.
+The logic is in storage/log_writer.py and storage/defragmentation.py.
 """
 
 from ..messages import local_codec
 from ..messages.local import WriteLog
 from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
+from ..storage.defragmentation import LogDefragmenter
 from ..storage.log_writer import LogResponse, LogWriter
 from .loop import Actor, Handler, send_local
+
+STATE_WRITER = b"statewriter"
+"""The address of the StateWriter actor, which sends only `Defragment`."""
 
 
 class LogWriterActor(Actor):
     """Writes the Raft log to disk. Writes that arrive during one fsync share the next one."""
 
-    def __init__(self, context: Context, writer: LogWriter) -> None:
+    def __init__(self, context: Context, writer: LogWriter, defragmenter: LogDefragmenter) -> None:
         super().__init__()
         self._writer = writer
+        self._defragmenter = defragmenter
         self._socket = local_router(context, INPROC_LOGWRITER)
         self._raft = b""  # the Raft actor's address, known from its first frame
         self._batch: list[WriteLog] = []
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the socket on which the Raft actor sends log writes."""
-        return {self._socket: self._on_raft}
+        return {self._socket: self._on_request}
 
     def tick(self) -> None:
-        """Report free disk space to Raft, and retry log writes that a full disk has delayed."""
+        """Report free disk space to Raft, retry delayed writes, and defragment if that is due."""
+        self._defragmenter.tick()
         if self._raft:
             self._respond(self._writer.tick())
 
@@ -39,7 +45,11 @@ class LogWriterActor(Actor):
             batch, self._batch = self._batch, []
             self._respond(self._writer.write(batch))
 
-    def _on_raft(self, frames: list[bytes]) -> None:
+    def _on_request(self, frames: list[bytes]) -> None:
+        if frames[0] == STATE_WRITER:
+            response = self._defragmenter.defragment()
+            send_local(self._socket, [STATE_WRITER, local_codec.encode([response])])
+            return
         self._raft = frames[0]
         self._batch += local_codec.decode(frames[-1])
 

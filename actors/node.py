@@ -52,6 +52,7 @@ from ..raft.state.record import PersistentState
 from ..raftstore.store import Store
 from ..storage.boot import load_region
 from ..storage.damage import crash_reports
+from ..storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
 from ..storage.directory import NodeDirectory, lock_node, open_environments, set_aside
 from ..storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
 from ..storage.identity import Identity, MemberFile
@@ -200,7 +201,7 @@ class Node:
         outdated.
         """
         self._log_start()
-        with closing(self._state), closing(self._peer_states):
+        with closing(self):
             if self._directory.member.state.stage is MemberStage.WAITING:
                 plan: Plan = ("bootstrap", self._bootstrap_actor)
                 if (code := self._process.run_actors([plan])) != FINISHED:
@@ -209,6 +210,13 @@ class Node:
             self._write_initial_membership()
             self._write_initial_auth()
             return self._process.run_actors(self._plans())
+
+    def close(self) -> None:
+        """Close the node's files. Defragmentation may have replaced those that it started with."""
+        self._peer_states.close()
+        self._state.close()
+        self._state.disk.environment.close()
+        self._log_store.disk.environment.close()
 
     def _check_metadata(self, stored: StoredPeer) -> StoredPeer:
         """Return `stored`, marked as damaged if this region replica's metadata cannot be loaded.
@@ -306,12 +314,19 @@ class Node:
         # themselves.
         reserve_bytes = self._config.storage.disk_reserve_bytes
         log = LogStore(self._directory.log, reserve_bytes // 8)
+        self._log_store = log
         reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
         writer = LogWriter(log, reserve, time.monotonic, self._log.event)
-        return LogWriterActor(self._context, writer)
+        return LogWriterActor(self._context, writer, LogDefragmenter(log, self._defragmentation()))
 
     def _state_writer(self) -> StateWriterActor:
-        return StateWriterActor(self._context, self._writer)
+        defragmenter = StateDefragmenter(self._writer, self._defragmentation())
+        return StateWriterActor(self._context, self._writer, defragmenter)
+
+    def _defragmentation(self) -> Setup:
+        storage = self._config.storage
+        delay_s = storage.defragment_delay_ms / 1000
+        return Setup(delay_s, storage.disk_reserve_bytes, time.monotonic, self._log.event)
 
     def _raft(self) -> RaftActor:
         config = self._config

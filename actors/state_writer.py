@@ -1,15 +1,24 @@
 """The StateWriter actor: the thread that writes the key-value state and snapshots to disk.
 
-The logic is in storage/state_writer.py.
+The logic is in storage/state_writer.py and storage/defragmentation.py.
 """
 
 import time
 
 from ..messages import local_codec
-from ..messages.local import FromStateWriter
-from ..net.sockets import INPROC_STATEWRITER, Context, Socket, local_router
+from ..messages.local import Defragment, Defragmented, FromStateWriter, StateSwitched, ToStateWriter
+from ..net.sockets import (
+    INPROC_LOGWRITER,
+    INPROC_STATEWRITER,
+    Context,
+    Socket,
+    local_dealer,
+    local_router,
+)
+from ..storage.defragmentation import StateDefragmenter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
+from .log_writer import STATE_WRITER
 from .loop import Actor, Handler, send_local
 
 BUSY_CPU_SHARE = 0.1
@@ -33,9 +42,14 @@ class StateWriterActor(Actor):
     and briefly on each timer tick while the node is busy.
     """
 
-    def __init__(self, context: Context, writer: StateWriter[StateStore]) -> None:
+    def __init__(
+        self, context: Context, writer: StateWriter[StateStore], defragmenter: StateDefragmenter
+    ) -> None:
         super().__init__()
         self._writer = writer
+        self._defragmenter = defragmenter
+        self._requests: list[ToStateWriter] = []  # they wait while the KVServer replaces a file
+        self._log_writer = local_dealer(context, INPROC_LOGWRITER, STATE_WRITER)
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
         self._unsent: list[FromStateWriter] = []  # damage may be found before that frame
@@ -45,16 +59,19 @@ class StateWriterActor(Actor):
         self._measured_at, self._other_cpu_s = time.monotonic(), _cpu_s_of_other_threads()
 
     def sockets(self) -> dict[Socket, Handler]:
-        """Return the socket on which the KVServer sends requests."""
-        return {self._socket: self._on_kvserver}
+        """Return the sockets for the KVServer's requests and the LogWriter's responses."""
+        return {self._socket: self._on_kvserver, self._log_writer: self._on_log_writer}
 
     def tick(self) -> None:
-        """Do the periodic upkeep of Raft snapshots.
+        """Do the periodic upkeep of Raft snapshots, and look for files to defragment.
 
         This closes snapshots that are no longer being read, and retries installations that a full
         disk has delayed.
         """
+        if self._defragmenter.is_switching:
+            return
         self._respond(self._writer.tick())
+        self._defragmenter.tick()
         self._has_ticked = True
 
     def is_idle(self) -> bool:
@@ -64,11 +81,16 @@ class StateWriterActor(Actor):
     def flush(self) -> None:
         """Do one step of background work. The event loop calls this at the end of each iteration.
 
-        A step copies keys for a region split, or checks some of the stored data for corruption.
+        A step copies keys for a region split, defragments a state, or checks some of the stored
+        data for corruption.
         """
+        if self._defragmenter.is_switching:
+            return
         verification, now = self._writer.verification, time.monotonic()
         if self._writer.has_copies:
             self._respond(self._writer.copy_step())
+        elif self._defragmenter.has_work:
+            self._defragment_next()
         elif self._has_ticked:
             self._has_ticked = False
             self._measure_load(now)
@@ -80,15 +102,17 @@ class StateWriterActor(Actor):
     def wait_ms(self) -> int:
         """Return how long the thread may sleep, which is 0 while it has background work to do.
 
-        Background work is copying keys for a region split, or checking for corruption on an idle
-        node.
+        Background work is copying keys for a region split, defragmenting, or checking for
+        corruption on an idle node.
         """
-        if self._writer.has_copies:
+        if self._defragmenter.is_switching:
+            return super().wait_ms()
+        if self._writer.has_copies or self._defragmenter.has_work:
             return 0
         return super().wait_ms() if self._is_busy or not self._writer.verification.has_work else 0
 
     def close(self) -> None:
-        """Close the open snapshots and the socket."""
+        """Close the open snapshots and the sockets."""
         self._writer.close_readers()
         super().close()
 
@@ -102,7 +126,26 @@ class StateWriterActor(Actor):
         self._kvserver = frames[0]
         self._respond([])
         for request in local_codec.decode(frames[-1]):
-            self._respond(self._writer.handle(request))
+            if isinstance(request, Defragment):
+                self._defragmenter.request_all()
+            elif isinstance(request, StateSwitched):
+                self._defragmenter.on_switched()
+            else:
+                self._requests.append(request)
+        if not self._defragmenter.is_switching:
+            for request in self._requests:
+                self._respond(self._writer.handle(request))
+            self._requests.clear()
+
+    def _defragment_next(self) -> None:
+        message = self._defragmenter.step()
+        if isinstance(message, Defragmented) and not message.error:  # only the log is left
+            send_local(self._log_writer, [local_codec.encode([Defragment()])])
+        elif message is not None:
+            self._respond([message])
+
+    def _on_log_writer(self, frames: list[bytes]) -> None:
+        self._respond(local_codec.decode(frames[-1]))
 
     def _respond(self, responses: list[FromStateWriter]) -> None:
         self._unsent += responses

@@ -15,6 +15,8 @@ from .steps import Steps, call, call_all, current_transport
 
 STATUS_TIMEOUT_S = 1.0
 
+DEFRAGMENT_TIMEOUT_S = 3_600.0
+
 Node = str | int
 """A node's client address as host:port, its name, or its ID."""
 
@@ -82,6 +84,27 @@ def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[wire
         LookupError: No node with this name or ID responded.
     """
     endpoint = yield from _resolve(node, timeout)
+    yield from _log_in(endpoint, timeout)
+    clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout)
+    return clients
+
+
+def defragment(endpoint: str, *, timeout: float) -> Steps[str]:
+    """Have a node replace its files with compact copies. Return why it could not, or else "".
+
+    `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
+    """
+    counters: wire.Counters = yield from ask(endpoint, wire.CountersRequest, timeout)
+    if "can_defragment" not in dict(counters.counters):
+        return ""
+    yield from _log_in(endpoint, timeout)
+    response: wire.DefragmentResponse = yield from ask(
+        endpoint, wire.DefragmentRequest, DEFRAGMENT_TIMEOUT_S
+    )
+    return response.error
+
+
+def _log_in(endpoint: str, timeout: float) -> Steps[None]:
     transport = yield from current_transport()
     if credentials := transport.target.credentials:
         if not credentials.secret:
@@ -89,8 +112,6 @@ def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[wire
         if secret := credentials.secret or (transport.router and transport.router.secret):
             login = partial(wire.Login, user=credentials.user, secret=secret.hex())
             yield from ask(endpoint, login, timeout)
-    clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout)
-    return clients
 
 
 def list_members(

@@ -455,6 +455,22 @@ class ClientList(NamedTuple):
     watches: tuple[WatchedRange, ...]
 
 
+# Maintenance
+
+
+class DefragmentRequest(NamedTuple):
+    """Ask a node to replace its files with compact copies. Only an administrator may do that."""
+
+    request_id: Natural
+
+
+class DefragmentResponse(NamedTuple):
+    """The node has finished defragmenting."""
+
+    request_id: Natural
+    error: str  # why a file was left as it is; empty if all were replaced
+
+
 class Durations:
     """A histogram of durations with power-of-two buckets, reported as part of `Counters`."""
 
@@ -499,6 +515,7 @@ ClientRequest = (
     | ClientsRequest
     | PeersRequest
     | BootstrapRequest
+    | DefragmentRequest
 )
 ClientReply = (
     Welcome
@@ -516,5 +533,6 @@ ClientReply = (
     | Samples
     | ClientList
     | PeerList
+    | DefragmentResponse
     | Sealed
 )

@@ -22,6 +22,8 @@ from .client import (
     ContinueWatch,
     Counters,
     CountersRequest,
+    DefragmentRequest,
+    DefragmentResponse,
     ErrorResponse,
     Forward,
     Hello,
@@ -92,6 +94,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     ContinueWatch: 16,
     CheckWatches: 17,
     Forward: 24,
+    DefragmentRequest: 26,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -108,6 +111,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     Sealed: 78,
     PeerList: 79,
     WatchEvents: 81,
+    DefragmentResponse: 86,
 }
 _FIRST_REPLY_TAG = 65
 

@@ -9,10 +9,13 @@ Every message that concerns one region has the region's ID as its first field.
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
     KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest,
-                             CreateState, CopyState, DeleteState
+                             CreateState, CopyState, DeleteState, Defragment, StateSwitched
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
                              ChunkStaged, StagingFailed, StateInstalled, StateChunk,
-                             StateCreated, CopyPrepared, StateDeleted, StateDamaged
+                             StateCreated, CopyPrepared, StateDeleted, StateDamaged,
+                             StateCopied, Defragmented
+    StateWriter -> LogWriter Defragment
+    LogWriter -> StateWriter Defragmented
 
 The KVServer relays the snapshot messages between Raft and the StateWriter. Raft relays the messages
 that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftViewRequest`.
@@ -283,6 +286,31 @@ class FlushFailed(NamedTuple):
     region: int
 
 
+# Defragmentation
+
+
+class Defragment(NamedTuple):
+    """Replace the node's files with compact copies. The response is `Defragmented`."""
+
+
+class Defragmented(NamedTuple):
+    """The node's files have been replaced, unless `error` says why one was not."""
+
+    error: str = ""
+
+
+class StateCopied(NamedTuple):
+    """A state has a compact copy. The StateWriter does nothing until it gets `StateSwitched`."""
+
+    region: int
+
+
+class StateSwitched(NamedTuple):
+    """The KVServer has replaced a state's file with its copy, or no longer uses that state."""
+
+    region: int
+
+
 # The lifecycle of a peer in a sharded space
 
 
@@ -433,6 +461,7 @@ ToStateWriter = (
     | CopyState
     | DeleteState
 )
+ToDefragmenter = Defragment | StateSwitched
 FromStateWriter = (
     StateFlushed
     | FlushFailed
@@ -446,6 +475,8 @@ FromStateWriter = (
     | CopyPrepared
     | StateDeleted
     | StateDamaged
+    | StateCopied
+    | Defragmented
 )
 ToRaft = (
     Propose

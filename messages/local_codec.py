@@ -9,9 +9,9 @@ from typing import Any, get_args
 
 from msgspec import Raw, msgpack
 
-from .local import FromStateWriter, ToRaft, ToServer, ToStateWriter, WriteLog
+from .local import FromStateWriter, ToDefragmenter, ToRaft, ToServer, ToStateWriter, WriteLog
 
-TYPES = get_args(ToRaft | ToServer | ToStateWriter | FromStateWriter | WriteLog)
+TYPES = get_args(ToRaft | ToServer | ToStateWriter | ToDefragmenter | FromStateWriter | WriteLog)
 """A message's tag is its index in this tuple. Tags have no meaning outside the process."""
 
 _TAGS = {message_type: tag for tag, message_type in enumerate(TYPES)}

@@ -48,7 +48,7 @@ class NodeDirectory(NamedTuple):
     @property
     def path(self) -> Path:
         """The location of the directory."""
-        return Path(self.log.path()).parent
+        return self.member.directory
 
     def close(self) -> None:
         """Close the log and state databases, and unlock the data directory.

@@ -1,5 +1,7 @@
 """The errors that the storage layer raises."""
 
+from pathlib import Path
+
 REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from its peers"
 """The advice in errors about damage that a node cannot repair by itself."""
 
@@ -35,3 +37,10 @@ class OutOfSpace(Exception):
 
 class DiskFailed(Exception):
     """A write or sync failed, so the disk's contents are unknown and the node must stop."""
+
+
+class CopyFailed(Exception):
+    """The compact copy of a file could not be written. The file itself is unchanged."""
+
+    def __init__(self, directory: Path, reason: object) -> None:
+        super().__init__(f"cannot defragment {directory.name}/data.mdb: {reason}")

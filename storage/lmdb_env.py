@@ -2,15 +2,17 @@
 
 import errno
 import os
+import shutil
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import lmdb
 
 from ..messages.meta import DATABASES
-from ..platforms import allocate, mapped_addresses, sync, unmap
+from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
 from .errors import LOG, Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity, decode_identity
 from .page_check import META_PAGES, check_pages, claimed_bytes
@@ -47,6 +49,9 @@ BLOCK_BYTES = 512
 RESERVE = "reserve"
 """The name of the file in log/ that holds reserved disk space (see storage/reserve.py)."""
 
+COPY = "copy"
+"""The subdirectory of an environment in which a compact copy of its file is written."""
+
 IDENTITY_KEY = b"identity"
 
 _FULL_MESSAGES = tuple(os.strerror(code) for code in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
@@ -58,6 +63,13 @@ _MAP_TOO_LARGE_MESSAGES = tuple(
 
 ReadFailed = lmdb.Error
 """Raised by a read that encounters damaged LMDB pages."""
+
+
+class Usage(NamedTuple):
+    """How much of an LMDB file is in use."""
+
+    used_bytes: int
+    file_bytes: int  # without the space that is preallocated at its end
 
 
 class Disk:
@@ -80,7 +92,7 @@ class Disk:
         self._reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
         self._unmap_at = 0.0
-        self._addresses = mapped_addresses(self.path / "data.mdb")  # the map never moves
+        self._addresses = mapped_addresses(self.path / "data.mdb")  # until `switch_to_copy`
         self._page_bytes = environment.stat()["psize"]
         self._lmdb_syncs_meta_page = environment.flags()["metasync"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
@@ -118,13 +130,60 @@ class Disk:
         LMDB reuses these pages but never shrinks the file. The result includes LMDB's list of free
         pages, which takes one page per 500 free pages.
         """
+        allocated = (self.path / "data.mdb").stat().st_blocks * BLOCK_BYTES
+        return max(0, allocated - self.usage().used_bytes)
+
+    def usage(self) -> Usage:
+        """Return the size of the pages that hold data, and of all pages."""
         with self.environment.begin() as txn:
             stats = [txn.stat(), *(txn.stat(database) for database in self._databases)]
         pages = META_PAGES + sum(
             stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats
         )
-        allocated = (self.path / "data.mdb").stat().st_blocks * BLOCK_BYTES
-        return max(0, allocated - pages * self._page_bytes)
+        all_pages = self.environment.info()["last_pgno"] + 1
+        return Usage(pages * self._page_bytes, all_pages * self._page_bytes)
+
+    def write_copy(self) -> None:
+        """Durably write a copy of the file without its free pages. Other threads may keep reading.
+
+        Call `remove_copy` afterwards, whether or not the copy has replaced the file.
+        """
+        (self.path / COPY).mkdir(exist_ok=True)
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
+        descriptor = os.open(self.path / COPY / "data.mdb", flags, 0o600)
+        try:
+            self.environment.copyfd(descriptor, compact=True)
+            sync(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def switch_to_copy(self) -> None:
+        """Atomically replace the file with its copy, and open that as the new `environment`.
+
+        Nothing may have been written since `write_copy`, so a crash leaves the same data with
+        either file. All transactions and database handles become invalid.
+
+        Raises:
+            DiskFailed: The file cannot be replaced or opened.
+        """
+        info = self.environment.info()
+        self._addresses = range(0)
+        self.environment.close()
+        try:
+            # The lock file has the old file's transaction ID. LMDB would keep using that if another
+            # process, such as mdb_stat, had the environment open.
+            (self.path / "lock.mdb").unlink(missing_ok=True)
+            (self.path / COPY / "data.mdb").replace(self.path / "data.mdb")
+            sync_directory(self.path)
+            self.environment = _open(self.path, info["max_readers"], info["map_size"])
+        except (OSError, OutOfSpace, StorageUnusable) as error:
+            self._failed = True
+            raise DiskFailed(f"cannot replace the file in {self.path}: {error}") from error
+        self._addresses = mapped_addresses(self.path / "data.mdb")
+
+    def remove_copy(self) -> None:
+        """Delete whatever is left of `write_copy`."""
+        shutil.rmtree(self.path / COPY, ignore_errors=True)
 
     def unmap_pages(self) -> None:
         """Unmap the pages that were read, so that they no longer count as resident memory.
@@ -246,6 +305,8 @@ def open_environment(
     try:
         path.mkdir(exist_ok=True)
         is_foreign = not (path / "data.mdb").exists() and any(path.iterdir())
+        if not is_foreign:
+            _remove_interrupted_copy(path)
     except OSError as error:
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
@@ -259,6 +320,14 @@ def open_environment(
         environment.close()
         raise
     return environment
+
+
+def _remove_interrupted_copy(path: Path) -> None:
+    if (path / COPY).exists():
+        # The process may have died just after renaming the copy. Without this sync, a power cut
+        # could bring the old file back, and lose everything that is written from now on.
+        sync_directory(path)
+        shutil.rmtree(path / COPY)
 
 
 def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -> None:

@@ -107,14 +107,9 @@ class LogStore:
     """
 
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
-        self._environment = environment
-        self._disk = Disk(environment, reserve_bytes)
+        self.disk = Disk(environment, reserve_bytes)
         self._ranges: dict[int, EntryRange] = {}  # a cache, by region
-        with self._disk.transaction() as txn:
-            self._entries = environment.open_db(_ENTRIES, txn)
-            self._disk.track_databases([self._entries])
-            cursor = txn.cursor(self._entries)
-            self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
+        self._open_entries()
         self._last_write: int | None = None  # writes are numbered once the log has a redo area
         self._redo_area: redo.RedoArea | None = None  # set while small writes sync only once
         self._redo_lost_writes()
@@ -126,15 +121,15 @@ class LogStore:
             OutOfSpace: The disk has no room for the redo area.
         """
         if self._last_write is None:
-            self._disk.check_space()
-            with self._disk.transaction() as txn:
+            self.disk.check_space()
+            with self.disk.transaction() as txn:
                 identity = decode_identity(txn.get(IDENTITY_KEY, b""))
                 txn.put(IDENTITY_KEY, identity._replace(format=REDO_FORMAT).encode())
                 txn.put(_REDO_AREA, bytes(redo.AREA_BYTES))
                 txn.put(*_last_write_row(0))
             self._last_write = 0
-        file = self._disk.path / "data.mdb"
-        offset = find_large_value(file, self._environment.stat()["psize"], _REDO_AREA)
+        file = self.disk.path / "data.mdb"
+        offset = find_large_value(file, self.disk.environment.stat()["psize"], _REDO_AREA)
         self._redo_area = None if offset is None else redo.RedoArea(file, offset)
 
     def load(self, region: int) -> LoadedLog:
@@ -149,7 +144,7 @@ class LogStore:
         """Read all Raft logs, and return them by log ID. Raises `Damaged` if any is corrupt."""
         logs: dict[int, LoadedLog] = {}
         try:
-            with self._environment.begin() as txn:
+            with self.disk.environment.begin() as txn:
                 root = dict(_checked_rows(txn, None, {IDENTITY_KEY, _ENTRIES, _REDO_AREA}))
                 root.pop(_LAST_WRITE, None)
                 all_rows = _checked_rows(txn, self._entries)
@@ -189,7 +184,7 @@ class LogStore:
         space is kept for terms, votes, membership changes and compactions.
         """
         if any(entry.kind == COMMAND for write in writes for entry in write.entries):
-            self._disk.check_space()
+            self.disk.check_space()
         self._commit(writes)
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot) -> None:
@@ -220,25 +215,39 @@ class LogStore:
         """
         for region, (base_index, first_stored, _) in list(self._ranges.items()):
             if first_stored <= base_index:
-                with self._disk.transaction() as txn:
+                with self.disk.transaction() as txn:
                     _delete_until(txn.cursor(self._entries), region, base_index, DELETIONS_MAX)
                     remaining = self._find_range(txn, region)
                 self._ranges[region] = remaining
                 # Freed pages become reusable only after one more commit.
-                with self._disk.transaction() as txn:
+                with self.disk.transaction() as txn:
                     _rewrite_hard_state(txn, region)
+
+    def switch_to_copy(self) -> None:
+        """Replace the log's file with the copy from `Disk.write_copy`."""
+        self.disk.switch_to_copy()
+        self._open_entries()
+        if self._redo_area:
+            self.enable_redo()  # the area is now in another file, at another offset
 
     def unused_bytes(self) -> int:
         """Return how many bytes can be written before the file has to grow."""
-        return self._disk.unused_bytes()
+        return self.disk.unused_bytes()
 
     def unmap_pages(self) -> None:
         """Unmap the pages that were read, so that they no longer count as resident memory."""
-        self._disk.unmap_pages()
+        self.disk.unmap_pages()
+
+    def _open_entries(self) -> None:
+        with self.disk.transaction() as txn:
+            self._entries = self.disk.environment.open_db(_ENTRIES, txn)
+            self.disk.track_databases([self._entries])
+            cursor = txn.cursor(self._entries)
+            self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
 
     def _redo_lost_writes(self) -> None:
         try:
-            with self._environment.begin() as txn:
+            with self.disk.environment.begin() as txn:
                 area = txn.get(_REDO_AREA)
                 last_write = txn.get(_LAST_WRITE)
             if area is None and last_write is None:
@@ -265,12 +274,12 @@ class LogStore:
     ) -> Iterator["lmdb.Transaction[bytes]"]:
         """Run a durable transaction that changes a log. With `redo_data`, it syncs only once."""
         if self._last_write is None:
-            with self._disk.transaction() as txn:
+            with self.disk.transaction() as txn:
                 yield txn
             return
         number = self._last_write + 1
         try:
-            with self._disk.transaction(can_redo=redo_data is not None) as txn:
+            with self.disk.transaction(can_redo=redo_data is not None) as txn:
                 yield txn
                 txn.put(*_last_write_row(number))
                 if redo_data is not None:

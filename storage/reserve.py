@@ -44,7 +44,7 @@ class Reserve:
         return free + unused >= 5 * eighth  # `free` includes the reserve file
 
     def has_spare_space(self, unused: int = 0) -> bool:
-        """Return whether the log may keep old entries. Its file never gives space back."""
+        """Return whether the log may keep old entries. On a full disk, its file cannot shrink."""
         # Large entries need consecutive pages, so much of the unused space may not fit them.
         return self._free_bytes + unused // 4 >= self._size + self._size // 8
 

@@ -223,7 +223,7 @@ class SnapshotWriter:
         self.snapshot = snapshot
         self.is_complete = False
         self._disk = state.disk
-        self._slots = state.slots
+        self._state = state  # its database handles change when it is defragmented
         self._slot = 0
         self._reset()
 
@@ -258,7 +258,7 @@ class SnapshotWriter:
             saved = read_header(txn)
             if saved.snapshot.last_included_index < self.snapshot.last_included_index:
                 assert self._slot != saved.slot
-                _clear(txn, self._slots[saved.slot])
+                _clear(txn, self._state.slots[saved.slot])
                 installed = StateHeader(
                     self._slot, installed=True, snapshot=self.snapshot, meta=self._meta
                 )
@@ -277,14 +277,14 @@ class SnapshotWriter:
     def _drop_staged(self) -> None:
         with self._disk.transaction() as txn:
             self._slot = 1 - read_header(txn).slot
-            _clear(txn, self._slots[self._slot])
+            _clear(txn, self._state.slots[self._slot])
 
     def _stage_block(self, block: bytes) -> None:
         """Write the records of one received snapshot chunk to disk.
 
         If the write fails, the transfer's position is unchanged, so the chunk can be retried.
         """
-        rows, rest = _split(self._rest + block, self._slots[0])
+        rows, rest = _split(self._rest + block, self._state.slots[0])
         meta = self._meta
         if rows and not self._records:
             meta = self._check_position(rows[0])
@@ -294,7 +294,7 @@ class SnapshotWriter:
         self._disk.check_space()
         with self._disk.transaction() as txn:
             for space, group in groupby(keys, itemgetter(0)):
-                self._put(txn.cursor(self._slots[self._slot][space]), group)
+                self._put(txn.cursor(self._state.slots[self._slot][space]), group)
         self._meta, self._rest = meta, rest
         self._records += len(rows)
         self._digest.update(block)

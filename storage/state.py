@@ -2,7 +2,8 @@
 
 Two threads share a `StateStore` without a lock. The KVServer thread, which serves requests, owns
 it. The background StateWriter thread calls only `flush` and `verify`. These are safe because they
-use their own LMDB transactions, and read no memtable that can still change.
+use their own LMDB transactions, and read no memtable that can still change. The StateWriter waits
+while the KVServer calls `switch_to_copy`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -96,8 +97,7 @@ class StateStore:
         numbers: Sequence[int] = ALL_DATABASES,
     ) -> None:
         self.disk = Disk(environment, reserve_bytes)
-        self.slots = open_slots(self.disk, numbers)
-        self.disk.track_databases(each for slot in self.slots for each in slot.values())
+        self._open_slots(numbers)
         self._reserve_bytes = reserve_bytes
         self._is_system = numbers is ALL_DATABASES  # only that state holds back disk space
         self._frozen: Frozen | None = None
@@ -217,7 +217,7 @@ class StateStore:
                 write_header(txn, written)
         if not self.disk.has_space(2 * self._reserve_bytes):
             self._reuse_freed_pages()
-        self.disk.preallocate(self._reserve_bytes // 2 if self._is_system else 0)
+        self._preallocate()
         self.disk.unmap_pages()
 
     def frozen_keys(self, database: int) -> Iterable[bytes]:
@@ -286,12 +286,33 @@ class StateStore:
         self._switch_to(self.disk.environment.begin())
         self.keyspaces = Keyspaces(self._databases, LAYOUT)
 
+    def switch_to_copy(self) -> None:
+        """Replace the file with the copy from `Disk.write_copy`. The memtables are kept.
+
+        Every completed flush must have been released, and an installed snapshot adopted.
+        """
+        saved = self._saved
+        self._read.abort()
+        self.disk.switch_to_copy()
+        self._open_slots(list(self.slots[0]))
+        self._switch_to(self.disk.environment.begin())
+        assert self._saved == saved, "the copy is not the state that the memtables are based on"
+        self.keyspaces.read_from(self._databases, self._frozen.changes if self._frozen else None)
+        self._preallocate()
+
     def close(self) -> None:
         """Close the store without flushing.
 
         After a restart, the unflushed changes are reapplied from the Raft log.
         """
         self._read.abort()
+
+    def _open_slots(self, numbers: Sequence[int]) -> None:
+        self.slots = open_slots(self.disk, numbers)
+        self.disk.track_databases(each for slot in self.slots for each in slot.values())
+
+    def _preallocate(self) -> None:
+        self.disk.preallocate(self._reserve_bytes // 2 if self._is_system else 0)
 
     def _reuse_freed_pages(self) -> None:
         """Commit a dummy write, so that the next flush can reuse recently freed pages.

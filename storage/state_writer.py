@@ -243,8 +243,7 @@ class StateWriter(Generic[StateT]):
 
     def _forget(self, region: int) -> None:
         """Abandon all work in progress on a region's state."""
-        for _, follower in list(self._readers):
-            self._close_reader((region, follower))
+        self.close_readers_of(region)
         self._stagers.pop(region, None)
         self._held_installs.pop(region, None)
         self.verification.forget(region)
@@ -288,6 +287,19 @@ class StateWriter(Generic[StateT]):
         held: list[ToStateWriter] = [*self._held_installs.values(), *self._held_creations.values()]
         self._held_installs, self._held_creations = {}, {}
         return [response for request in held for response in self.handle(request)]
+
+    def intact_states(self) -> dict[int, StateT]:
+        """Return the states that are not known to be damaged, by region."""
+        return {key: state for key, state in self._states.items() if key not in self._damaged}
+
+    def is_sending_snapshot(self, region: int) -> bool:
+        """Return whether a snapshot of a region's state is open."""
+        return any(each == region for each, _ in self._readers)
+
+    def close_readers_of(self, region: int) -> None:
+        """Close the snapshots of one region that are being sent."""
+        for _, follower in list(self._readers):
+            self._close_reader((region, follower))
 
     def close_readers(self) -> None:
         """Close all snapshots that are being sent."""

@@ -12,8 +12,9 @@ class Compact(NamedTuple):
     """Discard the key versions that are older than `revision`.
 
     As in etcd, clients can still read at `revision` and watch from it. During a NOSPACE alarm,
-    however, the watch events of `revision` are discarded too, to free more space. The command fails
-    with COMPACTED if the history is already compacted that far.
+    however, the watch events of `revision` are discarded too, to free more space. The leader also
+    discards those of a large deletion (see `LARGE_DELETION_BYTES`). The command fails with
+    COMPACTED if the history is already compacted that far.
     """
 
     revision: int

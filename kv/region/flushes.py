@@ -50,6 +50,14 @@ class Flushes:
             return True
         return self._host.write_budget.total > 0 and self._host.is_flush_behind()
 
+    def is_behind(self, index: int) -> bool:
+        """Return whether flushes have yet to write the entry at `index`, or to delete old history.
+
+        The result is False after a flush has found the disk full, because waiting may not help.
+        """
+        has_work = self._state.applied_index < index or self._state.has_garbage
+        return has_work and not self._has_failed
+
     def start(self) -> None:
         """Start writing the applied changes to disk, unless a flush is running or none is needed.
 

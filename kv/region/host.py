@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
-from ...messages.local import DiskSpace, ToRaft, ToStateWriter
+from ...messages.local import DiskSpace, ToDefragmenter, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas
 from ..audit.auditor import Auditor
 from ..shares import Shares, is_within_share
@@ -63,7 +63,7 @@ class Outgoing(NamedTuple):
     """The messages to send at the end of one event loop iteration."""
 
     to_raft: list[ToRaft]
-    to_state_writer: list[ToStateWriter]
+    to_state_writer: list[ToStateWriter | ToDefragmenter]
     replies: list[tuple[bytes, ClientReply | LargeReply]]  # with each client's connection ID
 
 
@@ -72,7 +72,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self.to_raft: list[ToRaft] = []
-        self.to_state_writer: list[ToStateWriter] = []
+        self.to_state_writer: list[ToStateWriter | ToDefragmenter] = []
         self.replies: list[tuple[bytes, ClientReply | LargeReply]] = []
         self.refusals = Counter[int](dict.fromkeys(_ALERTING_CODES, 0))  # by code, since startup
 

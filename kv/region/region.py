@@ -242,7 +242,9 @@ class Region:
             if target is not None:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self._host.outbox.to_raft.append(transfer)
-        self.writes.compaction.on_applied(history_bytes, stored_bytes, self.replica.machine.revision)
+        self.writes.compaction.on_applied(
+            history_bytes, stored_bytes, self.replica.machine.revision
+        )
         self.flushes.on_applied(index, len(entry.payload))
 
     def _audit(self, index: int, entry: Entry) -> None:

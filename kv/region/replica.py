@@ -94,6 +94,9 @@ class DurableState(Protocol):
     def adopt(self) -> None:
         """Replace this state with the leader's snapshot, which has just been installed on disk."""
 
+    def switch_to_copy(self) -> None:
+        """Replace the state's file with the compact copy that has just been written."""
+
 
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
     """Load the state machine from disk.

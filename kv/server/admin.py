@@ -334,6 +334,7 @@ class AdminService:
             ("quota_bytes", self._host.limits.quota_bytes),
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
+            ("can_defragment", 1),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),

@@ -12,6 +12,7 @@ from ...messages.client import (
     CheckWatches,
     CloseWatch,
     ContinueWatch,
+    DefragmentRequest,
     ErrorResponse,
     Forward,
     Hello,
@@ -29,6 +30,7 @@ from ...messages.errors import ErrorCode
 from ...messages.local import (
     Committed,
     CopyPrepared,
+    Defragmented,
     DiskSpace,
     FlushFailed,
     FromStateWriter,
@@ -41,11 +43,13 @@ from ...messages.local import (
     RoleChanged,
     Slowness,
     StageChunk,
+    StateCopied,
     StateCreated,
     StateDamaged,
     StateDeleted,
     StateFlushed,
     StateInstalled,
+    StateSwitched,
     ToServer,
     TransferLeadership,
 )
@@ -76,6 +80,7 @@ from ..shares import Shares
 from ..timers import Timers
 from .admin import AdminService, NodeInfo
 from .admission import Admission
+from .defragment import DefragmentService
 from .flush import FlushLimits, FlushPolicy
 from .metrics import HostProbe, ServerMetrics
 
@@ -167,6 +172,7 @@ class Server:
         self._admin = AdminService(
             info, host, endpoints, self.regions, self.metrics, probe, placement
         )
+        self._defragment = DefragmentService(host, self.regions)
 
     @property
     def can_stop(self) -> bool:
@@ -188,6 +194,8 @@ class Server:
                 self._outbox.replies.append((client, response))
             elif isinstance(request, Forward):
                 self._admission.on_forward(client, request)
+            elif isinstance(request, DefragmentRequest):
+                self._defragment.on_request(client, request)
             elif isinstance(request, BootstrapRequest):  # the cluster already exists
                 self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
             else:
@@ -283,12 +291,24 @@ class Server:
             self.placement.peers.on_message(message)
         elif isinstance(message, StateDamaged):
             self.placement.peers.quarantine(*message)
+        elif isinstance(message, StateCopied):
+            self._switch_to_copy(message.region)
+        elif isinstance(message, Defragmented):
+            self._defragment.on_defragmented(message)
         elif region := self.regions.get(message[0]):  # every message starts with its region
             self._pending[region.id] = None
             try:
                 self._on_state_result(region, message)
             except self._damage_errors as error:
                 self._on_damage(region, error)
+
+    def _switch_to_copy(self, region_id: int) -> None:
+        if region := self.regions.get(region_id):
+            try:
+                region.state.switch_to_copy()
+            except self._damage_errors as error:
+                self._on_damage(region, error)
+        self._outbox.to_state_writer.append(StateSwitched(region_id))
 
     def _on_state_result(self, region: Region, message: Any) -> None:  # noqa: ANN401
         if isinstance(message, FlushFailed):

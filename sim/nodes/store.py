@@ -201,6 +201,11 @@ class SimulatedStore:
         self.has_garbage = False
         self.keyspaces = Keyspaces(self._visible.database, self._disk.layout)
 
+    def switch_to_copy(self) -> None:
+        """Reopen the durable state. A simulated disk has no free pages for a copy to omit."""
+        frozen = self._frozen.changes if self._frozen else None
+        self.keyspaces.read_from(self._visible.database, frozen)
+
 
 def alter_value(database: Database, layout: Layout, key: bytes) -> bool:
     """Corrupt a key's stored value but keep the checksums valid, to simulate a software bug.

@@ -133,8 +133,12 @@ class Keyspace:
 
     def release(self, database: Database) -> None:
         """Drop the flushed memtable, and read from `database`, which now contains its changes."""
-        self._disk = Tables(database, self._layout, self._disk.verified)
+        self.read_from(database)
         self.frozen, self._gaps, self._last_read = None, Gaps(), {}
+
+    def read_from(self, database: Database) -> None:
+        """Read the flushed versions from `database` from now on."""
+        self._disk = Tables(database, self._layout, self._disk.verified)
 
     # Writes
 

@@ -112,6 +112,15 @@ class Keyspaces:
             if database not in self._emptied:
                 keyspace.release(databases(database))
 
+    def read_from(self, databases: Databases, frozen: Unflushed | None) -> None:
+        """Read from an identical copy of the databases, and keep all unflushed changes."""
+        self._databases = databases
+        # The disk still has the keys of dropped spaces, which must stay hidden.
+        emptied = self._emptied | (frozen.emptied if frozen else set())
+        for database, keyspace in self._keyspaces.items():
+            if database not in emptied:
+                keyspace.read_from(databases(database))
+
 
 def flush(
     databases: Databases,

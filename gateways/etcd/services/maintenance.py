@@ -13,10 +13,12 @@ from zlib import crc32
 from google.protobuf.text_format import MessageToString
 
 from ....client import Alarm, Compacted, ErrorCode, KvorumError
+from ....client.async_link import perform
+from ....client.nodes import defragment
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX
-from ..calls import Context
+from ..calls import Context, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import read_pages, save_snapshot
 from ..spool import spool_failure
@@ -29,6 +31,7 @@ from .errors import (
     NO_LEADER,
     NOT_LEADER,
     TIMED_OUT,
+    EtcdError,
     failed,
 )
 from .metrics import size_and_quota
@@ -37,6 +40,8 @@ from .view import ClusterView
 STATUS_TIMEOUT_S = 1.0
 
 MOVE_LEADER_TIMEOUT_S = 5.0
+
+REACH_NODE_TIMEOUT_S = 5.0
 
 SNAPSHOT_CHUNK_BYTES = 524_288
 
@@ -118,8 +123,14 @@ class MaintenanceService:
         )
 
     async def defragment(self, _: pb.DefragmentRequest, __: Context) -> pb.DefragmentResponse:
-        """Do nothing, because LMDB reuses free pages."""
+        """Replace this member's files with compact copies, and wait until that is done."""
         await self._callers.require_admin()
+        node = self._view.nodes.get(self._view.member_id)
+        if node is None:
+            raise failed(NO_LEADER)
+        steps = defragment(node.client, timeout=REACH_NODE_TIMEOUT_S)
+        if error := await perform(self._callers.privileged_clerk, steps):
+            raise failed(EtcdError(StatusCode.UNKNOWN, error))
         return pb.DefragmentResponse()
 
     async def hash(self, _: pb.HashRequest, __: Context) -> pb.HashResponse:

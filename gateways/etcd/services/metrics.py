@@ -92,7 +92,7 @@ def size_and_quota(counters: Counters) -> tuple[int, int]:
 
 def _storage_metrics(counters: Counters) -> Iterator[Metric]:
     size, quota = size_and_quota(counters)
-    # A difference between the two would make an alert ask for Defragment, which does nothing.
+    # A difference between the two would make an alert ask for Defragment, which is automatic.
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"):
         yield GaugeMetricFamily(name, "Size of the data that counts toward the quota.", size)
     if quota:

@@ -292,6 +292,24 @@ def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
     run(scenario, config=config)
 
 
+@pytest.mark.slow
+def test_defragment_returns_the_space_that_a_compaction_has_just_freed():
+    async def scenario(gateway: Gateway) -> None:
+        (file,) = gateway.directory.glob("*/state/data.mdb")
+        for number in range(30):
+            await gateway.call(pb.PutRequest(key=b"k%d" % number, value=bytes(1_000_000)))
+        await gateway.call(pb.DefragmentRequest())
+        full_bytes = file.stat().st_size
+
+        deleted = await gateway.call(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await gateway.call(pb.CompactionRequest(revision=deleted.header.revision))
+        await gateway.call(pb.DefragmentRequest())
+
+        assert file.stat().st_size < full_bytes - 29_000_000
+
+    run(scenario)
+
+
 def test_status_and_health_report_active_alarms():
     async def scenario(gateway: Gateway) -> None:
         async def health(**query: str) -> tuple[int, str]:

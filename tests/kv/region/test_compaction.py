@@ -4,13 +4,15 @@ import pytest
 
 from kvorum.kv.clerk import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
-from kvorum.kv.region.compaction import CHECKPOINTS, AutoCompaction
+from kvorum.kv.region.compaction import CHECKPOINTS, LARGE_DELETION_BYTES, AutoCompaction
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
+from kvorum.kv.region.writes import IDLE_COMPACTION_MS
 from kvorum.messages.client import STALE, ReadRequest, WriteRequest
 from kvorum.messages.local import Committed
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
-from tests.kv.conftest import LIMITS, Node, open_session, put
+from kvorum.storage.mvcc.keyspaces import STORED_VERSION_BYTES
+from tests.kv.conftest import LIMITS, Node, make_keyspaces, open_session, put
 
 HOUR_MS = 3_600_000
 
@@ -96,7 +98,7 @@ def test_entries_replayed_at_startup_are_not_treated_as_old():
 )
 def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
     """A put with `keep_value` stores the whole value again, but an unflushed append does not."""
-    node = Node(limits=LIMITS._replace(history_bytes=3_000))
+    node = Node(limits=LIMITS._replace(history_bytes=10_000))
     session = node.session()
     node.run(b"clerk", put(session, 1, value=bytes(1_000)))
 
@@ -105,6 +107,50 @@ def test_retention_counts_the_bytes_that_a_write_stores(write, compacts):
         node.run(b"clerk", WriteRequest(session, number, number, (encode(write.command),)))
 
     assert bool(node.machine.compacted) is compacts
+
+
+@pytest.mark.parametrize(
+    ("change", "size"),
+    [
+        (lambda spaces: spaces[0].put(2, b"k", b""), 1_001 + STORED_VERSION_BYTES),
+        (lambda spaces: spaces[0].delete(2, b"k"), 1_002 + 2 * STORED_VERSION_BYTES),
+        (lambda spaces: spaces.clear(0), 0),
+    ],
+    ids=["overwrite", "delete", "drop the space"],
+)
+def test_history_consists_of_the_old_versions_and_their_overhead(change, size):
+    spaces = make_keyspaces({b"k": bytes(1_000)})
+    spaces.freeze()
+    _, before = spaces.sizes()
+
+    change(spaces)
+
+    _, after = spaces.sizes()
+    assert after - before == size
+
+
+def test_an_idle_leader_compacts_expired_history():
+    node = Node()
+    session = node.session()
+    node.run(b"clerk", *(put(session, number) for number in range(1, 4)))
+
+    while node.now_ms < LIMITS.history_ms + 2 * IDLE_COMPACTION_MS:
+        node.now_ms += 500
+        node.run(b"clerk")
+
+    assert node.machine.compacted == node.machine.revision - 1
+
+
+@pytest.mark.parametrize(("size", "revision"), [(LARGE_DELETION_BYTES, 5), (1_000_000, 0)])
+def test_a_clients_compaction_discards_the_events_of_only_a_large_deletion(size, revision):
+    compaction = AutoCompaction(HOUR_MS, 10**9)
+    compaction.on_applied(size, revision=5)
+    compaction.on_compacted(4)
+    assert compaction.revision == 0
+
+    compaction.on_compacted(5)
+
+    assert compaction.revision == revision
 
 
 def test_new_keys_do_not_count_as_history():

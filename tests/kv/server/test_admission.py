@@ -21,6 +21,7 @@ from kvorum.messages.access import (
 from kvorum.messages.client import (
     STALE,
     ClientsRequest,
+    DefragmentRequest,
     ErrorResponse,
     Login,
     LoginResponse,
@@ -78,6 +79,15 @@ def test_unauthenticated_requests_are_refused_except_for_status(node):
     assert node.send(ANN, get(7, b"k", consistency=STALE)) == [
         (ANN, ReadResponse(7, 1, 0, (None,)))
     ]
+
+
+@pytest.mark.parametrize("client", [OTHER, ANN])
+def test_only_an_administrator_may_defragment(node, client):
+    node.send(ANN, Login(1, "ann", SECRET.hex()))
+
+    ((_, response),) = node.send(client, DefragmentRequest(5))
+
+    assert (response.code, response.number) == (ErrorCode.PERMISSION_DENIED, 5)
 
 
 def test_the_operator_may_do_everything(node):

@@ -24,6 +24,7 @@ from kvorum.storage.boot import RecoveredState, load_region
 from kvorum.storage.damage import mark_damaged
 from kvorum.storage.directory import NodeDirectory, lock_node, open_node, random_incarnation
 from kvorum.storage.errors import STATE, Damaged
+from kvorum.storage.lmdb_env import COPY
 from kvorum.storage.log import LogStore
 from kvorum.storage.repair import DAMAGED_STATE, replacement_state, switch_state
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
@@ -247,6 +248,24 @@ def install_snapshot_again(directory: Path) -> None:
         assert (recovered.last_applied, values) == (50, NEW)
 
 
+def defragment(directory: Path) -> None:
+    """Replace both files with compact copies."""
+    node = open_stores(directory)
+    for store in node.state, node.log:
+        store.disk.write_copy()
+        store.switch_to_copy()
+        store.disk.remove_copy()
+
+
+def check_defragment(directory: Path) -> None:
+    """Check that nothing has changed, and that no copy is left behind."""
+    entries = tuple(commands(1, *[b"x"] * 30))
+    recovered, values = contents(directory)
+    assert recovered == RecoveredState(HardState(1, 1, 20), position(0, 0), entries, 20)
+    assert values == OLD
+    assert not list(directory.rglob(COPY))
+
+
 def contents(directory: Path) -> tuple[RecoveredState, dict[bytes, bytes]]:
     """Return the recovered state, and its keys and values."""
     node = open_stores(directory)
@@ -264,6 +283,7 @@ CASES = {
     "flush": Case(write_old, flush_new, check_flush),
     "install": Case(write_old, install_snapshot, check_install),
     "repair": Case(write_damaged, repair_state, check_repair),
+    "defragment": Case(write_old, defragment, check_defragment),
 }
 
 if __name__ == "__main__":

@@ -219,6 +219,21 @@ def test_a_compact_copy_keeps_its_records_and_its_format(directory):
         assert decode_identity(txn.get(IDENTITY_KEY)).format == REDO_FORMAT
 
 
+def test_the_power_may_fail_after_the_first_write_to_a_defragmented_log(directory):
+    host = Host(directory, has_redo=False)
+    host.append(1, bytes(100_000))
+    host.log.enable_redo()
+    host.append(1, b"a")  # frees the pages before the redo area, so that the copy moves it
+    host.log.disk.write_copy()
+    host.log.switch_to_copy()
+    host.disk = host.log.disk.environment = RecordedEnvironment(host.log.disk.environment)  # type: ignore[assignment]
+
+    (sync,) = host.append(2, b"b")
+    host.restart(sync.after)
+
+    assert host.payloads() == [b"a", b"b"]
+
+
 def test_a_record_whose_predecessor_is_damaged_is_refused(directory):
     host = Host(directory)
     host.append(1, b"first")
