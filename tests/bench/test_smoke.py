@@ -1,6 +1,7 @@
 """Runs each benchmark at a tiny size."""
 
 import json
+import sys
 
 import pytest
 
@@ -132,3 +133,11 @@ def test_peers_prints_every_row_and_names_what_is_not_installed(run):
     assert len(rows) == 11 and all(row[1][0].isdigit() for row in rows)
     for name in ("Redis", "SQLite", "Postgres"):
         assert (name in "".join(header)) != (f"{name} is not installed: " in errors)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_space_reports_disk_and_memory(run):
+    code, output, errors = run("kvorum.bench.space", "--jobs", "600", "--idle-s", "0")
+
+    assert (code, errors) == (0, "")
+    assert "| Bytes passed to `write`, per job |" in output
