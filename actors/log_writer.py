@@ -8,6 +8,7 @@ from ..messages.local import WriteLog
 from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 from ..storage.defragmentation import LogDefragmenter
 from ..storage.log_writer import LogResponse, LogWriter
+from .disk_watchdog import DiskWatchdog
 from .loop import Actor, Handler, send_local
 
 STATE_WRITER = b"statewriter"
@@ -17,10 +18,17 @@ STATE_WRITER = b"statewriter"
 class LogWriterActor(Actor):
     """Writes the Raft log to disk. Writes that arrive during one fsync share the next one."""
 
-    def __init__(self, context: Context, writer: LogWriter, defragmenter: LogDefragmenter) -> None:
+    def __init__(
+        self,
+        context: Context,
+        writer: LogWriter,
+        defragmenter: LogDefragmenter,
+        watchdog: DiskWatchdog,
+    ) -> None:
         super().__init__()
         self._writer = writer
         self._defragmenter = defragmenter
+        self._watchdog = watchdog
         self._socket = local_router(context, INPROC_LOGWRITER)
         self._raft = b""  # the Raft actor's address, known from its first frame
         self._batch: list[WriteLog] = []
@@ -31,9 +39,10 @@ class LogWriterActor(Actor):
 
     def tick(self) -> None:
         """Report free disk space to Raft, retry delayed writes, and defragment if that is due."""
-        self._defragmenter.tick()
-        if self._raft:
-            self._respond(self._writer.tick())
+        with self._watchdog:
+            self._defragmenter.tick()
+            if self._raft:
+                self._respond(self._writer.tick())
 
     def is_idle(self) -> bool:
         """Return whether no write is waiting for disk space."""
@@ -43,11 +52,13 @@ class LogWriterActor(Actor):
         """Persist the log writes received in this loop iteration, and report the result to Raft."""
         if self._batch:
             batch, self._batch = self._batch, []
-            self._respond(self._writer.write(batch))
+            with self._watchdog:
+                self._respond(self._writer.write(batch))
 
     def _on_request(self, frames: list[bytes]) -> None:
         if frames[0] == STATE_WRITER:
-            response = self._defragmenter.defragment()
+            with self._watchdog:
+                response = self._defragmenter.defragment()
             send_local(self._socket, [STATE_WRITER, local_codec.encode([response])])
             return
         self._raft = frames[0]

@@ -66,6 +66,7 @@ from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .connections.peers import PeerTransport
+from .disk_watchdog import LOG_HUNG_S, STATE_HUNG_S, DiskWatchdog
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .ports import new_bootstrap, open_peer_port
@@ -170,6 +171,8 @@ class Node:
         self._directory = directory
         self._is_new_cluster = False
         self._transport: PeerTransport | None = None  # opened by the Raft thread
+        self._log_watchdog = DiskWatchdog(LOG_HUNG_S)
+        self._state_watchdog = DiskWatchdog(STATE_HUNG_S)
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
         logs = self._log_store.load_all()
@@ -317,11 +320,12 @@ class Node:
         self._log_store = log
         reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
         writer = LogWriter(log, reserve, time.monotonic, self._log.event)
-        return LogWriterActor(self._context, writer, LogDefragmenter(log, self._defragmentation()))
+        defragmenter = LogDefragmenter(log, self._defragmentation())
+        return LogWriterActor(self._context, writer, defragmenter, self._log_watchdog)
 
     def _state_writer(self) -> StateWriterActor:
         defragmenter = StateDefragmenter(self._writer, self._defragmentation())
-        return StateWriterActor(self._context, self._writer, defragmenter)
+        return StateWriterActor(self._context, self._writer, defragmenter, self._state_watchdog)
 
     def _defragmentation(self) -> Setup:
         storage = self._config.storage
@@ -362,11 +366,13 @@ class Node:
         ]
 
     def _counters(self, started_at: int) -> CounterList:
+        is_disk_hung = self._log_watchdog.is_hung() or self._state_watchdog.is_hung()
         return (
             *measure(self._process.path, started_at),
             *self._writer.verification.counters(),
             *self._writer.flushes.counters("flushes"),
             *(self._transport.counters() if self._transport else ()),
+            ("disk_hung", int(is_disk_hung)),
             ("repairs", self._process.repairs),
             *reported_settings(self._config, self._address),
         )

@@ -18,6 +18,7 @@ from ..net.sockets import (
 from ..storage.defragmentation import StateDefragmenter
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
+from .disk_watchdog import DiskWatchdog
 from .log_writer import STATE_WRITER
 from .loop import Actor, Handler, send_local
 
@@ -43,13 +44,18 @@ class StateWriterActor(Actor):
     """
 
     def __init__(
-        self, context: Context, writer: StateWriter[StateStore], defragmenter: StateDefragmenter
+        self,
+        context: Context,
+        writer: StateWriter[StateStore],
+        defragmenter: StateDefragmenter,
+        watchdog: DiskWatchdog,
     ) -> None:
         super().__init__()
         self._writer = writer
         self._defragmenter = defragmenter
         self._requests: list[ToStateWriter] = []  # they wait while the KVServer replaces a file
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, STATE_WRITER)
+        self._watchdog = watchdog
         self._socket = local_router(context, INPROC_STATEWRITER)
         self._kvserver = b""  # the KVServer's address, known from its first frame
         self._unsent: list[FromStateWriter] = []  # damage may be found before that frame
@@ -70,8 +76,9 @@ class StateWriterActor(Actor):
         """
         if self._defragmenter.is_switching:
             return
-        self._respond(self._writer.tick())
-        self._defragmenter.tick()
+        with self._watchdog:
+            self._respond(self._writer.tick())
+            self._defragmenter.tick()
         self._has_ticked = True
 
     def is_idle(self) -> bool:
@@ -86,6 +93,10 @@ class StateWriterActor(Actor):
         """
         if self._defragmenter.is_switching:
             return
+        with self._watchdog:
+            self._background_step()
+
+    def _background_step(self) -> None:
         verification, now = self._writer.verification, time.monotonic()
         if self._writer.has_copies:
             self._respond(self._writer.copy_step())
@@ -134,7 +145,8 @@ class StateWriterActor(Actor):
                 self._requests.append(request)
         if not self._defragmenter.is_switching:
             for request in self._requests:
-                self._respond(self._writer.handle(request))
+                with self._watchdog:
+                    self._respond(self._writer.handle(request))
             self._requests.clear()
 
     def _defragment_next(self) -> None:

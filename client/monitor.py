@@ -13,6 +13,7 @@ from ..kv.clerk.login import Credentials
 from ..messages.client import ListedMember, Status
 from ..messages.hello import DAMAGED_ROLE, MemberStage
 from ..net.curve import Encryption
+from .problems import DISK_HUNG, Problem, node_problems
 from .status import (
     Leadership,
     NodeReport,
@@ -78,6 +79,11 @@ class NodeStatus:
             return f"{self.endpoint} belongs to another cluster or node"
         return self.exit_reason or self.incompatibility
 
+    @property
+    def problems(self) -> list[Problem]:
+        """What the node reports as wrong. Empty if it is down, or was not asked for counters."""
+        return node_problems(self.report.counters) if self.report else []
+
 
 class ClusterStatus(NamedTuple):
     """The membership and the nodes' statuses at one moment. Mappings are keyed by node ID."""
@@ -135,12 +141,14 @@ class ClusterStatus(NamedTuple):
     def active(self) -> set[int]:
         """The IDs of the nodes that are responding and taking part in Raft.
 
-        If the cluster has a leader, nodes that know of no leader are left out.
+        If the cluster has a leader, nodes that know of no leader are left out. So are nodes whose
+        disk is hung, because they cannot acknowledge writes.
         """
         connected = {
             node for node, status in self.statuses.items() if status.leader or not self.leader
         }
-        return connected - self.waiting
+        hung = {node.id for node in self.nodes if DISK_HUNG in node.problems}
+        return connected - self.waiting - hung
 
     @property
     def waiting(self) -> set[int]:

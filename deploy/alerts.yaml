@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} has held {{ $value }} elections in 15 minutes."
-          action: "Check for slow disks and network failures; see raft.election_timeout_ms_min."
+          action: "Run `kvorum doctor`, and check for restarts, slow disks and network failures."
 
       - alert: KvorumNodeLagging
         expr: kvorum_raft_behind_entries > 10000
@@ -52,6 +52,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value }} entries behind."
           action: "Check whether it is down, or has a slow disk or network."
+
+      - alert: KvorumDiskHung
+        expr: kvorum_disk_hung == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot store writes because its disk is hung."
+          action: "Check the disk and the kernel's log, or replace the node. Do not stop another."
 
       - alert: KvorumDiskFull
         expr: kvorum_disk_full == 1
@@ -76,7 +83,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 log sync latency of {{ $labels.instance }} is over 70 ms."
-          action: "Raise raft.election_timeout_ms_min: an election needs two disk writes within it."
+          action: "Use a faster disk that no busy program shares: every write waits for it."
 
       - alert: KvorumOverloaded
         expr: sum by (job) (rate(kvorum_refused_total{reason="overloaded"}[5m])) > 0

@@ -111,6 +111,7 @@ GAUGES = (
         "kind",
     ),
     Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space."),
+    Definition("kvorum_disk_hung", "1 if a read or write of the node's data does not finish."),
     Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
     Definition("kvorum_disk_free_bytes", "Free space on the data file system."),
     Definition("kvorum_disk_size_bytes", "Size of the data file system."),
@@ -221,10 +222,10 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
     return content_type, encode(NodeMetrics(status, counters))
 
 
-def _status_counters(status: Status) -> Counters:
+def _status_counters(status: Status, counters: Counters) -> Counters:
     kinds = [kind for kind, _ in status.members]
     return {
-        "ready": not readiness_problem(status),
+        "ready": not readiness_problem(status, counters),
         "is_leader": status.role == "leader",
         "has_leader": status.leader != 0,
         "term": status.term,
@@ -241,7 +242,7 @@ class NodeMetrics(Collector):
 
     def __init__(self, status: Status, counters: Counters) -> None:
         self._node = status.cluster, status.name, __version__
-        self._counters = {**_status_counters(status), **counters}
+        self._counters = {**_status_counters(status, counters), **counters}
         if backup_time_s := counters.get("backup_time_s"):
             self._counters["backup_age_s"] = max(0, int(time.time()) - backup_time_s)
 

@@ -1,8 +1,9 @@
 """Liveness and readiness checks for Kubernetes and load balancers."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from ..client import Status
+from ..client.problems import node_problems
 
 UNAPPLIED_MAX = 1_000
 """The most committed but unapplied entries that a node may have and still report ready.
@@ -36,10 +37,18 @@ def region_summary(counters: Mapping[str, int]) -> str:
     )
 
 
-def readiness_problem(status: Status | None) -> str:
-    """Return why the node cannot serve clients now, or an empty string if it can."""
+def readiness_problem(
+    status: Status | None, counters: Mapping[str, int], excluded: Collection[str] = ()
+) -> str:
+    """Return why the node cannot serve clients now, or an empty string if it can.
+
+    A problem in the node's `counters` is ignored if `excluded` names its check.
+    """
     if status is None or status.reason:
         return status.reason if status else health_problem(status)
+    for problem in node_problems(counters):
+        if problem.fails_readiness and problem.check not in excluded:
+            return problem.detail
     if not status.leader:
         return "no leader: an election is in progress, or the node cannot reach a quorum"
     unapplied = status.commit_index - status.applied_index

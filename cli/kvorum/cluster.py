@@ -145,7 +145,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
     """Show cluster status."""
     is_live = watch and sys.stdout.isatty() and not wants_json()
     with (
-        cluster_monitor(selector, connection, with_counters=is_live) as monitor,
+        cluster_monitor(selector, connection) as monitor,
         RegionReader(lambda: client_target(selector, connection)) as reader,
     ):
         if watch:

@@ -24,18 +24,16 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
     return connection.target(local_target)
 
 
-def cluster_monitor(
-    selector: Selector, connection: ConnectionOptions, *, with_counters: bool = False
-) -> ClusterMonitor:
+def cluster_monitor(selector: Selector, connection: ConnectionOptions) -> ClusterMonitor:
     """Return a monitor of the cluster's status, which needs no login.
 
     Raises `OperationError` if the user gave endpoints, and none of them responds.
     """
     if not connection.endpoints:
-        return LocalMonitor(ClusterHandle.select(selector), with_counters=with_counters)
+        return LocalMonitor(ClusterHandle.select(selector))
     target = client_target(selector, connection._replace(user=None))
     nodes = identify(target.endpoints, target.encryption)
     if not any(node.report for node in nodes):
         versions = "; ".join(node.incompatibility for node in nodes if node.incompatibility)
         raise OperationError(versions or f"no node responded at {', '.join(target.endpoints)}")
-    return monitor_of(nodes, target.encryption, with_counters=with_counters)
+    return monitor_of(nodes, target.encryption, with_counters=True)

@@ -17,6 +17,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ...client.monitor import NON_MEMBER, ClusterStatus, NodeStatus
+from ...client.problems import Problem
 from ...client.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...host.logging import stamp
@@ -161,12 +162,23 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         if node.report and node.report.status.slowness
     ]
     lines = (*reasons, *slow, *config_differences(view))
-    warnings = [Text(line, "yellow") for line in lines]
+    warnings = [Text(line, "red") for line in _problem_lines(view)]
+    warnings += [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
     if regions:
         warnings += region_status.warnings(regions)
     return Group(headline(view, regions), table(view, regions), *warnings)
+
+
+def _problem_lines(view: ClusterStatus) -> Iterator[str]:
+    """Yield one line for each problem, with the names of all nodes that have it."""
+    names_by_problem: dict[Problem, list[str]] = {}
+    for node in view.nodes:
+        for problem in node.problems:
+            names_by_problem.setdefault(problem, []).append(node.name)
+    for problem, names in names_by_problem.items():
+        yield f"{', '.join(names)}: {problem.detail}. {problem.fix}"
 
 
 def config_differences(view: ClusterStatus) -> Iterator[str]:
@@ -306,6 +318,8 @@ def _node_object(node: NodeStatus, membership: str) -> dict[str, object]:
     status["reason"] = node.reason or None
     if node.report and node.report.status.slowness:
         status["slowness"] = node.report.status.slowness
+    if node.problems:
+        status["problems"] = [problem.detail for problem in node.problems]
     identity = {"name": address.name, "id": address.node_id, "member": membership or None}
     peer = address.peer if address.peer_port else None
     return identity | status | {"client": address.client, "peer": peer}

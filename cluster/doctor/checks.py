@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
+from ...client.problems import DISK_FULL
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
@@ -59,7 +60,7 @@ class Finding(NamedTuple):
 
 def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     """Run all `kvorum doctor` checks on the facts that were collected about a cluster."""
-    return [
+    findings = [
         *(_node(survey, node) for node in survey.nodes),
         _leader(survey),
         *_import(survey),
@@ -74,6 +75,21 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_key_files(survey),
         _backup(survey, backup_age_s_max),
     ]
+    # A check must not also pass for a node that reports a problem with it.
+    problems = list(_reported_problems(survey))
+    failed = {(each.check, each.subject) for each in problems}
+    others = [
+        each
+        for each in findings
+        if each.result is not OK or (each.check, each.subject) not in failed
+    ]
+    return problems + others
+
+
+def _reported_problems(survey: Survey) -> Iterator[Finding]:
+    for node in survey.nodes:
+        for problem in node.problems:
+            yield Finding(problem.check, node.name, FAILED, problem.detail, problem.fix)
 
 
 def _node(survey: Survey, node: NodeFacts) -> Finding:
@@ -269,16 +285,16 @@ def _unreported(check: str, node: NodeFacts) -> Finding:
 
 def _free_space(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
+        if DISK_FULL in node.problems:
+            continue  # already reported
         counters, finding = node.counters, partial(Finding, "free space", node.name)
         if "disk_free_bytes" not in counters:
             yield _unreported("free space", node)
             continue
         free, size = counters["disk_free_bytes"], counters["disk_size_bytes"]
         detail = f"{free / GIB:,.2f} GiB free of {size / GIB:,.2f} GiB"
-        fix = "Delete other files, enlarge the disk, or delete keys."
-        if counters.get("disk_full"):
-            yield finding(FAILED, f"the node rejects writes; {detail}", fix)
-        elif free < 2 * counters.get("disk_reserve_bytes", 0):
+        fix = DISK_FULL.fix
+        if free < 2 * counters.get("disk_reserve_bytes", 0):
             yield finding(FAILED, f"{detail}, less than twice storage.disk_reserve_bytes", fix)
         elif free < max(GIB, size // 10):
             yield finding(WARNING, detail, fix)

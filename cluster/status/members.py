@@ -39,15 +39,13 @@ class LocalMonitor(ClusterMonitor):
         NoPublicKey: A node requires encryption, and the public key is unknown.
     """
 
-    def __init__(self, cluster: ClusterHandle, *, with_counters: bool = False) -> None:
+    def __init__(self, cluster: ClusterHandle) -> None:
         self.obstacle = ""
         self._cluster, config = cluster, cluster.config
         encryption, known = configured_encryption(config), cluster.known_members()
         for node in config.nodes:
             encryption.check(node.client)
-        super().__init__(
-            config.cluster, config.nodes, known, encryption, with_counters=with_counters
-        )
+        super().__init__(config.cluster, config.nodes, known, encryption, with_counters=True)
 
     def persistent(self, problem: Callable[[ClusterStatus], str]) -> str:
         """Run a check for a few seconds, and report a problem only if it persists throughout.
@@ -79,7 +77,6 @@ class LocalMonitor(ClusterMonitor):
         Raises:
             ConfigError: The node refused to start.
         """
-        self.poller.with_counters = True
         applied, received, self.obstacle = 0, 0, ""
         progressed_at = checked_at = time.monotonic()
         while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:

@@ -38,8 +38,11 @@ class Monitoring:
         if request.path == "/livez":
             regions = await self._describe_regions(status, deadline) if status else ""
             return _probe_response(health_problem(status), regions)
-        if request.path == "/readyz" or status is None:
-            return _probe_response(readiness_problem(status))
+        if status is None:
+            return _probe_response(health_problem(status))
+        if request.path == "/readyz":
+            excluded = request.query.get("exclude", "").split(",")
+            return _probe_response(await self._readiness_problem(status, excluded))
         counters: dict[str, int] = {}
         with suppress(NotApplied):
             counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
@@ -48,6 +51,15 @@ class Monitoring:
     def close(self) -> None:
         """Close the connection to the node."""
         self._clerk.close()
+
+    async def _readiness_problem(self, status: Status, excluded: list[str]) -> str:
+        if status.reason:  # a node that is bootstrapping or being repaired has no counters
+            return status.reason
+        try:
+            counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
+        except NotApplied:
+            return health_problem(None)
+        return readiness_problem(status, counters, excluded)
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
         """Return the line of /livez that counts the regions without a leader or enough replicas.

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import zmq
 
+from kvorum.actors.disk_watchdog import STATE_HUNG_S, DiskWatchdog
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.messages import local_codec
 from kvorum.messages.local import FlushState, StateDamaged, StateSwitched
@@ -14,7 +15,9 @@ from kvorum.net.sockets import INPROC_STATEWRITER, local_dealer
 def test_damage_that_is_found_before_the_kvserver_has_started_is_reported():
     damage = [StateDamaged(4, "a row is missing")]
     with zmq.Context() as context:
-        actor = StateWriterActor(context, Mock(tick=lambda: damage), Mock(is_switching=False))
+        actor = StateWriterActor(
+            context, Mock(tick=lambda: damage), Mock(is_switching=False), DiskWatchdog(STATE_HUNG_S)
+        )
         (router, handle), _ = actor.sockets().items()
         actor.tick()
 

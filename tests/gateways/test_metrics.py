@@ -67,6 +67,7 @@ def exported(tmp_path):
     node.server.on_frame(b"c", b"no request")
     status, counts = status_and_counters(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
+    counts["disk_hung"] = 0
     counts["backup_time_s"] = 1_700_000_000
     counts |= dict(Verification({}, 1.0, float, print).counters())
     _, text = exposition(status, counts, "")

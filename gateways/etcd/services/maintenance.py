@@ -15,6 +15,7 @@ from google.protobuf.text_format import MessageToString
 from ....client import Alarm, Compacted, ErrorCode, KvorumError
 from ....client.async_link import perform
 from ....client.nodes import defragment
+from ....client.problems import DISK_HUNG, node_problems
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX
@@ -90,6 +91,7 @@ class MaintenanceService:
         if member not in self._view.nodes:
             raise failed(NO_LEADER)
         size, quota, endpoint = 0, 0, self._view.nodes[member].client
+        counters: dict[str, int] = {}
         with suppress(KvorumError):
             admin = self._callers.privileged_clerk.admin
             # The polled status may name a leader that was replaced before this call began.
@@ -99,6 +101,8 @@ class MaintenanceService:
         if status is None:
             raise failed(NO_LEADER)
         errors = [status.reason] if status.reason else []
+        if DISK_HUNG in node_problems(counters):
+            errors.append(DISK_HUNG.detail)
         if not status.leader:
             errors.append(NO_LEADER.message)
         if status.importing:

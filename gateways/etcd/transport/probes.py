@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Protocol
 
+from ....client.problems import DISK_HUNG
 from ..calls import CallFailed, StatusCode
 
 CHECKS = {
@@ -31,7 +32,7 @@ class Probes:
         """Return why `/health` fails, or an empty string if it passes.
 
         As in etcd, it fails while an alarm is active, unless `?exclude=NAME` names that alarm.
-        With `?serializable=true`, it needs no leader.
+        With `?serializable=true`, which liveness probes use, it needs no leader and no disk.
         """
         is_local = query.get("serializable") == "true"
         if problem := await self._problem("serializable_read" if is_local else "linearizable_read"):
@@ -42,7 +43,9 @@ class Probes:
             return _reason(failure)
         active = {each.get("alarm", "NONE") for each in response.get("alarms", ())}
         names = active - set(query.get("exclude", "").split(","))
-        return f"ALARM {min(map(str, names))}" if names else ""
+        if names:
+            return f"ALARM {min(map(str, names))}"
+        return "" if is_local else await self._disk_problem(query)
 
     async def run(self, path: str, query: Mapping[str, str]) -> tuple[int, str] | None:
         """Run the health checks for a URL path, and return the HTTP status and body.
@@ -57,6 +60,9 @@ class Probes:
             return None
         excluded = query.get("exclude", "").split(",")
         problems = {name: await self._problem(name) for name in names if name not in excluded}
+        # etcd has no such check, so it is listed only if it fails.
+        if path == "/readyz" and (problem := await self._disk_problem(query)):
+            problems[DISK_HUNG.check] = problem
         lines = [
             f"[-]{name} failed: {problem}" if problem else f"[+]{name} ok"
             for name, problem in problems.items()
@@ -64,6 +70,16 @@ class Probes:
         if any(problems.values()):
             return 503, "\n".join(lines)
         return 200, "\n".join([*lines, "ok"]) if "verbose" in query else "ok"
+
+    async def _disk_problem(self, query: Mapping[str, str]) -> str:
+        """Report a hung disk, which does not keep the member from serving reads."""
+        if DISK_HUNG.check in query.get("exclude", "").split(","):
+            return ""
+        try:
+            response = await self._call("/v3/maintenance/status", {})
+        except CallFailed:
+            return ""  # the other checks decide whether the member serves
+        return DISK_HUNG.detail if DISK_HUNG.detail in response.get("errors", ()) else ""
 
     async def _problem(self, check: str) -> str:
         """Return why a check fails, or an empty string if it passes."""

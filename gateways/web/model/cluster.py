@@ -368,6 +368,8 @@ class ClusterModel:
             "disk": counters.get("disk_bytes"),
             "disk_free": counters.get("disk_free_bytes"),
             "disk_full": bool(counters.get("disk_full")),
+            "disk_hung": bool(counters.get("disk_hung")),
+            "problems": [problem.detail for problem in node.problems],
             "sessions": counters.get("sessions"),
             "leases": counters.get("leases"),
             "watches": counters.get("watches"),

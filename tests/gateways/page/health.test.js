@@ -62,6 +62,18 @@ const CASES = [
     "down|Disk full on node1. Reads are available; writes are rejected.|",
   ],
   [
+    "a follower's disk is hung",
+    0,
+    [leader("node1"), node("node2", { disk_hung: true, problems: ["hung"] }), node("node3")],
+    "degraded|node2: hung. Writes are available; node1 is the leader.|Cannot tolerate another failure.",
+  ],
+  [
+    "most disks are hung",
+    0,
+    [leader("node1"), node("node2", { disk_hung: true }), node("node3", { disk_hung: true })],
+    "down|Disk hung on node2 and node3. Writes are blocked.|",
+  ],
+  [
     "a learner does not count towards the quorum",
     0,
     [leader("node1"), node("node2"), node("node3"), node("node4", { member: "learner" })],

@@ -81,6 +81,7 @@ function nodeFields(node) {
     ["Disk", node.disk && bytes(node.disk)],
     ["Disk free", node.disk_free && bytes(node.disk_free)],
     ["Reason", node.reason],
+    ["Problems", node.problems.join("; ")],
   ];
   return el(
     "dl",

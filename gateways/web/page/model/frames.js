@@ -12,6 +12,8 @@ const NODE_DEFAULTS = {
   snapshot: null,
   lag_ms: null,
   disk_full: false,
+  disk_hung: false,
+  problems: [],
 };
 
 /** Fill in missing fields. During an upgrade, a node of another version may omit some. */

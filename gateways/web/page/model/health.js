@@ -46,16 +46,22 @@ function groupSummary(frame, leaderlessMs, spareMax) {
   const { quorum } = frame;
   const leader = findLeader(frame);
   if (up.length < quorum) return noQuorum(voters, up, quorum);
+  const hung = up.filter((node) => node.disk_hung);
+  const working = up.filter((node) => !node.disk_hung);
+  if (working.length < quorum) {
+    return status("down", `Disk hung on ${nodeNames(hung)}.`, "Writes are blocked.");
+  }
   if (!leader) return noLeader(voters, leaderlessMs);
 
   const full = frame.nodes.filter((node) => node.disk_full);
   if (full.length) return diskFull(full, leader);
   const missing = frame.nodes.filter((node) => isMissing(node));
-  const lagging = up.filter((node) => isBehind(node));
-  const spare = Math.min(spareMax, up.length - lagging.length - quorum);
-  return missing.length
-    ? degraded(missing, leader, spare, lagging)
-    : healthy(voters, leader, spare, lagging);
+  const lagging = working.filter((node) => isBehind(node));
+  const spare = Math.min(spareMax, working.length - lagging.length - quorum);
+  if (missing.length) return degraded(describeMissing(missing), leader, spare, lagging);
+  const troubled = frame.nodes.filter((node) => node.problems.length);
+  if (troubled.length) return degraded(describeProblem(troubled), leader, spare, lagging);
+  return healthy(voters, leader, spare, lagging);
 }
 
 function healthy(voters, leader, spare, lagging) {
@@ -67,10 +73,10 @@ function healthy(voters, leader, spare, lagging) {
   return status("healthy", "Healthy.", rest, `Tolerates ${pluralize(spare, "failure")}.`);
 }
 
-function degraded(missing, leader, spare, lagging) {
+function degraded(headline, leader, spare, lagging) {
   const warning =
     spare < 1 ? noTolerance(lagging) : `Tolerates ${pluralize(spare, "more failure")}.`;
-  return status("degraded", describeMissing(missing), stillWritable(leader), warning);
+  return status("degraded", headline, stillWritable(leader), warning);
 }
 
 function noTolerance(lagging) {
@@ -105,6 +111,13 @@ function describeMissing(missing) {
   const [{ state }] = missing;
   const label = missing.every((node) => node.state === state) && STATE_LABELS[state];
   return `${nodeNames(missing)} ${missing.length === 1 ? "is" : "are"} ${label || "unavailable"}.`;
+}
+
+/** The first node's most serious problem, with the names of all nodes that have it. */
+function describeProblem(troubled) {
+  const [problem] = troubled[0].problems;
+  const affected = troubled.filter((node) => node.problems.includes(problem));
+  return `${nodeNames(affected)}: ${problem}.`;
 }
 
 const describeLeader = (leader) => `${leader.name} is the leader in term ${leader.term}`;
