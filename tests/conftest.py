@@ -73,6 +73,7 @@ SLOW = (
     "tests/cluster/members/",
     "tests/cluster/mit/",
     "tests/cluster/operations/test_doctor.py",
+    "tests/cluster/operations/test_incidents.py",
     "tests/cluster/operations/test_node_logs.py",
     "tests/cluster/operations/test_systemd.py",
     "tests/cluster/regions/test_commands.py",

@@ -1,0 +1,74 @@
+"""A cluster as an operator runs it, with its gateways, on a disk that can hang or fill up."""
+
+import io
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from pathlib import Path
+
+import yaml
+
+from kvorum import Clerk
+from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.local.handle import Selector
+from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, until
+from tests.ports import reserve_base_port
+from tests.smalldisk import mounted
+
+NODES = 3
+
+DISK_BYTES = 4 * 2**30
+"""Enough for `kvorum doctor` not to warn. The disk takes only as much memory as its files."""
+
+
+class Deployment:
+    """Three nodes under `kvorum up`. Its files, except for the data, are in `directory`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.data = directory / "data"
+        base_port = reserve_base_port()
+        settings = {"raft": SLOW_ELECTIONS, "etcd": {"port": base_port + 301}}
+        config_file = directory / "config.yaml"
+        config_file.write_text(yaml.safe_dump(settings))
+        self._selector = Selector(config_file, self.data, NODES, base_port)
+        self.config = self._selector.load({})
+        self.names = [node.name for node in self.config.nodes]
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        library = self.directory / "hanging_disk.so"
+        source = Path(__file__).with_name("hanging_disk.c")
+        subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, source], check=True)
+        environment = os.environ | {"LD_PRELOAD": str(library)}
+        with mounted(self.data, DISK_BYTES):
+            try:
+                subprocess.run(self._selector.command("up", "-d"), env=environment, check=True)
+                yield
+            finally:
+                subprocess.run(self._selector.command("down"), check=True)
+
+    def kvorum(self, *arguments: str) -> str:
+        """Run a `kvorum` command and return what it printed, even if it failed."""
+        output = io.StringIO()
+        with redirect_stdout(output), redirect_stderr(output):
+            launcher.main([*arguments, "--data", str(self.data)])
+        return output.getvalue()
+
+    def clerk(self) -> Clerk:
+        return Clerk([node.client for node in self.config.nodes], timeout=DEADLINE_S)
+
+    def followers(self) -> list[str]:
+        leader = until(lambda: json.loads(self.kvorum("status", "--json"))["leader"])
+        return [name for name in self.names if name != leader]
+
+    def web_url(self, name: str) -> str:
+        return f"http://{self.config.page_address(self.config.node(name))}"
+
+    def etcd_url(self, name: str) -> str:
+        return self.config.etcd_url(self.config.node(name))
+
+    def resize_disk(self, size: int) -> None:
+        subprocess.run(["mount", "-o", f"remount,size={size}", self.data], check=True)

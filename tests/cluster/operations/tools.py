@@ -1,0 +1,160 @@
+"""The tools with which an operator watches a cluster.
+
+Each function returns the tool's complaints, as lines that name their subject, such as a node.
+"""
+
+import json
+import re
+import subprocess
+from collections.abc import Callable, Iterator
+from urllib.error import HTTPError
+from urllib.request import ProxyHandler, build_opener
+
+from prometheus_client.parser import text_string_to_metric_families
+from prometheus_client.samples import Sample
+
+from tests import ROOT
+from tests.cluster.operations.deployment import Deployment
+from tests.gateways.web.test_real_cluster import Page
+
+Tool = Callable[[Deployment], list[str]]
+
+HTTP_TIMEOUT_S = 10
+
+EXPECTED_WARNINGS = {"backup", "speed", "peer", "fsync"}
+"""The cluster has no backup, and the machine that runs the tests may really be slow."""
+
+HEALTHY_VALUES = {
+    "up": 1,
+    "kvorum_ready": 1,
+    "kvorum_disk_full": 0,
+    "kvorum_disk_hung": 0,
+}
+
+ALERT_MINUTES = 15
+"""For how long the alerting rules see the current metrics, so that their delays pass."""
+
+
+def status(deployment: Deployment) -> list[str]:
+    lines = deployment.kvorum("status").splitlines()
+    return [line for line in lines if re.match(r"node\d(, node\d)*: ", line)]
+
+
+def status_json(deployment: Deployment) -> list[str]:
+    return _problems(json.loads(deployment.kvorum("status", "--json"))["nodes"])
+
+
+def doctor(deployment: Deployment) -> list[str]:
+    complaints = []
+    for finding in json.loads(deployment.kvorum("doctor", "--json"))["checks"]:
+        is_warning = finding["result"] == "warning" and finding["check"] not in EXPECTED_WARNINGS
+        if is_warning or finding["result"] == "failed":
+            complaints.append("{subject}: {result} {check}: {detail}".format(**finding))
+    return complaints
+
+
+def page(deployment: Deployment) -> list[str]:
+    config = deployment.config
+    for frame in Page(config.web_port(config.nodes[0])).frames():
+        if all(node["state"] != "starting" for node in frame["nodes"]):
+            return _problems(frame["nodes"])
+    raise AssertionError("the page's stream has ended")
+
+
+def livez(deployment: Deployment) -> list[str]:
+    return _probe(deployment.names, deployment.web_url, "/livez")
+
+
+def readyz(deployment: Deployment) -> list[str]:
+    return _probe(deployment.names, deployment.web_url, "/readyz")
+
+
+def etcd_health(deployment: Deployment) -> list[str]:
+    return _probe(deployment.names, deployment.etcd_url, "/health")
+
+
+def etcd_readyz(deployment: Deployment) -> list[str]:
+    return _probe(deployment.names, deployment.etcd_url, "/readyz")
+
+
+def metrics(deployment: Deployment) -> list[str]:
+    return [
+        f"{_series(sample)} {sample.value:g}"
+        for sample in _scrape(deployment)
+        if sample.name in HEALTHY_VALUES and sample.value != HEALTHY_VALUES[sample.name]
+    ]
+
+
+def alerts(deployment: Deployment) -> list[str]:
+    """Return the labels of the alerts that would fire if the metrics stayed as they are."""
+    series = [
+        {"series": _series(sample), "values": f"{sample.value:f}x{ALERT_MINUTES}"}
+        for sample in _scrape(deployment)
+    ]
+    # This test expects no alerts, so promtool prints those that fire.
+    query = {"expr": 'ALERTS{alertstate="firing"}', "eval_time": f"{ALERT_MINUTES}m"}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    rules = str(ROOT / "deploy/alerts.yaml")
+    file = deployment.directory / "alerts-test.yaml"
+    file.write_text(json.dumps({"rule_files": [rules], "tests": [test]}))
+    command = ["promtool", "test", "rules", str(file)]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    output = result.stdout + result.stderr
+    firing = re.findall(r"alertname=[^}]*", output)
+    assert firing or result.returncode == 0, output
+    return firing
+
+
+ALL: list[Tool] = [
+    status,
+    status_json,
+    doctor,
+    page,
+    livez,
+    readyz,
+    etcd_health,
+    etcd_readyz,
+    metrics,
+    alerts,
+]
+
+
+def _problems(nodes) -> list[str]:
+    return [f"{node['name']}: {each}" for node in nodes for each in node.get("problems", ())]
+
+
+def _probe(names: list[str], url_of: Callable[[str], str], path: str) -> list[str]:
+    complaints = []
+    for name in names:
+        is_ok, text = _get(url_of(name) + path)
+        if not is_ok:
+            complaints.append(f"{name}: {text}")
+    return complaints
+
+
+def _scrape(deployment: Deployment) -> Iterator[Sample]:
+    """Yield the samples that Prometheus would store."""
+    for name in deployment.names:
+        target = {"job": "kvorum", "instance": name}
+        is_ok, text = _get(deployment.web_url(name) + "/metrics")
+        yield Sample("up", target, int(is_ok))
+        for family in text_string_to_metric_families(text if is_ok else ""):
+            for sample in family.samples:
+                yield sample._replace(labels=sample.labels | target)
+
+
+def _series(sample: Sample) -> str:
+    labels = ", ".join(f"{name}={json.dumps(value)}" for name, value in sample.labels.items())
+    return f"{sample.name}{{{labels}}}"
+
+
+def _get(url: str) -> tuple[bool, str]:
+    """Return whether a request succeeded, and its body or the reason why there is none."""
+    try:
+        with build_opener(ProxyHandler({})).open(url, timeout=HTTP_TIMEOUT_S) as response:
+            return True, response.read().decode()
+    except HTTPError as error:
+        with error:
+            return False, error.read().decode()
+    except OSError as error:
+        return False, f"no response: {error}"
