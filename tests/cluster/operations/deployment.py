@@ -1,11 +1,12 @@
-"""A cluster as an operator runs it, with its gateways, on a disk that can hang or fill up."""
+"""A cluster as an operator runs it, with its gateways, on disks that can hang or fill up."""
 
 import io
 import json
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, redirect_stderr, redirect_stdout
+from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
 
 import yaml
@@ -24,7 +25,7 @@ DISK_BYTES = 4 * 2**30
 
 
 class Deployment:
-    """Three nodes under `kvorum up`. Its files, except for the data, are in `directory`."""
+    """Three nodes under `kvorum up`. Each has a disk of its own below `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -43,7 +44,11 @@ class Deployment:
         source = Path(__file__).with_name("hanging_disk.c")
         subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, source], check=True)
         environment = os.environ | {"LD_PRELOAD": str(library)}
-        with mounted(self.data, DISK_BYTES):
+        self.data.mkdir()
+        with ExitStack() as disks:
+            # On a shared disk, one node would get the space that another frees from its reserve.
+            for name in self.names:
+                disks.enter_context(mounted(self.data / name, DISK_BYTES))
             try:
                 subprocess.run(self._selector.command("up", "-d"), env=environment, check=True)
                 yield
@@ -70,5 +75,11 @@ class Deployment:
     def etcd_url(self, name: str) -> str:
         return self.config.etcd_url(self.config.node(name))
 
-    def resize_disk(self, size: int) -> None:
-        subprocess.run(["mount", "-o", f"remount,size={size}", self.data], check=True)
+    def fill_disk(self, name: str) -> None:
+        self._resize_disk(name, shutil.disk_usage(self.data / name).used + 2**20)
+
+    def enlarge_disk(self, name: str) -> None:
+        self._resize_disk(name, DISK_BYTES)
+
+    def _resize_disk(self, name: str, size: int) -> None:
+        subprocess.run(["mount", "-o", f"remount,size={size}", self.data / name], check=True)

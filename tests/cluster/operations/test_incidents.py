@@ -17,7 +17,7 @@ from kvorum import DiskFull
 from kvorum.actors.disk_watchdog import LOG_HUNG_S
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.operations import tools
-from tests.cluster.operations.deployment import DISK_BYTES, Deployment
+from tests.cluster.operations.deployment import Deployment
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("promtool") and shutil.which("gcc")), reason="needs promtool and gcc"
@@ -57,11 +57,13 @@ def hung_disk_on_a_follower(deployment: Deployment) -> Iterator[list[str]]:
 
 @contextmanager
 def all_disks_full(deployment: Deployment) -> Iterator[list[str]]:
-    deployment.resize_disk(shutil.disk_usage(deployment.data).used + 2**20)
+    for name in deployment.names:
+        deployment.fill_disk(name)
     try:
         yield deployment.names
     finally:
-        deployment.resize_disk(DISK_BYTES)
+        for name in deployment.names:
+            deployment.enlarge_disk(name)
         until(lambda: accepts_writes(deployment), what="writes succeed again")
 
 
