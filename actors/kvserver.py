@@ -164,6 +164,8 @@ class KVServerActor(Actor):
         self.timers.call_within(FLOOD_CHECK_MS, self._check_port)
         self._inbox.tick(time.monotonic())
         self._listener.enforce_limits()
+        if self._listener.restore_local_socket():
+            self._log.event("socket_recreated", "warning", reason="its file was deleted")
         self._follow_key()
         self._notice_disconnection()
         self._metrics.expelled_connections = self._inbox.expelled

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -9,6 +10,37 @@ from pathlib import Path
 from ..config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
 from ..platforms import SOCKET_PATH_MAX, make_directory, short_path
 from .sockets import BACKLOG, PortUnavailable
+
+DELETED_S = 1.0
+"""How long a socket must be missing before it is created again.
+
+The whole directory may be being deleted, and a new file in it would make that fail.
+"""
+
+
+class SocketFile:
+    """Tells a listener when its file in the directory `data` was deleted, as by a /tmp cleaner."""
+
+    def __init__(self, path: Path, data: Path) -> None:
+        self.path = path
+        self._data = data
+        self._data_stat = data.stat()
+        self._missing_since: float | None = None
+
+    def needs_recreating(self) -> bool:
+        """Return whether the file has been missing for `DELETED_S`. Call this periodically."""
+        if not self._is_missing():
+            self._missing_since = None
+            return False
+        if self._missing_since is None:
+            self._missing_since = time.monotonic()
+        return time.monotonic() - self._missing_since >= DELETED_S
+
+    def _is_missing(self) -> bool:
+        try:
+            return not self.path.exists() and os.path.samestat(self._data.stat(), self._data_stat)
+        except OSError:
+            return False  # the directory itself is gone or inaccessible
 
 
 def socket_path(config: Config, node: NodeAddress) -> Path:

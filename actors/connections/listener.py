@@ -20,7 +20,7 @@ import zmq
 
 from ...host.resources import DESCRIPTORS_RESERVED, has_descriptors_for_clients
 from ...net.keys import CurveKeys
-from ...net.local import listen_locally
+from ...net.local import SocketFile, listen_locally
 from ...net.sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
 from ...platforms import allocated_bytes, trim_heap
 
@@ -86,7 +86,9 @@ class Listener:
         self._baseline_bytes = allocated_bytes()
         with ExitStack() as stack:
             self._port = stack.enter_context(listen(host, port)) if host else None
-            self._local = stack.enter_context(listen_locally(local)) if local else None
+            self._local_stack = stack.enter_context(ExitStack())
+            self._local = self._local_stack.enter_context(listen_locally(local)) if local else None
+            self._local_file = SocketFile(local, data=local.parent.parent) if local else None
             self._sockets = stack.pop_all()
         self._trim_at = math.inf
         self.port: int = self._port.getsockname()[1] if self._port else 0
@@ -118,6 +120,20 @@ class Listener:
             return False
         self._baseline_bytes = size  # the baseline falls again as memory is freed
         self.disconnect_all()
+        return True
+
+    def restore_local_socket(self) -> bool:
+        """Listen on the Unix socket again if its file was deleted, or raise `PortUnavailable`.
+
+        Returns:
+            True if it was deleted. All connections are then closed, and `router` is replaced.
+        """
+        if not (self._local_file and self._local_file.needs_recreating()):
+            return False
+        self._local_stack.close()
+        self._local = self._local_stack.enter_context(listen_locally(self._local_file.path))
+        self.local_name = self._local.getsockname()
+        self.reopen(self._keys)
         return True
 
     def disconnect_all(self) -> None:

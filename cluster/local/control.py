@@ -4,7 +4,7 @@ import json
 import secrets
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +12,7 @@ import msgspec
 import zmq
 
 from ...actors.loop import send
+from ...net.local import SocketFile
 from ...net.sockets import Context, local_dealer, local_router
 from ...platforms import short_path
 from .data_directory import SOCKET, has_supervisor
@@ -34,7 +35,9 @@ class ControlSocket:
         self._resources = ExitStack()
         path = self._resources.enter_context(short_path(data)) / SOCKET
         self._resources.callback(path.unlink, missing_ok=True)
-        self._socket = local_router(self._context, f"ipc://{path}")
+        self._endpoint = f"ipc://{path}"
+        self._socket = local_router(self._context, self._endpoint)
+        self._file = SocketFile(path, data)
 
     def serve(self, timeout_s: float, handle: Callable[[str, str], Report]) -> None:
         """Wait up to `timeout_s` for a request, then answer those that have arrived.
@@ -42,6 +45,9 @@ class ControlSocket:
         `handle` gets an action, such as "stop", and a node's name, which is empty if the action
         applies to the whole cluster. Its response is dropped if the sender has disconnected.
         """
+        if self._file.needs_recreating():
+            with suppress(zmq.ZMQError):  # the nodes must keep running, and the next call retries
+                self._socket.bind(self._endpoint)
         for handled in range(REQUESTS_PER_TURN_MAX):
             if not self._socket.poll(0 if handled else int(timeout_s * 1000)):
                 return

@@ -15,7 +15,13 @@ import pytest
 import kvorum
 from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import attachment, startup
-from kvorum.cluster.local.data_directory import UNINSTALLED_MARKER, has_supervisor, read_record
+from kvorum.cluster.local.data_directory import (
+    SOCKET,
+    UNINSTALLED_MARKER,
+    has_supervisor,
+    read_record,
+)
+from kvorum.config import SOCKETS
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
 from tests.cluster.embedded.test_open import run, supervisor_pid
@@ -234,3 +240,18 @@ def test_up_replaces_a_supervisor_only_once_the_application_has_left(stack, tmp_
 
     stack.callback(shut_down, startup.load(data))
     assert "already running" in run(data, "kvorum", "up", "--detach", code=2)
+
+
+def test_deleted_sockets_are_created_again(stack, tmp_path):
+    data = tmp_path / "data"
+    attached = stack.enter_context(kvorum.open(data, timeout=60))
+    attached.put("k", "v")
+    node_pid = attached.admin.status("node1").pid
+
+    shutil.rmtree(data / SOCKETS)
+    (data / SOCKET).unlink()
+
+    with kvorum.open(data, timeout=60) as db:
+        assert db.get("k") == b"v"
+    assert attached.increment("n") == 1
+    assert attached.admin.status("node1").pid == node_pid
