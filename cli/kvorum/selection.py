@@ -75,6 +75,8 @@ def select_to_start(selector: Selector) -> ClusterHandle:
     if wants_json() and not selector.log_format:
         selector = selector._replace(log_format="json")
     cluster = ClusterHandle.select(selector, use_record=False)
+    cluster.check_embedded_owner()
+    cluster.check_embedded_settings()
     if cluster.config.etcd.port:
         require_etcd_extra()
     return cluster

@@ -5,7 +5,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import zmq
@@ -16,7 +16,13 @@ from ...host.processes import POLL_INTERVAL_S, ChildState, wait_until
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..launch.detach import start_daemon
-from ..local.data_directory import UNINSTALLED_MARKER, has_running_node, has_supervisor, try_lock
+from ..local.data_directory import (
+    SOCKET,
+    UNINSTALLED_MARKER,
+    has_running_node,
+    has_supervisor,
+    try_lock,
+)
 from ..local.handle import (
     LAUNCHER,
     ClusterHandle,
@@ -90,6 +96,7 @@ def restart(cluster: ClusterHandle) -> None:
     data = cluster.data
     if not is_installed():
         raise OpenError("this process's installation of Kvorum has been deleted: restart it")
+    cluster.check_embedded_settings()  # before a node that works is stopped
     if has_supervisor(data):
         cluster.stop_supervisor()
     _check_can_start(cluster)
@@ -103,6 +110,7 @@ def restart(cluster: ClusterHandle) -> None:
 def _is_supervised(cluster: ClusterHandle) -> bool:
     deadline = time.monotonic() + RELEASE_S
     while has_supervisor(cluster.data):
+        _check_can_reach_supervisor(cluster.data)
         try:
             report = cluster.request("report").get(cluster.embedded_node)
         except NoSupervisorError:  # it may be just starting or exiting
@@ -117,6 +125,17 @@ def _is_supervised(cluster: ClusterHandle) -> bool:
                 raise OpenError(f"the node in {cluster.data} did not start: {report['reason']}")
             return True
     return False
+
+
+def _check_can_reach_supervisor(data: Path) -> None:
+    """Explain a supervisor that root has started, which older versions of `kvorum up` allow."""
+    with suppress(FileNotFoundError):
+        owner = (data / SOCKET).stat().st_uid
+        if os.geteuid() not in (0, owner):
+            raise DirectoryLocked(
+                f"user {owner} is running the node in {data}, so this user cannot connect: run"
+                f" `kvorum down --data {data}` as that user, and then `chown -R {os.geteuid()} {data}`"
+            )
 
 
 def _check_can_start(cluster: ClusterHandle) -> None:

@@ -229,6 +229,29 @@ class ClusterHandle(NamedTuple):
             os.kill(record.pid, number)
         return True
 
+    def check_embedded_owner(self) -> None:
+        """Raise `ConfigError` if this is the embedded node of another user."""
+        if not self.embedded_node:
+            return
+        owner = (self.data / EMBEDDED_CONFIG).stat().st_uid
+        if owner != os.geteuid():
+            raise ConfigError(
+                f"the embedded node in {self.data} belongs to user {owner}, whose application could"
+                f" not connect to a node of user {os.geteuid()}: run this command as the owner, with"
+                f" `sudo -u '#{owner}'`"
+            )
+
+    def check_embedded_settings(self) -> None:
+        """Raise `ConfigError` if an embedded node cannot do what its settings ask for."""
+        access = self.config.web.access
+        for node in self.config.nodes:
+            if node.name == self.embedded_node and not node.client_port and access != "none":
+                raise ConfigError(
+                    f"web.access is {access} in {self.data / EMBEDDED_CONFIG}, but a node without an"
+                    ' address has no web port: pass an address such as "127.0.0.1:7101" to'
+                    " kvorum.open, or set web.access to none"
+                )
+
     def ensure_key(self) -> None:
         """Validate the cluster's secret key file, cluster.key, creating it first if necessary.
 

@@ -7,7 +7,8 @@ import site
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -21,11 +22,12 @@ from kvorum.cluster.local.data_directory import (
     has_supervisor,
     read_record,
 )
-from kvorum.config import SOCKETS
+from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
 from tests.cluster.embedded.test_open import run, supervisor_pid
 from tests.cluster.harness.cluster import until
+from tests.ports import reserve_base_port
 from tests.rules.test_layers import SHIPPED
 
 pytestmark = pytest.mark.slow
@@ -213,7 +215,13 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
         assert (
             b"PermissionError" in subprocess.run(command, capture_output=True, check=False).stderr
         )
+
+    os.chown(data / SOCKET, 0, 0)  # as if root had started the supervisor
+    command = [*owner, sys.executable, "-c", f"import kvorum; kvorum.open({str(data)!r})"]
+    assert b"user 0 is running" in subprocess.run(command, capture_output=True, check=False).stderr
+
     run(data, "kvorum", "down")
+    assert "belongs to user 54321" in run(data, "kvorum", "up", "--detach", code=2)
 
 
 def test_a_restore_runs_the_node_of_a_new_directory(stack, tmp_path):
@@ -255,3 +263,25 @@ def test_deleted_sockets_are_created_again(stack, tmp_path):
         assert db.get("k") == b"v"
     assert attached.increment("n") == 1
     assert attached.admin.status("node1").pid == node_pid
+
+
+def test_metrics_need_an_address(stack, tmp_path):
+    data = tmp_path / "data"
+    settings = data / EMBEDDED_CONFIG
+    with kvorum.open(data, timeout=60):
+        settings.write_text(settings.read_text().replace("access: none", "access: metrics"))
+        assert "without an address" in run(data, "kvorum", "node", "restart", code=2)
+        assert has_supervisor(data)
+    shut_down(startup.load(data))
+    with pytest.raises(kvorum.OpenError, match=r"web\.access is metrics .* without an address"):
+        kvorum.open(data)
+
+    port = reserve_base_port() + 1
+    stack.enter_context(kvorum.open(data, address=f"127.0.0.1:{port}"))
+
+    def scrape() -> bytes:
+        with closing(HTTPConnection("127.0.0.1", port + 200, timeout=60)) as connection:
+            connection.request("GET", "/metrics")
+            return connection.getresponse().read()
+
+    until(lambda: b"kvorum_ready 1" in scrape())
