@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import wraps
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -196,12 +196,14 @@ def _open_session(
         return
     if "endpoints" in explicit and not options.endpoints:
         raise ConfigError("--endpoints is empty: pass at least one host:port")
-    target = options.target(lambda: _local_target(config, data))
-    with Clerk(target, timeout=seconds("--timeout", timeout)) as clerk:
+    with ExitStack() as stack:
+        target = options.target(lambda: _local_target(config, data, stack))
+        clerk = stack.enter_context(Clerk(target, timeout=seconds("--timeout", timeout)))
         yield CliSession(clerk, timeout)
 
 
-def _local_target(config: Path | None, data: Path | None) -> Target:
+def _local_target(config: Path | None, data: Path | None, stack: ExitStack) -> Target:
+    """Find the local cluster. An embedded node is kept running until `stack` is closed."""
     file = config or find_config()
     if data is None:
         was_started_here = not config and (load(file).data_directory / LAUNCHER_RECORD).is_file()
@@ -211,4 +213,9 @@ def _local_target(config: Path | None, data: Path | None) -> Target:
     from ...cluster.local.handle import Selector  # noqa: PLC0415
     from ..kvorum.selection import select_existing  # noqa: PLC0415
 
-    return operator_target(select_existing(Selector(config, data)).config)
+    cluster = select_existing(Selector(config, data))
+    if cluster.embedded_node:
+        from ...cluster.embedded.commands import keep_running  # noqa: PLC0415
+
+        stack.enter_context(keep_running(cluster))
+    return operator_target(cluster.config)

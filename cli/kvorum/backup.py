@@ -4,7 +4,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -20,8 +20,7 @@ from ...backup.sharded import restore_region
 from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
-from ...cluster.embedded.attachment import Attachment
-from ...cluster.embedded.startup import startup_lock
+from ...cluster.embedded.commands import keep_running
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
@@ -79,7 +78,7 @@ def create(
     transaction. FILE can be - for standard output.
     """
     started = time.monotonic()
-    with Clerk(client_target(selector, connection)) as clerk:
+    with _keep_running(selector, connection), Clerk(client_target(selector, connection)) as clerk:
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
@@ -141,12 +140,14 @@ def run(
     def back_up_again() -> None:
         # The members and the keys may have changed, but a password can be read only once.
         current = target if is_interactive else client_target(selector, connection)
-        _add_backup(current, start, directory, keep)
+        with _keep_running(selector, connection):
+            _add_backup(current, start, directory, keep)
 
     with _exit_on_sigterm(ExitCode.OK if every else ExitCode.FAILED):
         target = client_target(selector, connection)
         if every is None:
-            _add_backup(target, start, directory, keep)
+            with _keep_running(selector, connection):
+                _add_backup(target, start, directory, keep)
         else:
             _repeat(back_up_again, every)
 
@@ -182,7 +183,11 @@ def restore(
     if region and force:
         raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
     started, target = time.monotonic(), client_target(selector, connection)
-    with _open_backup(file) as reader, _keep_running(selector, connection), Clerk(target) as clerk:
+    with (
+        _open_backup(file) as reader,
+        _keep_running(selector, connection, any_member=True),
+        Clerk(target) as clerk,
+    ):
         for _ in reader.blocks():
             pass  # verify first, so that a corrupt backup changes nothing
         if region:
@@ -250,14 +255,12 @@ def verify(file: Path) -> None:
 
 
 def _keep_running(
-    selector: Selector, connection: ConnectionOptions
+    selector: Selector, connection: ConnectionOptions, *, any_member: bool = False
 ) -> AbstractContextManager[object]:
-    """Attach to an embedded node, which would otherwise need its application to run."""
-    cluster = None if connection.endpoints else ClusterHandle.select(selector)
-    if not (cluster and cluster.embedded_node):
+    # A config on standard input can be read only once, and is never an embedded node's.
+    if connection.endpoints or selector.config == STANDARD_STREAM:
         return nullcontext()
-    with startup_lock(cluster.data):
-        return closing(Attachment(cluster.data))
+    return keep_running(ClusterHandle.select(selector), any_member=any_member)
 
 
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:

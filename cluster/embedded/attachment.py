@@ -15,7 +15,7 @@ from ...net.local import local_sockets
 from ...platforms import reap_daemons
 from ..local.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
 from ..local.handle import OperationError
-from . import startup
+from . import directory, startup
 from .errors import OpenError
 
 logger = logging.getLogger("kvorum")
@@ -36,7 +36,8 @@ class Attachment:
 
     def __init__(self, data: Path) -> None:
         self._data = data
-        descriptor = os.open(data / ATTACH_LOCK, os.O_RDWR | os.O_CREAT, 0o600)
+        directory.ensure_file(data, data / ATTACH_LOCK)
+        descriptor = os.open(data / ATTACH_LOCK, os.O_RDWR)
         self._lock = os.fdopen(descriptor, "rb", buffering=0)
         self._lock_stat = os.fstat(descriptor)
         try:

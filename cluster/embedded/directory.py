@@ -125,6 +125,20 @@ def has_free_ports(node: NodeAddress) -> bool:
     return is_free(node.client_port, node.host) and is_free(node.peer_port, node.host)
 
 
+def ensure_file(data: Path, file: Path) -> None:
+    """Create a file unless it exists. It belongs to the node's owner, even if root creates it."""
+    owner = (data / EMBEDDED_CONFIG).stat()
+    try:
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        return
+    try:
+        if owner.st_uid != os.geteuid():
+            os.fchown(descriptor, owner.st_uid, owner.st_gid)
+    finally:
+        os.close(descriptor)
+
+
 def _make_private(data: Path) -> None:
     with suppress(PermissionError):  # a volume may belong to root; the files are private as well
         data.chmod(0o700)

@@ -134,7 +134,8 @@ def _check_can_reach_supervisor(data: Path) -> None:
         if os.geteuid() not in (0, owner):
             raise DirectoryLocked(
                 f"user {owner} is running the node in {data}, so this user cannot connect: run"
-                f" `kvorum down --data {data}` as that user, and then `chown -R {os.geteuid()} {data}`"
+                f" `kvorum down --data {data}` as that user, and then"
+                f" `chown -R {os.geteuid()} {data}`"
             )
 
 
@@ -162,4 +163,6 @@ def _start(data: Path) -> str:
     environment["PYTHONPATH"] = os.pathsep.join(str(Path(entry).absolute()) for entry in sys.path)
     command = Selector(data=data).command("up", "--embedded", f"--timeout={START_TIMEOUT_S}")
     owner = (data / EMBEDDED_CONFIG).stat()
-    return start_daemon(command, log_path(data, "launcher"), environment, owner)
+    log = log_path(data, "launcher")
+    directory.ensure_file(data, log)
+    return start_daemon(command, log, environment, owner)

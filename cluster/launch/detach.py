@@ -51,7 +51,6 @@ def start_daemon(
     It runs as the owner of the file that `owner` describes, who could not open another's files.
     """
     user: dict[str, Any] = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
-    log.touch(mode=0o600)
     options = {} if owner.st_uid == os.geteuid() else user
     process, read_fd = _spawn(command, log, env=environment, **options)
     with process, os.fdopen(read_fd) as result:

@@ -237,8 +237,8 @@ class ClusterHandle(NamedTuple):
         if owner != os.geteuid():
             raise ConfigError(
                 f"the embedded node in {self.data} belongs to user {owner}, whose application could"
-                f" not connect to a node of user {os.geteuid()}: run this command as the owner, with"
-                f" `sudo -u '#{owner}'`"
+                f" not connect to a node of user {os.geteuid()}: run this command as the owner,"
+                f" with `sudo -u '#{owner}'`"
             )
 
     def check_embedded_settings(self) -> None:
@@ -247,8 +247,8 @@ class ClusterHandle(NamedTuple):
         for node in self.config.nodes:
             if node.name == self.embedded_node and not node.client_port and access != "none":
                 raise ConfigError(
-                    f"web.access is {access} in {self.data / EMBEDDED_CONFIG}, but a node without an"
-                    ' address has no web port: pass an address such as "127.0.0.1:7101" to'
+                    f"web.access is {access} in {self.data / EMBEDDED_CONFIG}, but a node without"
+                    ' an address has no web port: pass an address such as "127.0.0.1:7101" to'
                     " kvorum.open, or set web.access to none"
                 )
 

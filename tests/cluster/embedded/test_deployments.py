@@ -17,6 +17,7 @@ import kvorum
 from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import attachment, startup
 from kvorum.cluster.local.data_directory import (
+    ATTACH_LOCK,
     SOCKET,
     UNINSTALLED_MARKER,
     has_supervisor,
@@ -164,6 +165,7 @@ def test_down_lasts_until_the_node_is_asked_for_again(stack, tmp_path, monkeypat
         run(data, "kvorum", "down")
         with pytest.raises(kvorum.Unavailable, match="not running"):
             db.get("k", timeout=1)
+        assert "`kvorum down` stopped it" in run(data, "clerk", "get", "k", code=1)
         with startup.startup_lock(data):
             assert not has_supervisor(data)
         start()
@@ -223,20 +225,30 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
     run(data, "kvorum", "down")
     assert "belongs to user 54321" in run(data, "kvorum", "up", "--detach", code=2)
 
+    app.process.kill()
+    app.process.wait()
+    for name in ("launcher.log", ATTACH_LOCK):
+        (data / name).unlink()
+    assert run(data, "clerk", "get", "k") == "v"
+    assert {path.stat().st_uid for path in data.rglob("*")} == {54321}
+    shut_down(startup.load(data))
 
-def test_a_restore_runs_the_node_of_a_new_directory(stack, tmp_path):
+
+def test_commands_run_the_node_while_its_application_is_stopped(stack, tmp_path):
     data, old, backup = tmp_path / "data", tmp_path / "old", str(tmp_path / "backup")
     stack.callback(shutil.rmtree, old)
     with kvorum.open(old, timeout=60) as db:
         db.put("k", "v")
-        run(old, "kvorum", "backup", "create", backup)
+    shut_down(startup.load(old))
+    run(old, "kvorum", "backup", "create", backup)
     run(data, "kvorum", "bootstrap", "--embedded")
     shut_down(startup.load(data))  # as it does by itself after a few seconds
 
     run(data, "kvorum", "backup", "restore", backup)
 
-    with kvorum.open(data, timeout=60) as db:
-        assert db.get("k") == b"v"
+    shut_down(startup.load(data))
+    assert run(data, "clerk", "get", "k") == "v"
+    until(lambda: not has_supervisor(data), what="the node stops after the command")
 
 
 def test_up_replaces_a_supervisor_only_once_the_application_has_left(stack, tmp_path):

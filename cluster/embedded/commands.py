@@ -1,0 +1,33 @@
+"""Runs an embedded node for a command, such as `clerk get`, while its application is stopped."""
+
+from contextlib import AbstractContextManager, closing, nullcontext
+
+from ..local.data_directory import DOWN_MARKER, is_attached
+from ..local.handle import ClusterHandle
+from .attachment import Attachment
+from .errors import OpenError
+from .startup import startup_lock
+
+
+def keep_running(
+    cluster: ClusterHandle, *, any_member: bool = False
+) -> AbstractContextManager[object]:
+    """Attach to an embedded single node until the `with` block ends, and start it if necessary.
+
+    This does nothing for other clusters. A member of a larger embedded cluster may be stopped on
+    purpose while the others serve, so it is started only with `any_member`.
+
+    Raises:
+        OpenError: The node did not start, or an operator is keeping it from its application.
+    """
+    is_single = len(cluster.config.nodes) == 1
+    if not (cluster.embedded_node and (is_single or any_member)):
+        return nullcontext()
+    data = cluster.data
+    with startup_lock(data):
+        if (data / DOWN_MARKER).exists() and is_attached(data):
+            raise OpenError(
+                f"the node in {data} is not running, because `kvorum down` stopped it while its"
+                " application has it open: run `kvorum node restart`, or stop the application"
+            )
+        return closing(Attachment(data))
