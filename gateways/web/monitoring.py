@@ -58,7 +58,7 @@ class Monitoring:
         try:
             counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
         except NotApplied:
-            return health_problem(None)
+            return readiness_problem(status, {}) or health_problem(None)
         return readiness_problem(status, counters, excluded)
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
