@@ -55,7 +55,8 @@ def doctor(deployment: Deployment) -> list[str]:
 
 def page(deployment: Deployment) -> list[str]:
     config = deployment.config
-    for frame in Page(config.web_port(config.nodes[0])).frames():
+    port = config.ports(config.nodes[0])["web"]
+    for frame in Page(port).frames():
         if all(node["state"] != "starting" for node in frame["nodes"]):
             return _problems(frame["nodes"])
     raise AssertionError("the page's stream has ended")
