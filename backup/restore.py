@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from ..client import Clerk, NoSuchSpace, Request, op
-from ..client.revisions import fresh_revision
+from ..client.revisions import LONG_CLOCK, fresh_unsharded_revision, from_long_clock, to_long_clock
 from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
@@ -70,7 +70,9 @@ class Restore:
         self._force = force
         record = clerk.call(backup_record())
         is_repeated = record.restore_fingerprint == backup.fingerprint and not force
-        self._base = record.restore_revision if is_repeated else 0  # 0 until the restore has begun
+        self._base = 0  # until the restore has begun
+        if is_repeated:
+            self._base = from_long_clock(record.restore_revision, self._current_revision())
         self.is_finished = bool(self._base and record.is_restore_finished)
         self._has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
@@ -107,9 +109,8 @@ class Restore:
         leased = self._backup.blocks() if self._backup.summary.leased else ()
         entries = (entry for block in leased for entry in block.items)
         # The revision of a cluster that is in use may be too close to that of its last restore.
-        leases = RestoredLeases(
-            self._clerk, entries, fresh_revision(0) if self._force else self._base
-        )
+        first_id = LONG_CLOCK.fresh_revision(0) if self._force else to_long_clock(self._base)
+        leases = RestoredLeases(self._clerk, entries, first_id)
         leases.create(end_originals=self._force)
         blocks = islice(self._numbered_blocks(), self.blocks_done, None)
         writes = ((block, _write_block(block, leases, force=self._force)) for block in blocks)
@@ -134,6 +135,9 @@ class Restore:
         elif enable := self._enable_auth():
             self._clerk.space("").txn(then=enable)
 
+    def _current_revision(self) -> int:
+        return self._clerk.call(op.page(limit=0)).revision
+
     def _raise_revision(self, *, is_finished: bool) -> int:
         """Raise the revision above any that clients saw before the restore, and return it.
 
@@ -141,10 +145,11 @@ class Restore:
         `is_finished`, it also enables authentication if the backup had it enabled.
         """
         header = self._backup.header
-        current = self._clerk.call(op.page(limit=0)).revision
-        revision = max(fresh_revision(header.revision, header.created_at_us), current + 1)
+        current = self._current_revision()
+        revision = fresh_unsharded_revision(header.revision, header.created_at_us, current)
         fingerprint = 0 if self._force else self._backup.fingerprint  # a merge cannot be resumed
-        record = record_restore(fingerprint, revision, is_finished=is_finished)
+        # New sharded spaces start from the recorded revision, so it must be on their clock.
+        record = record_restore(fingerprint, to_long_clock(revision), is_finished=is_finished)
         last = self._enable_auth() if is_finished else ()
         self._clerk.space("").txn(then=[raise_revision(revision), record, *last])
         return revision

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
-from ..client.revisions import fresh_revision
+from ..client.revisions import LONG_CLOCK
 from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
@@ -79,7 +79,8 @@ class ShardedRestore:
             splittable=self._sharding.splittable,
         )
         command: Any = request.command
-        revision = fresh_revision(self._sharding.revision, self._backup.header.created_at_us)
+        saved_at_us = self._backup.header.created_at_us
+        revision = LONG_CLOCK.fresh_revision(self._sharding.revision, saved_at_us)
         return self._clerk.call(request._replace(command=command._replace(revision=revision)))
 
     def run(
@@ -145,7 +146,7 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
         return [e for e in entries if info.start <= e.key and (not info.end or e.key < info.end)]
 
     entries = (entry for block in backup.blocks() for entry in in_region(block))
-    leases = RestoredLeases(clerk, entries, fresh_revision(0))
+    leases = RestoredLeases(clerk, entries, LONG_CLOCK.fresh_revision(0))
     leases.create(end_originals=False)  # the region's recovery has done that
     try:
         for block in backup.blocks():

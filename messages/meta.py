@@ -99,7 +99,7 @@ class BackupRecord(NamedTuple):
 
     backup_time_ms: int = 0  # the Unix time at which the backup was started; 0 if there is none
     restore_fingerprint: int = 0  # identifies the backup that was restored
-    restore_revision: int = 0  # at which the restore began or finished; 0 if there is none
+    restore_revision: int = 0  # see `RecordRestore`; 0 if there was no restore or recovery
     is_restore_finished: int = 0
     import_fingerprint: int = 0  # identifies the data that was imported
     is_importing: int = 0  # that import has begun and not finished

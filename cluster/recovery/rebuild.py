@@ -6,14 +6,14 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
-from ...client.revisions import fresh_revision
+from ...client.revisions import LONG_CLOCK, fresh_unsharded_revision
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host.audit import audit_files
 from ...host.members_file import KnownMembers, read_members_file, write_members_file
 from ...kv.clerk.op.admin import set_member
 from ...kv.commands import encode
 from ...kv.commands.audit import RecordRecovery
-from ...kv.commands.backups import ReissueLeases, SkipIds
+from ...kv.commands.backups import RecordRestore, ReissueLeases, SkipIds
 from ...kv.commands.compact import RaiseRevision
 from ...kv.commands.regions import RecoverRegion
 from ...kv.region.replica import load_machine
@@ -24,6 +24,7 @@ from ...messages.hello import MemberStage, node_of, server_of
 from ...messages.history import CorruptRecord
 from ...messages.payload import (
     AuditedWrite,
+    LogRequest,
     Payload,
     SessionOpen,
     SessionWrite,
@@ -49,7 +50,7 @@ from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 RECOVERY_HINT = "recover from another node, or restore a backup"
 
 SESSION = 1
-"""An arbitrary client session ID for the write that recovery appends to the Raft log."""
+"""An arbitrary client session ID for the writes that recovery appends to the Raft log."""
 
 
 class Recovery(NamedTuple):
@@ -166,8 +167,8 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
         sorted(other for other in members.servers() if node_of(other) != node_of(server))
     )
     membership = Membership((server,), learners=learners)
-    write = _recovery_write(_replay(state, saved), node_of(server), plan)
-    requests = (SessionOpen(SESSION, INTEGER_MAX), write)
+    writes = _recovery_writes(_replay(state, saved), node_of(server), plan)
+    requests: tuple[LogRequest, ...] = (SessionOpen(SESSION, INTEGER_MAX), *writes)
     payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, requests, ends_sessions=True)
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
     added = (
@@ -186,22 +187,33 @@ def _replay(state: StateStore, saved: RecoveredState) -> StateMachine:
     return machine
 
 
-def _recovery_write(machine: StateMachine, node: int, plan: RegionPlan) -> SessionWrite:
-    """Build the first write of a cluster that is recovered from a single surviving node.
+def _recovery_writes(machine: StateMachine, node: int, plan: RegionPlan) -> list[SessionWrite]:
+    """Build the first writes of a cluster that is recovered from a single surviving node.
 
-    The write makes that node a voter and starts the recovery of its regions. It also raises the
+    The writes make that node a voter and start the recovery of its regions. They also raise the
     revision above any that the old cluster can have reached, so that clients never see the revision
-    go backwards, and ends every lease that a client holds.
+    go backwards, and end every lease that a client holds.
     """
-    revision = fresh_revision(machine.revision)
+    revision = fresh_unsharded_revision(machine.revision)
     operations = [encode(RecordRecovery(node)), encode(RaiseRevision(revision))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
-    skip = revision - machine.revision
+    # Sharded spaces and IDs skip the time that no earlier restore or recovery has skipped.
+    skipped_until = max(machine.revision, machine.catalog.backups.restore_revision)
+    sharded_revision = LONG_CLOCK.fresh_revision(skipped_until)
+    skip = sharded_revision - skipped_until
     operations += (
         encode(each._replace(skip=skip) if isinstance(each, RecoverRegion) else each)
         for each in plan.commands
     )
-    operations += encode(SkipIds(skip)), encode(ReissueLeases())  # last: it may use up the budget
+    operations.append(encode(SkipIds(skip)))
+    unaudited = (
+        # New sharded spaces start from this record. The audit log must not show it as a restore.
+        encode(RecordRestore(0, sharded_revision, is_finished=1)),
+        encode(ReissueLeases()),  # last: it may use up the budget
+    )
     # Write as the administrator, in case authentication is enabled.
-    return AuditedWrite(SESSION, 1, 1, tuple(operations), OPERATOR, int(time.time() * 1000))
+    return [
+        AuditedWrite(SESSION, 1, 1, tuple(operations), OPERATOR, int(time.time() * 1000)),
+        SessionWrite(SESSION, 1 + len(operations), 1, unaudited, OPERATOR),
+    ]

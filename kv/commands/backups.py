@@ -53,7 +53,8 @@ class RecordRestore(NamedTuple):
     """Record that a restore has begun or finished, so that an interrupted one can be resumed.
 
     `fingerprint` identifies the backup. `revision` is the revision at which the restore began or,
-    if `is_finished` is set, finished.
+    if `is_finished` is set, finished. New sharded spaces start from it, so it is given on their
+    clock (decision 0065).
     """
 
     fingerprint: int
