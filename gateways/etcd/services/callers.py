@@ -7,12 +7,11 @@ nodes verify the login themselves, so changing the password invalidates the toke
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import time
-from typing import Any, NamedTuple, TypeVar
-from weakref import WeakValueDictionary
+from typing import Any, NamedTuple
 
 from ....client import (
     AsyncClerk,
@@ -35,10 +34,9 @@ from ....messages.client import STALE
 from ....messages.client_codec import TEXT_BYTES_MAX
 from ..calls import Context
 from .errors import AUTH_FAILED, failed
+from .hashing import Hashing
 from .passwords import convert_password, etcd_hash, keep_etcd_hash
 from .tokens import TokenLifetime, Tokens
-
-T = TypeVar("T")
 
 USERS_MAX = 100
 """The most users for which a Kvorum client is kept open. The least recently used one is closed."""
@@ -99,7 +97,7 @@ class Callers:
         self._reports: set[asyncio.Task[None]] = set()
         self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
         self._secrets_checked_at = 0.0
-        self._hashing = WeakValueDictionary[str, asyncio.Lock]()  # by connection
+        self._hashing = Hashing()
         # Stands for the gateway's own secret in a login. It is random, so that a token that was
         # forged with an old cluster key cannot refer to the new one.
         self._voucher = secrets.token_hex()
@@ -258,7 +256,13 @@ class Callers:
         if not 0 < len(name.encode()) <= TEXT_BYTES_MAX:
             await self.report_denial(self.call._replace(user=name), ErrorCode.INVALID_CREDENTIALS)
             raise failed(AUTH_FAILED)
-        login = await self._hash(lambda: self._verify(name, password))
+        # etcd's Go client logs in once per rejected call, so identical logins share their work.
+        # Those of different hosts do not, because the audit log must show every source.
+        source, _ = split_endpoint(self.call.peer)
+        attempt = (source, name, password)
+        login = await self._hashing.run(
+            self.call.peer, attempt, lambda: self._verify(name, password)
+        )
         self._follow_rotation()
         return self._tokens.issue(login, time())
 
@@ -270,18 +274,12 @@ class Callers:
                 await perform(clerk, change(name, password, etcd_hash=etcd_hash(password)))
 
         await self.require_admin()  # before the work, which others could otherwise cause
-        await self._hash(run)
+        await self._hashing.run(self.call.peer, key=object(), work=run)  # never shared
 
     def close(self) -> None:
         """Close the Kvorum clients of all users."""
         for clerk in self._clerks():
             clerk.close()
-
-    async def _hash(self, work: Callable[[], Coroutine[None, None, T]]) -> T:
-        # Hashing a password takes 50 ms, so it gets a thread and an event loop of its own.
-        # A connection gets one at a time, or its guesses would queue ahead of all other logins.
-        async with self._hashing.setdefault(self.call.peer, asyncio.Lock()):
-            return await asyncio.to_thread(lambda: asyncio.run(work()))
 
     async def _check(self, read: Request[Any]) -> None:
         """Check that the caller may make a read. This needs no quorum."""
