@@ -9,6 +9,7 @@ import ssl
 import tempfile
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
@@ -286,19 +287,24 @@ def _tls(options: Options, warn: Warn, log: EventLog) -> ssl.SSLContext | None:
     from ..certificates import issue, new_authority  # noqa: PLC0415 - the extra
     from ..transport.tls import load_tls  # noqa: PLC0415
 
-    clients = options.trusted_ca_file, options.client_crl_file, options.cipher_suites
+    load = partial(
+        load_tls,
+        log,
+        client_ca=options.trusted_ca_file,
+        client_crl=options.client_crl_file,
+        cipher_suites=options.cipher_suites,
+        version_min=TLS_VERSIONS[options.tls_min_version],
+        version_max=TLS_VERSIONS[options.tls_max_version],
+    )
     if options.cert_file:
-        context = load_tls(log, options.cert_file, options.key_file, *clients)
-    elif options.auto_tls:
+        return load(options.cert_file, options.key_file)
+    if options.auto_tls:
         with tempfile.NamedTemporaryFile("w") as file:
             file.write(issue(new_authority("etcd"), "etcd", options.listen_client_urls[0].host))
             file.flush()
-            context = load_tls(log, Path(file.name), None, *clients)
-    else:
-        if options.cipher_suites:
-            warn("ignoring --cipher-suites, because no client URL uses TLS")
-        return None
-    assert context is not None
-    context.minimum_version = max(context.minimum_version, TLS_VERSIONS[options.tls_min_version])
-    context.maximum_version = TLS_VERSIONS[options.tls_max_version]
-    return context
+            context = load(Path(file.name), None)
+        assert context is not None
+        return context.current  # there is no file to follow
+    if options.cipher_suites:
+        warn("ignoring --cipher-suites, because no client URL uses TLS")
+    return None

@@ -12,6 +12,7 @@ from cryptography import x509
 from ....config import ConfigError
 from ....host.logging import EventLog
 from ...connections import DropReporter
+from .renewal import RenewingContext
 
 _EXCHANGES = {"RSA": "", "ECDHE_RSA": "ECDHE-RSA-", "ECDHE_ECDSA": "ECDHE-ECDSA-"}
 _CIPHERS = {
@@ -44,7 +45,10 @@ def load_tls(
     client_ca: Path | None,
     client_crl: Path | None,
     cipher_suites: tuple[str, ...],
-) -> ssl.SSLContext | None:
+    *,
+    version_min: ssl.TLSVersion = ssl.TLSVersion.TLSv1_2,
+    version_max: ssl.TLSVersion = ssl.TLSVersion.MAXIMUM_SUPPORTED,
+) -> RenewingContext | None:
     """Return the TLS context of a gateway, or None if it has no certificate."""
     if client_crl and not client_ca:
         raise ConfigError(f"the revocation list {client_crl} needs a CA for clients")
@@ -52,8 +56,15 @@ def load_tls(
         if client_ca or cipher_suites:
             raise ConfigError("a CA for clients and cipher suites need a server certificate")
         return None
+
+    def build() -> ssl.SSLContext:
+        context = tls_context(cert, key, client_ca, client_crl, cipher_suites, log.report_growth)
+        context.minimum_version = max(context.minimum_version, version_min)
+        context.maximum_version = version_max
+        return context
+
     try:
-        return tls_context(cert, key, client_ca, client_crl, cipher_suites, log.report_growth)
+        return RenewingContext([file for file in (cert, key, client_ca) if file], build, log)
     except (OSError, ValueError) as error:
         names = ", ".join(str(file) for file in (cert, key, client_ca, client_crl) if file)
         raise ConfigError(f"cannot load the TLS settings ({names}): {error}") from None
@@ -82,7 +93,7 @@ def tls_context(
         ValueError: A cipher suite is unknown, or `client_crl` is invalid.
     """
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client_ca)
-    context.load_cert_chain(certificate, key)
+    context.load_cert_chain(certificate, key, password="")  # never prompt for one
     if client_ca:
         context.verify_mode = ssl.CERT_REQUIRED
     if client_crl:
