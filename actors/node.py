@@ -4,6 +4,7 @@ import os
 import random
 import sys
 import time
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -92,6 +93,7 @@ def run(
     data: Path,
     partitioned: Event | None = None,
     notifier: Notifier | None = None,
+    gateway_counters: Callable[[], CounterList] | None = None,
 ) -> int:
     """Run one node in the foreground until it gets a signal or fails, and return its exit code.
 
@@ -101,6 +103,7 @@ def run(
         data: The data directory, which contains cluster.key and a subdirectory for each node.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
         notifier: Reports the node's state to systemd.
+        gateway_counters: Returns the health of the node's etcd gateway, if it has one.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     raise_descriptor_limit()
@@ -108,7 +111,9 @@ def run(
     notifier = notifier or Notifier()
     log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
     try:
-        process = NodeProcess(config, name, data, log, partitioned or Event(), notifier)
+        process = NodeProcess(
+            config, name, data, log, partitioned or Event(), notifier, gateway_counters
+        )
         identity = Identity(process.key.cluster, process.address.node_id)
         code = FINISHED
         while code == FINISHED:
@@ -374,6 +379,7 @@ class Node:
             *(self._transport.counters() if self._transport else ()),
             ("disk_hung", int(is_disk_hung)),
             ("repairs", self._process.repairs),
+            *self._process.gateway_counters(),
             *reported_settings(self._config, self._address),
         )
 

@@ -18,6 +18,7 @@ from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, mark_outdated
 from ..host.systemd import Notifier
 from ..kv.region.hash_check import StateMismatch
+from ..messages.client import CounterList
 from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
 from ..net.curve import Encryption
@@ -64,6 +65,7 @@ class NodeProcess:
         log: The node's event log.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
         notifier: Notifies systemd when the node's ports are open, and when the node stops.
+        gateway_counters: Returns the health of the node's etcd gateway, if it has one.
 
     Attributes:
         key: The cluster key. The main thread updates it, and the actors follow on their next tick.
@@ -83,6 +85,7 @@ class NodeProcess:
         log: EventLog,
         partitioned: Event,
         notifier: Notifier,
+        gateway_counters: Callable[[], CounterList] | None,
     ) -> None:
         self.config = config
         self.address = config.node(name)
@@ -95,9 +98,14 @@ class NodeProcess:
         self.partitioned = partitioned
         self.repairs = 0
         self._notifier = notifier
+        self._gateway_counters = gateway_counters
         self._is_ready = False
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._is_stopping = False
+
+    def gateway_counters(self) -> CounterList:
+        """Return the health of the node's etcd gateway. It is thread-safe."""
+        return self._gateway_counters() if self._gateway_counters else ()
 
     def finish(self) -> None:
         """Stop the running actor threads, so that the node moves on to its next startup phase.

@@ -1,6 +1,6 @@
 """Runs gateways, such as the web UI, on background threads in a node's process.
 
-A lazy gateway is imported only when its first client connects, so an unused one costs nothing. A
+A gateway is imported only when its first client connects, so an unused one costs nothing. A
 failure in a gateway never stops the node.
 """
 
@@ -35,7 +35,6 @@ class Gateway(NamedTuple):
     port: int
     module: str
     settings: Any
-    lazy: bool = True  # import and start the module only at the first connection
 
 
 @contextmanager
@@ -70,7 +69,7 @@ def _run(
         with suppress(PortUnavailable):
             listener = listen(gateway.host, gateway.port)
     with listener:
-        if gateway.lazy and stopping in select.select([listener, stopping], [], [])[0]:
+        if stopping in select.select([listener, stopping], [], [])[0]:
             return
         try:
             serve: Callable[[socket.socket, socket.socket, Any], None]

@@ -38,6 +38,37 @@ groups:
           summary: "Node {{ $labels.instance }} is running but cannot serve clients."
           action: "Its /readyz endpoint gives the reason."
 
+      - alert: KvorumEtcdGatewayDown
+        expr: kvorum_etcd_gateway_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The etcd gateway of {{ $labels.instance }} does not serve."
+          action: "`kvorum status` and the node's log give the reason."
+
+      - alert: KvorumEtcdGatewayUnstable
+        expr: changes(kvorum_etcd_gateway_outages_total[15m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd gateway of {{ $labels.instance }} keeps crashing or hanging."
+          action: "Read the node's log, and check the host's memory and processors."
+
+      - alert: KvorumEtcdCertificateExpiring
+        expr: kvorum_etcd_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd certificate of {{ $labels.instance }} has less than two weeks left."
+          action: "Replace the files etcd.cert and etcd.key. No restart is needed."
+
+      - alert: KvorumEtcdCertificateStale
+        expr: kvorum_etcd_certificate_stale == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The etcd gateway of {{ $labels.instance }} cannot use its new certificate."
+          action: "Its log gives the reason. Repair the files before the node restarts."
+
       - alert: KvorumFrequentElections
         expr: max by (job) (changes(kvorum_raft_term[15m])) > 3
         labels: {severity: warning}

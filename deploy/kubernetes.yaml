@@ -91,7 +91,8 @@ spec:
             httpGet: {path: /livez, port: web}
             timeoutSeconds: 3
           readinessProbe:
-            httpGet: {path: /readyz, port: web}
+            # A shared etcd certificate expires everywhere at once. Native clients must not notice.
+            httpGet: {path: "/readyz?exclude=etcd", port: web}
             periodSeconds: 2
           resources:
             requests: {cpu: 500m, memory: 512Mi}

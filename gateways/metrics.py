@@ -14,6 +14,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from ..client import Status
+from ..client.problems import ETCD_READINESS
 from ..version import __version__
 from .readiness import readiness_problem
 
@@ -72,6 +73,7 @@ COUNTERS = (
     ),
     Definition("kvorum_verifications_total", "Completed checks of all stored data."),
     Definition("kvorum_verified_bytes_total", "Stored data checked for damage."),
+    Definition("kvorum_etcd_gateway_outages_total", "Times the etcd gateway stopped serving."),
     Definition("kvorum_repairs_total", "Times the node replaced its damaged data."),
     Definition(
         "kvorum_actor_busy_seconds_total",
@@ -82,8 +84,20 @@ COUNTERS = (
     Definition("process_cpu_seconds_total", "CPU time used by the process.", "cpu_ns"),
 )
 
+CERTIFICATE_GAUGES = (
+    Definition(
+        "kvorum_etcd_certificate_expiry_timestamp_seconds",
+        "When the certificate that the etcd gateway serves expires, as a Unix time.",
+        "etcd_certificate_expiry_s",
+    ),
+    Definition(
+        "kvorum_etcd_certificate_stale",
+        "1 if the etcd gateway keeps its old certificate because the new files are unusable.",
+    ),
+)
+
 GAUGES = (
-    Definition("kvorum_ready", "1 if the node can serve clients, as reported by /readyz."),
+    Definition("kvorum_ready", "1 if the node can serve native clients: /readyz?exclude=etcd."),
     Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
     Definition("kvorum_raft_term", "Current Raft term.", "term"),
@@ -125,6 +139,8 @@ GAUGES = (
         "Age of the cluster's last successful backup. Absent if there is none.",
         "backup_age_s",
     ),
+    Definition("kvorum_etcd_gateway_up", "1 if the etcd gateway serves. Absent if there is none."),
+    *CERTIFICATE_GAUGES,
     Definition("process_resident_memory_bytes", "Resident memory of the process.", "memory_bytes"),
     Definition("process_open_fds", "Open file descriptors.", "open_files"),
     Definition("process_start_time_seconds", "Process start time as a Unix time.", "started_s"),
@@ -222,10 +238,19 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
     return content_type, encode(NodeMetrics(status, counters))
 
 
+def certificate_metrics(counters: Counters) -> Iterator[Metric]:
+    """Yield the metrics of an etcd gateway's certificate, if `counters` describe one."""
+    for definition in CERTIFICATE_GAUGES:
+        value = counters.get(str(definition.counters))
+        if value is not None:
+            yield GaugeMetricFamily(definition.name, definition.help, value)
+
+
 def _status_counters(status: Status, counters: Counters) -> Counters:
     kinds = [kind for kind, _ in status.members]
     return {
-        "ready": not readiness_problem(status, counters),
+        # The alerts count the ready nodes towards the quorum, which needs no gateway.
+        "ready": not readiness_problem(status, counters, excluded=[ETCD_READINESS]),
         "is_leader": status.role == "leader",
         "has_leader": status.leader != 0,
         "term": status.term,

@@ -47,7 +47,7 @@ def readiness_problem(
     if status is None or status.reason:
         return status.reason if status else health_problem(status)
     for problem in node_problems(counters):
-        if problem.fails_readiness and problem.check not in excluded:
+        if problem.readiness_check and problem.readiness_check not in excluded:
             return problem.detail
     if not status.leader:
         return "no leader: an election is in progress, or the node cannot reach a quorum"

@@ -301,6 +301,8 @@ def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
     for reason in sorted(waiting_reasons - {""}):
         warn(reason)
     config = cluster.config
+    if config.etcd.port:
+        _wait_for_gateways(cluster)
     lines = [
         f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is waiting",
         *_addresses(cluster, clients=True),
@@ -312,6 +314,14 @@ def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
         etcd=list(filter(None, map(config.etcd_url, config.nodes))),
         web=_page_url(cluster) or None,
     )
+
+
+def _wait_for_gateways(cluster: ClusterHandle) -> None:
+    with spinner("Waiting for the etcd gateways"), LocalMonitor(cluster) as monitor:
+        problems = {node.name: monitor.wait_for_gateway(node) for node in cluster.local_nodes}
+    for name, problem in problems.items():
+        if problem:
+            warn(f"{name}: {problem}; see `kvorum logs {name}`")
 
 
 def _supervise(

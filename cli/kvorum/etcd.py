@@ -1,6 +1,7 @@
 """`kvorum etcd`: serve the etcd API, and migrate from and to etcd."""
 
 import socket
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -9,6 +10,8 @@ import click
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
+from ...gateways.etcd.sidecar import send_health
+from ...host.gateway_health import GatewayHealth, GatewayState
 from ...host.logging import EventLog
 from ...host.resources import tune_garbage_collector
 from ...kv.commands.validate import LIST_LENGTH_MAX
@@ -111,11 +114,24 @@ def gateway(
 @etcd.command(hidden=True, examples=["kvorum etcd sidecar node1 3 4"])
 @click.argument("name")
 @click.argument("listener_fd", type=int)
-@click.argument("stop_fd", type=int)
+@click.argument("channel_fd", type=int)
 @startup_options
 @cluster_options
-def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> None:
+def sidecar(selector: Selector, name: str, listener_fd: int, channel_fd: int) -> None:
     """Serve the etcd API on a socket inherited from a node, until that node exits."""
+    listener = socket.socket(fileno=listener_fd)
+    channel = socket.socket(fileno=channel_fd)
+    try:
+        _serve_sidecar(selector, name, listener, channel)
+    except ConfigError as error:
+        # The node logs the reason once, however often it retries.
+        send_health(channel, GatewayHealth(GatewayState.BAD_SETTINGS, str(error)))
+        raise click.exceptions.Exit(ExitCode.INVALID) from None
+
+
+def _serve_sidecar(
+    selector: Selector, name: str, listener: socket.socket, channel: socket.socket
+) -> None:
     prepare_gateway_process()
     from ...gateways.etcd.gateway import Listener, ServedCluster, serve  # noqa: PLC0415 - the extra
     from ...gateways.etcd.transport.tls import load_tls  # noqa: PLC0415
@@ -135,11 +151,15 @@ def sidecar(selector: Selector, name: str, listener_fd: int, stop_fd: int) -> No
     )
     own = config.etcd
     tls = load_tls(log, own.cert, own.key, own.client_ca, own.client_crl, own.cipher_suites)
-    listener, stopping = socket.socket(fileno=listener_fd), socket.socket(fileno=stop_fd)
     target, drops = operator_target(config), log.report_growth
     encryption = target.encryption._replace(local={node.client: socket_path(config, node)})
     serve(
-        [Listener(listener, tls)], cluster, target._replace(encryption=encryption), stopping, drops
+        [Listener(listener, tls)],
+        cluster,
+        target._replace(encryption=encryption),
+        channel,
+        drops,
+        partial(send_health, channel),
     )
 
 

@@ -4,6 +4,7 @@ Every node process imports this module, so anything that only some commands need
 """
 
 import threading
+from contextlib import ExitStack
 from functools import partial
 
 import click
@@ -12,7 +13,7 @@ from ...actors.sidecars import Gateway, run_sidecars
 from ...cluster.local.control import send_request
 from ...cluster.local.handle import Selector
 from ...cluster.local.parent import listen_to_parent
-from ...gateways.etcd import sidecar
+from ...gateways.etcd.sidecar import Sidecar
 from ...gateways.web.settings import PageSettings
 from ...host.logging import EventLog
 from ...host.systemd import Notifier
@@ -73,18 +74,22 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         settings = PageSettings(config, address, supervisor)
         bind = config.listen_address(address, "web")
         gateways.append(Gateway("web", *bind, "kvorum.gateways.web.server", settings))
-    if config.etcd_port(address):
-        command = [*cluster.selector.command("etcd", "sidecar", name), "--"]
-        bind = config.listen_address(address, "etcd")
-        gateways.append(Gateway("etcd", *bind, sidecar.__name__, command, lazy=False))
     if supervisor_pid:
         listen_to_parent(partitioned, log)
     else:
         warn_if_config_ignored(cluster)
     from ...actors.node import run as run_node  # noqa: PLC0415 - loads LMDB and the whole server
 
-    with run_sidecars(gateways, log):
-        raise click.exceptions.Exit(run_node(config, name, cluster.data, partitioned, notifier))
+    with ExitStack() as stack:
+        stack.enter_context(run_sidecars(gateways, log))
+        gateway_counters = None
+        if config.etcd_port(address):
+            command = [*cluster.selector.command("etcd", "sidecar", name), "--"]
+            sidecar = Sidecar(config.listen_address(address, "etcd"), command, log)
+            stack.enter_context(sidecar.running())
+            gateway_counters = sidecar.counters
+        code = run_node(config, name, cluster.data, partitioned, notifier, gateway_counters)
+    raise click.exceptions.Exit(code)
 
 
 @node.command(examples=["kvorum node start node2"])

@@ -162,7 +162,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         if node.report and node.report.status.slowness
     ]
     lines = (*reasons, *slow, *config_differences(view))
-    warnings = [Text(line, "red") for line in _problem_lines(view)]
+    warnings = list(_problem_lines(view))
     warnings += [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
@@ -171,14 +171,15 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     return Group(headline(view, regions), table(view, regions), *warnings)
 
 
-def _problem_lines(view: ClusterStatus) -> Iterator[str]:
+def _problem_lines(view: ClusterStatus) -> Iterator[Text]:
     """Yield one line for each problem, with the names of all nodes that have it."""
     names_by_problem: dict[Problem, list[str]] = {}
     for node in view.nodes:
         for problem in node.problems:
             names_by_problem.setdefault(problem, []).append(node.name)
     for problem, names in names_by_problem.items():
-        yield f"{', '.join(names)}: {problem.detail}. {problem.fix}"
+        colour = "yellow" if problem.is_warning else "red"
+        yield Text(f"{', '.join(names)}: {problem.detail}. {problem.fix}", colour)
 
 
 def config_differences(view: ClusterStatus) -> Iterator[str]:

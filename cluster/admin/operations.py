@@ -132,7 +132,7 @@ def rolling_restart(
     Raises:
         ConfigError: Other nodes are down, so a restart would lose the quorum of the cluster or of a
             region. `force` skips this check.
-        OperationError: A node did not restart or did not catch up.
+        OperationError: A node did not restart or did not catch up, or its etcd gateway failed.
     """
     names, checked = _restart_order(cluster, force=force)
     for name in names:
@@ -151,6 +151,10 @@ def rolling_restart(
             maps = poll_regions(monitor, regions)
             if obstacle := wait_for_regions(maps, name, lagging, on_progress):
                 raise OperationError(f"the rolling restart stopped after {name}: {obstacle}")
+            if problem := monitor.wait_for_gateway(node):
+                raise OperationError(
+                    f"the rolling restart stopped after {name}: {problem}; see `kvorum logs {name}`"
+                )
         yield name
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
-from ...client.problems import DISK_FULL
+from ...client.problems import DISK_FULL, describe_expiry
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
@@ -72,6 +72,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_descriptors(survey),
         _versions(survey),
         *_access(survey),
+        *_certificates(survey),
         *_key_files(survey),
         _backup(survey, backup_age_s_max),
     ]
@@ -89,7 +90,8 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
 def _reported_problems(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
         for problem in node.problems:
-            yield Finding(problem.check, node.name, FAILED, problem.detail, problem.fix)
+            result = WARNING if problem.is_warning else FAILED
+            yield Finding(problem.check, node.name, result, problem.detail, problem.fix)
 
 
 def _node(survey: Survey, node: NodeFacts) -> Finding:
@@ -404,6 +406,13 @@ def _etcd(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, st
     if not counters["etcd_tls"]:
         return WARNING, "served on the network without TLS", "Set etcd.cert and etcd.key."
     return OK, "uses TLS", ""
+
+
+def _certificates(survey: Survey) -> Iterator[Finding]:
+    for node in survey.nodes:
+        expiry_s = node.counters.get("etcd_certificate_expiry_s")
+        if expiry_s and node.counters["etcd_gateway_up"]:
+            yield Finding("etcd certificate", node.name, OK, describe_expiry(expiry_s))
 
 
 def _key_files(survey: Survey) -> Iterator[Finding]:

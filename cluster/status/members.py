@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ...client.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
+from ...client.problems import GATEWAY_STARTING, gateway_problem
 from ...client.status import NodeReport, poll_once
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
@@ -99,6 +100,17 @@ class LocalMonitor(ClusterMonitor):
                 amount = f"{received / 1e6:,.1f} MB of the snapshot"
             on_progress(f"{node.name}: {amount}", applied, snapshot.commit_index)
         return False
+
+    def wait_for_gateway(self, node: NodeAddress) -> str:
+        """Wait while a node's etcd gateway starts. Return why it does not serve, or else ""."""
+        problem = None
+        self.read()
+        for snapshot in self.poll_for(STALL_TIMEOUT_S):
+            if counters := snapshot.counters(node.node_id):  # a busy node may respond late
+                problem = gateway_problem(counters)
+            if problem is not GATEWAY_STARTING:
+                break
+        return problem.detail if problem else ""
 
     def save(self) -> None:
         """Cache the polled membership in members.json, so that later commands find all members."""

@@ -4,18 +4,26 @@ import asyncio
 import os
 import signal
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from ssl import SSLContext
 from typing import NamedTuple
 
 import uvloop
+from prometheus_client.core import Metric
 
 from ...client import AsyncClerk, Encryption, Target
 from ...client.monitor import identify
+from ...host.gateway_health import GatewayHealth, GatewayState
 from ..connections import ConnectionTracker, DropReporter, connection_limit
+from ..metrics import certificate_metrics
+from .calls import Api
 from .services.table import ServedCluster as ServedCluster  # noqa: PLC0414
 from .services.table import serving
+from .sidecar import HEARTBEAT_S
 from .transport.port import Access, Port
+from .transport.renewal import RenewingContext
 
 DISCOVERY_TIMEOUT_S = 2.0
 """How long a standalone gateway waits at startup for the nodes to report their names and IDs."""
@@ -55,6 +63,7 @@ def serve(
     operator: Target,
     stopping: socket.socket | None = None,
     report: DropReporter | None = None,
+    on_heartbeat: Callable[[GatewayHealth], None] = lambda _: None,
 ) -> None:
     """Serve the etcd API until SIGTERM or SIGINT arrives, or `stopping` becomes readable.
 
@@ -67,8 +76,9 @@ def serve(
             work and to log in users who present a TLS client certificate.
         stopping: A socket that becomes readable when the gateway's node exits.
         report: Called when a limit refuses or closes a connection.
+        on_heartbeat: Called regularly from the event loop, once the gateway accepts clients.
     """
-    uvloop.run(_serve(listeners, cluster, operator, stopping, report))
+    uvloop.run(_serve(listeners, cluster, operator, stopping, report, on_heartbeat))
 
 
 async def _serve(
@@ -77,6 +87,7 @@ async def _serve(
     operator: Target,
     stopping: socket.socket | None,
     report: DropReporter | None,
+    on_heartbeat: Callable[[GatewayHealth], None],
 ) -> None:
     stopped, loop = asyncio.Event(), asyncio.get_running_loop()
 
@@ -96,8 +107,27 @@ async def _serve(
     ):
         if stopped.is_set():
             return
-        port = Port(api, ConnectionTracker(connection_limit(), report=report))
+        connections = ConnectionTracker(connection_limit(), report=report)
+        port = Port(api._replace(node_metrics=partial(_metrics, api, listeners)), connections)
         for listener in listeners:
             await port.open(*listener)
-        await stopped.wait()
+        while not stopped.is_set():
+            on_heartbeat(_check_health(listeners))
+            with suppress(TimeoutError):
+                await asyncio.wait_for(stopped.wait(), HEARTBEAT_S)
         await port.close()
+
+
+def _check_health(listeners: Sequence[Listener]) -> GatewayHealth:
+    for listener in listeners:
+        if isinstance(listener.tls, RenewingContext):
+            return listener.tls.check()  # all listeners share one certificate
+    return GatewayHealth(GatewayState.SERVING)
+
+
+async def _metrics(api: Api, listeners: Sequence[Listener]) -> list[Metric]:
+    """Add the certificate to the node's metrics, which know of it only for a sidecar."""
+    metrics = {metric.name: metric for metric in await api.node_metrics()}
+    for metric in certificate_metrics(dict(_check_health(listeners).counters())):
+        metrics[metric.name] = metric
+    return list(metrics.values())

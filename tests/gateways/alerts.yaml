@@ -85,3 +85,28 @@ tests:
           - {labels: '{alertname="KvorumBackupTooOld", job="kvorum-old"}', value: 1}
           - {labels: '{alertname="KvorumBackupInFuture", job="kvorum-ahead"}', value: 1}
           - {labels: '{alertname="KvorumNoBackup", job="kvorum-never"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_etcd_gateway_up{instance="down"}', values: 1x7 0x9 1x20}
+      - {series: 'kvorum_etcd_gateway_up{instance="restarted"}', values: 1x9 0 1x30}
+      - {series: 'kvorum_etcd_gateway_outages_total{instance="restarted"}', values: 0x9 1x30}
+      - {series: 'kvorum_etcd_gateway_outages_total{instance="unstable"}', values: 0+1x3 3x30}
+      - {series: 'kvorum_etcd_certificate_stale{instance="stale"}', values: 1x15 0x20}
+      - {series: 'kvorum_etcd_certificate_stale{instance="renewing"}', values: 0x9 1 0x30}
+      # 13 days until it is renewed, and 15 days.
+      - series: 'kvorum_etcd_certificate_expiry_timestamp_seconds{instance="expiring"}'
+        values: 1123200x15 9000000x20
+      - series: 'kvorum_etcd_certificate_expiry_timestamp_seconds{instance="valid"}'
+        values: 1296000x35
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvorumEtcdGatewayDown", instance="down"}', value: 1}
+          - {labels: '{alertname="KvorumEtcdGatewayUnstable", instance="unstable"}', value: 1}
+          - {labels: '{alertname="KvorumEtcdCertificateStale", instance="stale"}', value: 1}
+          - {labels: '{alertname="KvorumEtcdCertificateExpiring", instance="expiring"}', value: 1}
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples: []

@@ -51,6 +51,7 @@ def test_pod_service_and_probe_ports_match_the_config(objects, config):
         assert {port["name"]: port["port"] for port in served}.items() <= ports.items()
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         assert container[probe]["httpGet"]["port"] == "web"
+    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=etcd"
 
 
 def test_every_pod_is_hardened(objects):

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
+from kvorum.host.gateway_health import GatewayHealth, GatewayState
 from kvorum.host.resources import measure
 from kvorum.messages.client import CountersRequest, StatusRequest
 from kvorum.messages.client_codec import encode
@@ -68,6 +69,8 @@ def exported(tmp_path):
     status, counts = status_and_counters(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
     counts["disk_hung"] = 0
+    counts["etcd_gateway_outages"] = 0
+    counts |= dict(GatewayHealth(GatewayState.SERVING, certificate_expiry_s=1).counters())
     counts["backup_time_s"] = 1_700_000_000
     counts |= dict(Verification({}, 1.0, float, print).counters())
     _, text = exposition(status, counts, "")
