@@ -15,6 +15,7 @@ from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import Selector
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, until
+from tests.etcd.certificates import server_pem
 from tests.ports import reserve_base_port
 from tests.smalldisk import mounted
 
@@ -31,7 +32,10 @@ class Deployment:
         self.directory = directory
         self.data = directory / "data"
         base_port = reserve_base_port()
-        settings = {"raft": SLOW_ELECTIONS, "etcd": {"port": base_port + 301}}
+        self.certificate = directory / "etcd.pem"  # shared by all gateways
+        self.install_certificate(server_pem())
+        etcd = {"port": base_port + 301, "cert": str(self.certificate)}
+        settings = {"raft": SLOW_ELECTIONS, "etcd": etcd}
         config_file = directory / "config.yaml"
         config_file.write_text(yaml.safe_dump(settings))
         self._selector = Selector(config_file, self.data, NODES, base_port)
@@ -74,6 +78,15 @@ class Deployment:
 
     def etcd_url(self, name: str) -> str:
         return self.config.etcd_url(self.config.node(name))
+
+    def install_certificate(self, pem: str) -> None:
+        self.certificate.touch(0o600)
+        self.certificate.write_text(pem)
+
+    def gateway_pid(self, name: str) -> int:
+        nodes = json.loads(self.kvorum("status", "--json"))["nodes"]
+        (parent,) = (node["pid"] for node in nodes if node["name"] == name)
+        return int(subprocess.check_output(["pgrep", "-P", str(parent), "-f", "sidecar"]))
 
     def fill_disk(self, name: str) -> None:
         self._resize_disk(name, shutil.disk_usage(self.data / name).used + 2**20)

@@ -3,12 +3,16 @@
 To add an incident, write a context manager that causes it, and add a row to `INCIDENTS`.
 """
 
+import os
+import re
 import shutil
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
+from datetime import timedelta
 from typing import NamedTuple
 
 import pytest
@@ -18,6 +22,7 @@ from kvorum.actors.disk_watchdog import LOG_HUNG_S
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.operations import tools
 from tests.cluster.operations.deployment import Deployment
+from tests.etcd.certificates import server_pem
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which("promtool") and shutil.which("gcc")), reason="needs promtool and gcc"
@@ -76,6 +81,56 @@ def accepts_writes(deployment: Deployment) -> bool:
     return True
 
 
+@contextmanager
+def certificate_replaced(deployment: Deployment, pem: str) -> Iterator[list[str]]:
+    deployment.install_certificate(pem)
+    try:
+        yield deployment.names
+    finally:
+        deployment.install_certificate(server_pem())
+
+
+def unusable_new_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+    return certificate_replaced(deployment, "not a certificate")
+
+
+def expiring_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+    return certificate_replaced(deployment, server_pem(timedelta(days=13)))
+
+
+def expired_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+    # The gateways must load it while it is still valid.
+    return certificate_replaced(deployment, server_pem(timedelta(seconds=8)))
+
+
+@contextmanager
+def rolling_restart_with_an_unreadable_certificate(deployment: Deployment) -> Iterator[list[str]]:
+    with unusable_new_certificate(deployment):
+        output = deployment.kvorum("node", "restart")
+        stopped_at = re.findall(r"stopped after (node\d): the etcd gateway is down", output)
+        assert stopped_at, output
+        yield stopped_at
+
+
+@contextmanager
+def frozen_gateway(deployment: Deployment) -> Iterator[list[str]]:
+    os.kill(deployment.gateway_pid("node2"), signal.SIGSTOP)
+    yield ["node2"]  # the node repairs this itself
+
+
+def gateway_outage(detail: str, logged: str) -> dict[tools.Tool, str]:
+    return {
+        tools.readyz: detail,
+        tools.status: detail,
+        tools.status_json: detail,
+        tools.doctor: f"failed etcd port: {detail}",
+        tools.page: detail,
+        tools.gateway_log: logged,
+        tools.metrics: "kvorum_etcd_gateway_up",
+        tools.alerts: "KvorumEtcdGatewayDown",
+    }
+
+
 INCIDENTS = [
     Incident(
         hung_disk_on_a_follower,
@@ -103,6 +158,40 @@ INCIDENTS = [
             tools.alerts: "KvorumDiskFull",
         },
         quiet=[tools.livez, tools.readyz],
+    ),
+    Incident(
+        rolling_restart_with_an_unreadable_certificate,
+        reports=gateway_outage("the etcd gateway is down", logged="etcd.pem"),
+        quiet=[tools.livez, tools.native_readyz],
+    ),
+    Incident(
+        expired_certificate,
+        reports=gateway_outage("the etcd gateway's certificate has expired", logged="expired at"),
+        quiet=[tools.livez, tools.native_readyz],
+    ),
+    Incident(
+        frozen_gateway,
+        reports=gateway_outage("the etcd gateway is hung", logged="does not respond"),
+        quiet=[tools.livez, tools.native_readyz],
+    ),
+    Incident(
+        expiring_certificate,
+        reports={
+            tools.status: "certificate expires on",
+            tools.doctor: "warning etcd certificate: the etcd gateway's certificate expires on",
+            tools.alerts: "KvorumEtcdCertificateExpiring",
+        },
+        quiet=[tools.readyz, tools.etcd_health],
+    ),
+    Incident(
+        unusable_new_certificate,
+        reports={
+            tools.status: "keeps its old certificate",
+            tools.doctor: "warning etcd certificate: the etcd gateway keeps its old certificate",
+            tools.metrics: "kvorum_etcd_certificate_stale",
+            tools.alerts: "KvorumEtcdCertificateStale",
+        },
+        quiet=[tools.readyz, tools.etcd_health],
     ),
 ]
 

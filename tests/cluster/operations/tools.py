@@ -5,16 +5,19 @@ Each function returns the tool's complaints, as lines that name their subject, s
 
 import json
 import re
+import ssl
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from urllib.error import HTTPError
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
 from tests import ROOT
 from tests.cluster.operations.deployment import Deployment
+from tests.etcd.certificates import AUTHORITY_PEM
 from tests.gateways.web.test_real_cluster import Page
 
 Tool = Callable[[Deployment], list[str]]
@@ -29,6 +32,8 @@ HEALTHY_VALUES = {
     "kvorum_ready": 1,
     "kvorum_disk_full": 0,
     "kvorum_disk_hung": 0,
+    "kvorum_etcd_gateway_up": 1,
+    "kvorum_etcd_certificate_stale": 0,
 }
 
 ALERT_MINUTES = 15
@@ -70,6 +75,21 @@ def readyz(deployment: Deployment) -> list[str]:
     return _probe(deployment.names, deployment.web_url, "/readyz")
 
 
+def native_readyz(deployment: Deployment) -> list[str]:
+    return _probe(deployment.names, deployment.web_url, "/readyz?exclude=etcd")
+
+
+def gateway_log(deployment: Deployment) -> list[str]:
+    """Return each node's latest log line about its gateway, unless it says that it serves."""
+    complaints = []
+    for name in deployment.names:
+        lines = deployment.kvorum("logs", name).splitlines()
+        events = [line for line in lines if "gateway=etcd" in line]
+        if events and "gateway serving" not in events[-1]:
+            complaints.append(events[-1])
+    return complaints
+
+
 def etcd_health(deployment: Deployment) -> list[str]:
     return _probe(deployment.names, deployment.etcd_url, "/health")
 
@@ -89,7 +109,7 @@ def metrics(deployment: Deployment) -> list[str]:
 def alerts(deployment: Deployment) -> list[str]:
     """Return the labels of the alerts that would fire if the metrics stayed as they are."""
     series = [
-        {"series": _series(sample), "values": f"{sample.value:f}x{ALERT_MINUTES}"}
+        {"series": _series(sample), "values": f"{_value_for_promtool(sample):f}x{ALERT_MINUTES}"}
         for sample in _scrape(deployment)
     ]
     # This test expects no alerts, so promtool prints those that fire.
@@ -113,6 +133,8 @@ ALL: list[Tool] = [
     page,
     livez,
     readyz,
+    native_readyz,
+    gateway_log,
     etcd_health,
     etcd_readyz,
     metrics,
@@ -144,6 +166,12 @@ def _scrape(deployment: Deployment) -> Iterator[Sample]:
                 yield sample._replace(labels=sample.labels | target)
 
 
+def _value_for_promtool(sample: Sample) -> float:
+    if sample.name == "kvorum_etcd_certificate_expiry_timestamp_seconds":
+        return sample.value - time.time()  # promtool's clock starts at 0
+    return sample.value
+
+
 def _series(sample: Sample) -> str:
     labels = ", ".join(f"{name}={json.dumps(value)}" for name, value in sample.labels.items())
     return f"{sample.name}{{{labels}}}"
@@ -151,8 +179,9 @@ def _series(sample: Sample) -> str:
 
 def _get(url: str) -> tuple[bool, str]:
     """Return whether a request succeeded, and its body or the reason why there is none."""
+    https = HTTPSHandler(context=ssl.create_default_context(cadata=AUTHORITY_PEM))
     try:
-        with build_opener(ProxyHandler({})).open(url, timeout=HTTP_TIMEOUT_S) as response:
+        with build_opener(ProxyHandler({}), https).open(url, timeout=HTTP_TIMEOUT_S) as response:
             return True, response.read().decode()
     except HTTPError as error:
         with error:

@@ -4,11 +4,12 @@ import atexit
 import json
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from kvorum.net.local import listen_locally
 from kvorum.platforms import raise_descriptor_limit
 from tests import ROOT
 from tests.cluster.harness.cluster import Ports, until
+from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
 
 TIMEOUT_S = 30
 COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd"]
@@ -149,6 +151,29 @@ def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):
         members = call(port, "/v3/cluster/member/list")["members"]
         assert [member["clientURLs"] for member in members] == [[f"http://127.0.0.1:{port}"]]
         stop(process)
+
+
+def test_a_standalone_gateway_renews_its_certificate_and_keeps_connections(cluster, tmp_path):
+    def reported_expiry(connection: HTTPSConnection) -> float:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+        (line,) = (each for each in lines if each.startswith("kvorum_etcd_certificate_expiry"))
+        return float(line.split()[1])
+
+    port, file = free_port(), tmp_path / "etcd.pem"
+    file.write_text(server_pem())
+    context = ssl.create_default_context(cadata=AUTHORITY_PEM)
+    with (
+        standalone(cluster.endpoints[0], port, None, "--cert", str(file)),
+        closing(HTTPSConnection("127.0.0.1", port, timeout=TIMEOUT_S, context=context)) as old,
+        closing(HTTPSConnection("127.0.0.1", port, timeout=TIMEOUT_S, context=context)) as new,
+    ):
+        first_expiry = reported_expiry(old)
+        file.write_text(server_pem(2 * YEAR))
+        new.connect()
+        served: Any = new.sock.getpeercert()
+        served_expiry = ssl.cert_time_to_seconds(served["notAfter"])
+        assert first_expiry < served_expiry == reported_expiry(old)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
