@@ -36,7 +36,9 @@ def test_requests_wait_while_the_kvserver_replaces_a_file():
     defragmenter.on_switched.side_effect = lambda: defragmenter.configure_mock(is_switching=False)
     with (
         zmq.Context() as context,
-        closing(StateWriterActor(context, writer, defragmenter)) as actor,
+        closing(
+            StateWriterActor(context, writer, defragmenter, DiskWatchdog(STATE_HUNG_S))
+        ) as actor,
     ):
         handle, _ = actor.sockets().values()
 
