@@ -137,6 +137,7 @@ nav:
           - Production sizes: benchmarks/production.md
       - Security policy: SECURITY.md
   - Internals:
+      - tour.md
       - architecture.md
       - storage.md
       - regions.md
