@@ -6,7 +6,7 @@ one claimant, whatever the clocks say.
 
 import inspect
 import math
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from datetime import datetime
 from typing import Literal, NamedTuple
@@ -65,6 +65,13 @@ class ScheduledJob(NamedTuple):
     next_at: datetime
     last: Attempt | None
     running: list[Attempt]
+
+
+class Success(NamedTuple):
+    """The number and the end of an attempt that has succeeded."""
+
+    number: int
+    finished_at: datetime
 
 
 class Options(NamedTuple):
@@ -210,6 +217,8 @@ class Draft:
         revision: The revision at which it was read.
         leases: The lease of each live claim, by the claim's name.
         stored: The state's key as it was read, or None if the job is unknown.
+        stored_success: The value of the job's `success` key, if it has one.
+        success: The last success as it was read. An older scheduler leaves it only in the state.
     """
 
     def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
@@ -218,9 +227,25 @@ class Draft:
         self.now_ms = now_ms
         self.revision = revision
         self.stored = by_suffix.pop("state", None)
+        success = by_suffix.pop("success", None)
         self.leases = {claim: item.lease for claim, item in by_suffix.items()}
         self.state = json.decode(self.stored.value, type=JobState) if self.stored else JobState()
         self.attempts = self.state.expire(by_suffix, now_ms)
+        self.stored_success = json.decode(success.value, type=Success) if success else None
+        last = [self.state.last] if self.state.last else []
+        self.success = latest_success(last, self.stored_success)
+
+
+def latest_success(attempts: Iterable[Attempt], known: Success | None = None) -> Success | None:
+    """Return the latest success among some attempts and one that is already known."""
+    successes = [
+        Success(each.number, each.finished_at)
+        for each in attempts
+        if each.outcome == "succeeded" and each.finished_at
+    ]
+    if known:
+        successes.append(known)
+    return max(successes, default=None)
 
 
 def takes_run(function: Callable[..., object]) -> bool:

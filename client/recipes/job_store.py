@@ -1,6 +1,7 @@
 """The steps that read and write the keys of a scheduler, for both kinds of clerk.
 
 job/NAME//state          a `JobState`, as JSON
+job/NAME//success        the last `Success`, which older versions would drop from the state
 job/NAME//claim/CLAIM    attached to the lease of a running attempt
 history/NAME//SLOT       the latest attempts, in a ring
 """
@@ -16,7 +17,7 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.txn import Steps
 from ...kv.commands.transaction import Compare
 from .common import key_prefix, together
-from .firings import Attempt, Definition, Draft, ScheduledJob
+from .firings import Attempt, Definition, Draft, ScheduledJob, latest_success
 
 HISTORY_MAX = 1_000
 """How many attempts of each job stay on record."""
@@ -49,11 +50,12 @@ class JobStore:
             return True
         key = self.prefix + directory + b"state"
         records = [
-            op.put(
-                self._history + directory + b"%d" % (each.number % HISTORY_MAX), json.encode(each)
-            )
+            op.put(self._record_key(draft.name, each.number), json.encode(each))
             for each in draft.attempts
         ]
+        success = latest_success(draft.attempts, draft.success)
+        if success != draft.stored_success:
+            records.append(op.put(self.prefix + directory + b"success", json.encode(success)))
         is_unchanged = op.mod_revision(key) == (stored.mod_revision if stored else 0)
         result = yield op.txn([is_unchanged, *when], [op.put(key, value), *records, *then])
         return bool(result.succeeded)
@@ -85,15 +87,32 @@ class JobStore:
         _, (_, (items, records)) = yield together(op.sort(state), op.sort(history))
         # Those may be in two regions, and the clock must be that of the state's region.
         _, (_, (now_ms, _)) = yield together(op.wall_clock(), op.contains(state))
-        stored = [json.decode(record.value, type=Attempt) for record in records]
-        attempts = {each.number: each for each in stored + Draft(job, items, now_ms).attempts}
-        return [attempts[number] for number in sorted(attempts)]
+        return _merge([record.value for record in records], Draft(job, items, now_ms))
+
+    def recent(self, draft: Draft, count: int) -> Steps[list[Attempt]]:
+        """Return a job's last `count` attempts, oldest first."""
+        if draft.state.last is None:
+            return []
+        numbers = range(1, draft.state.last.number + 1)[-count:]
+        reads = [op.get(self._record_key(draft.name, number), None) for number in numbers]
+        _, (_, records) = yield together(*reads)
+        return _merge([record for record in records if record], draft)[-count:]
 
     def remove(self, job: str) -> Steps[bool]:
         deletions = [
             op.delete_prefix(each + _directory(job)) for each in (self.prefix, self._history)
         ]
         return any((yield op.txn(then=deletions)).results)
+
+    def _record_key(self, job: str, number: int) -> bytes:
+        return self._history + _directory(job) + b"%d" % (number % HISTORY_MAX)
+
+
+def _merge(records: list[bytes], draft: Draft) -> list[Attempt]:
+    """Decode and sort records of the history, with the losses that nobody has recorded yet."""
+    stored = [json.decode(record, type=Attempt) for record in records]
+    attempts = {each.number: each for each in stored + draft.attempts}
+    return [attempts[number] for number in sorted(attempts)]
 
 
 def _directory(job: str) -> bytes:
