@@ -50,6 +50,7 @@ if TYPE_CHECKING:
         UsageError,
         WrongVersion,
     )
+    from .client.jobs.metrics import JobCollector
     from .client.lease import AsyncLease, Lease
     from .client.recipes.async_cache import AsyncCache
     from .client.recipes.async_election import AsyncElection
@@ -134,6 +135,7 @@ __all__ = [
     "InvalidRequest",
     "Item",
     "Job",
+    "JobCollector",
     "KeyNotFound",
     "KvorumError",
     "Lease",
@@ -195,6 +197,7 @@ _MODULES = {
     "Election": ".client.recipes.election",
     "ForeignDirectory": ".cluster.embedded.errors",
     "Job": ".client.recipes.job",
+    "JobCollector": ".client.jobs.metrics",
     "Worker": ".client.recipes.worker",
     "Lock": ".client.recipes.lock",
     "OpenError": ".cluster.embedded.errors",

@@ -2,14 +2,15 @@
 
 import os
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from itertools import islice
 from typing import Any
 
 import click
 
-from ...client.recipes.discovery import queue_names
+from ...client.jobs.discovery import Search
+from ...client.jobs.queues import ListedJob, QueueReader
 from ...client.recipes.queue import Queue
-from ...client.recipes.tickets import ListedJob
 from ..commands import Group
 from ..output import ExitCode, format_table, warn
 from .output import Result, json_field, write_line
@@ -43,8 +44,8 @@ def list_queues(session: CliSession, prefix: bytes) -> None:
 
     This lists all other keys with the prefix too, so give one in a large store.
     """
-    names = queue_names(session.clerk, prefix)
-    counts = {name: session.clerk.queue(name).counts() for name in names}
+    names = Search(session.clerk, prefix).finish().queues
+    counts = {name: QueueReader(session.clerk, name).status().counts for name in names}
     if session.as_json:
         for name, each in counts.items():
             session.finish(Result(json_field("name", name) | each._asdict()))
@@ -58,13 +59,13 @@ def list_queues(session: CliSession, prefix: bytes) -> None:
 @limit_option
 @pass_session
 def jobs(session: CliSession, name: bytes, limit: int) -> None:
-    """Show the running jobs, the ready ones and the delayed ones, with local times."""
-    listed = _first(_queue(session, name)._jobs(dead=False), limit)  # noqa: SLF001
+    """Show the running jobs with their workers, and the waiting ones, in local time."""
+    listed = _first(_reader(session, name).jobs("taken", "waiting"), limit)
     if session.as_json:
         for job in listed:
             session.finish(Result(_fields(job)))
     else:
-        header = "ID", "STATE", "DUE", "FAILURES", "VALUE", "LAST ERROR"
+        header = "ID", "STATE", "DUE", "FAILURES", "WORKER", "CLAIMED", "VALUE", "LAST ERROR"
         write_line(format_table(header, map(_row, listed)))
 
 
@@ -74,7 +75,7 @@ def jobs(session: CliSession, name: bytes, limit: int) -> None:
 @pass_session
 def dead(session: CliSession, name: bytes, limit: int) -> None:
     """Show the dead letters, each with the traceback of its last attempt."""
-    for job in _first(_queue(session, name)._jobs(dead=True), limit):  # noqa: SLF001
+    for job in _first(_reader(session, name).jobs("dead"), limit):
         lines = f"{_cell(job.id, 0)}  failures: {job.failures}  value: {_cell(job.value, 200)}"
         lines += "".join(f"\n    {_cell(line, 0)}" for line in job.error.splitlines())
         session.finish(Result(_fields(job), f"{lines}\n".encode()))
@@ -95,6 +96,27 @@ def retry(session: CliSession, name: bytes, ids: tuple[str, ...], *, everything:
     jobs = _queue(session, name)
     ids = ids or tuple(letter.id for letter in jobs.dead_letters())
     _for_each(session, ids, jobs.retry, "retried", "is not a dead letter")
+
+
+@queue.command(
+    examples=["clerk queue discard mails 9a1576ceec2972b0c0a1", "clerk queue discard mails --all"],
+    exit_codes=MISSING_JOB,
+)
+@name_argument
+@click.argument("ids", nargs=-1)
+@click.option("--all", "everything", is_flag=True, help="Delete all dead letters.")
+@pass_session
+def discard(session: CliSession, name: bytes, ids: tuple[str, ...], *, everything: bool) -> None:
+    """Delete dead letters. Waiting and running jobs are not affected."""
+    if everything == bool(ids):
+        raise click.UsageError("give either the IDs of dead letters or --all")
+    jobs = _queue(session, name)
+    if everything:
+        count = jobs.discard_all()
+        noun = "dead letter" if count == 1 else "dead letters"
+        session.finish(Result({"deleted": count}, f"deleted {count:,} {noun}\n".encode()))
+    else:
+        _for_each(session, ids, jobs.discard, "deleted", "is not a dead letter")
 
 
 @queue.command(examples=["clerk queue cancel mails 9a1576ceec2972b0c0a1"], exit_codes=MISSING_JOB)
@@ -118,9 +140,19 @@ def purge(session: CliSession, name: bytes) -> None:
 
 def _queue(session: CliSession, name: bytes) -> Queue[bytes]:
     jobs = session.clerk.queue(name)
-    if name not in queue_names(session.clerk, name + b"//queue/"):
-        warn(f"queue {os.fsdecode(name)} is empty or does not exist; see `clerk queue list`")
+    _warn_if_missing(session, name)
     return jobs
+
+
+def _reader(session: CliSession, name: bytes) -> QueueReader:
+    reader = QueueReader(session.clerk, name)
+    _warn_if_missing(session, name)
+    return reader
+
+
+def _warn_if_missing(session: CliSession, name: bytes) -> None:
+    if not Search(session.clerk, name + b"//queue/").finish().queues:
+        warn(f"queue {os.fsdecode(name)} is empty or does not exist; see `clerk queue list`")
 
 
 def _first(jobs: Iterator[ListedJob], limit: int) -> Iterator[ListedJob]:
@@ -144,14 +176,27 @@ def _for_each(
 
 def _fields(job: ListedJob) -> dict[str, Any]:
     fields = job._asdict() | {"due_at": job.due_at.isoformat()}
+    fields["claimed_at"] = job.claimed_at.isoformat() if job.claimed_at else None
     del fields["value"]
     return fields | json_field("value", job.value)
 
 
 def _row(job: ListedJob) -> list[object]:
-    due = job.due_at.astimezone()
-    cells = _cell(job.value), _cell(job.error.rpartition("\n")[2])
-    return [_cell(job.id, 0), job.state, f"{due:%Y-%m-%d %H:%M:%S}", job.failures, *cells]
+    absent = "unknown" if job.state == "running" else "-"
+    return [
+        _cell(job.id, 0),
+        job.state,
+        _local(job.due_at),
+        job.failures,
+        _cell(job.worker or absent, 0),
+        _local(job.claimed_at) if job.claimed_at else absent,
+        _cell(job.value),
+        _cell(job.error.rpartition("\n")[2]),
+    ]
+
+
+def _local(moment: datetime) -> str:
+    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _cell(data: bytes | str, width: int = CELL_CHARACTERS_MAX) -> str:

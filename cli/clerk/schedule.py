@@ -1,20 +1,20 @@
 """`clerk schedule`: inspect and trigger the jobs of `Clerk.scheduler`."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
+from typing import Any
 
 import click
 from msgspec import to_builtins
 
 from ...client import KeyNotFound
-from ...client.recipes.firings import Attempt, ScheduledJob
+from ...client.jobs.schedules import ScheduleStatus, read_schedules
+from ...client.recipes.firings import Attempt
 from ..commands import Group
 from ..output import ExitCode, format_table
 from .output import Result, write_line
 from .session import WRITE_EXIT_CODES, CliSession, pass_session
 
 MISSING_JOB = {ExitCode.NOT_FOUND: "No process has registered the job."}
-
-OVERDUE = timedelta(seconds=10)
 
 scheduler_option = click.option(
     "--scheduler",
@@ -34,13 +34,13 @@ def schedule() -> None:
 @scheduler_option
 @pass_session
 def list_jobs(session: CliSession, scheduler: str) -> None:
-    """Show each job's last run, its outcome and holder, and the next run, in local time."""
-    jobs = session.clerk.scheduler(scheduler).jobs()
+    """Show each job's last run, its last success and its next run, in local time."""
+    jobs = read_schedules(session.clerk, scheduler.encode())
     if session.as_json:
         for job in jobs:
-            session.finish(Result(to_builtins(job._asdict())))
+            session.finish(Result(to_builtins(_job_fields(job))))
     else:
-        header = "JOB", "SCHEDULE", "LAST RUN", "OUTCOME", "HOLDER", "NEXT RUN"
+        header = "JOB", "SCHEDULE", "LAST RUN", "OUTCOME", "HOLDER", "LAST SUCCESS", "NEXT RUN"
         write_line(format_table(header, map(_job_row, jobs)))
 
 
@@ -94,10 +94,20 @@ def _missing(name: str) -> Result:
     return Result({"name": name, "ok": False}, b"", message, ExitCode.NOT_FOUND)
 
 
-def _job_row(job: ScheduledJob) -> list[str]:
+def _job_fields(status: ScheduleStatus) -> dict[str, Any]:
+    return status.job._asdict() | {
+        "last_success_at": status.last_success_at,
+        "failing": status.failure is not None,
+        "overdue": status.is_overdue,
+    }
+
+
+def _job_row(status: ScheduleStatus) -> list[str]:
+    job = status.job
     last = job.last
     cells = [_local(last.started_at), last.outcome, last.holder] if last else ["never", "-", "-"]
-    note = " (overdue)" if job.next_at + OVERDUE < datetime.now(UTC) else ""
+    cells.append(_local(status.last_success_at) if status.last_success_at else "never")
+    note = " (overdue)" if status.is_overdue else ""
     return list(map(_printable, [job.name, job.schedule, *cells, _local(job.next_at) + note]))
 
 

@@ -25,11 +25,9 @@ from .common import check_count, check_limits, deadline_after, key_prefix
 from .dispatcher import GRACE_S, WorkOptions
 from .job import Job
 from .job_ids import new_job_id
-from .schedules import to_datetime
 from .tickets import (
     Backoff,
     DeadLetter,
-    ListedJob,
     QueueCounts,
     Step,
     Ticket,
@@ -268,21 +266,20 @@ class Queue(AttributeHints, Generic[V]):
 
         Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
         """
-        tickets, count = self._tickets, 0
-        revision, _ = read_clock(self._clerk, tickets.timer)
-        for prefix in tickets.waiting, tickets.dead:
-            for items in self._pages(prefix, keys_only=True):
-                old = [item.key for item in items if item.mod_revision <= revision]
-                count += sum(self._claimer().apply([Step(key, None) for key in old]))
-        return count
+        return self._delete_all(self._tickets.waiting, self._tickets.dead)
 
     def dead_letters(self) -> Iterator[DeadLetter[V]]:
         """Iterate over the jobs that have used up their attempts, in the order of `put`."""
-        for job in self._jobs(dead=True):
-            value: Any = job.value
-            with suppress(DecodeError):  # which may be why the job has failed
-                value = decode_value(self._clerk.codec, job.id.encode(), value)
-            yield DeadLetter(job.id, value, job.failures, job.error)
+        tickets = self._tickets
+        for items in self._pages(tickets.dead):
+            errors = self._raw_clerk.batch(tickets.read_error(item.key) for item in items)
+            for item, error in zip(items, errors, strict=True):
+                ticket = tickets.ticket_of(item.key)
+                value: Any = item.value
+                with suppress(DecodeError):  # which may be why the job has failed
+                    value = decode_value(self._clerk.codec, ticket.id, value)
+                text = error.decode(errors="ignore").rstrip()
+                yield DeadLetter(ticket.id.decode(), value, ticket.failures, text)
 
     def retry(self, job_id: str) -> bool:
         """Return a dead letter to the queue with new attempts. Return False if there is none."""
@@ -293,6 +290,13 @@ class Queue(AttributeHints, Generic[V]):
     def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Return False if there is none with this ID."""
         return self._change(job_id, self._tickets.dead, lambda _: None)
+
+    def discard_all(self) -> int:
+        """Delete the dead letters, and return how many there were.
+
+        Other jobs are not affected. This is not atomic, and spares jobs that die meanwhile.
+        """
+        return self._delete_all(self._tickets.dead)
 
     def __len__(self) -> int:
         return self.length()
@@ -370,22 +374,11 @@ class Queue(AttributeHints, Generic[V]):
             if items:
                 yield items
 
-    def _jobs(self, *, dead: bool) -> Iterator[ListedJob]:
-        """Iterate over the dead letters, or else the other jobs. One that moves may be missed."""
-        tickets = self._tickets
-        _, now_ms = read_clock(self._clerk, tickets.timer)
-        live = ("running", tickets.taken), ("ready", tickets.waiting)
-        for state, prefix in [("dead", tickets.dead)] if dead else live:
-            for items in self._pages(prefix):
-                found = [tickets.ticket_of(item.key) for item in items]
-                reads = [op.get(tickets.id_key(ticket.name), b"") for ticket in found]
-                errors = self._raw_clerk.batch(reads)
-                for item, ticket, error in zip(items, found, errors, strict=True):
-                    yield ListedJob(
-                        ticket.id.decode(),
-                        "delayed" if ticket.due_ms >= now_ms else state,
-                        to_datetime(ticket.due_ms or ticket.since_ms),
-                        ticket.failures,
-                        error.decode(errors="ignore").rstrip(),
-                        item.value,
-                    )
+    def _delete_all(self, *prefixes: bytes) -> int:
+        count = 0
+        revision, _ = read_clock(self._clerk, self._tickets.timer)
+        for prefix in prefixes:
+            for items in self._pages(prefix, keys_only=True):
+                old = [item.key for item in items if item.mod_revision <= revision]
+                count += sum(self._claimer().apply([Step(key, None) for key in old]))
+        return count

@@ -23,8 +23,8 @@ Times are Unix milliseconds on the cluster's wall clock.
 
 import logging
 import random
+import re
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime
 from itertools import count
 from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
@@ -86,6 +86,7 @@ _LEASE_BYTES = 16
 _ORDERS = 16**8
 _FAILURES_MAX = 16**6 - 1
 _NO_ERROR = b" " * SHORT_ERROR_BYTES
+_JOB_KEY = re.compile(rb"(waiting-{21}|dead-{24}|taken/[0-9a-f]{22})/[0-9a-f]{67}")
 _orders = count()
 
 Backoff = Duration | Callable[[int], Duration]
@@ -123,17 +124,6 @@ class DeadLetter(NamedTuple, Generic[V]):
     error: str
 
 
-class ListedJob(NamedTuple):
-    """A job in any state, as `clerk queue` shows it."""
-
-    id: str
-    state: str
-    due_at: datetime
-    failures: int
-    error: str
-    value: bytes
-
-
 class Ticket(NamedTuple):
     """A job without its value. The first three fields are a `STAMP`."""
 
@@ -166,6 +156,10 @@ class Ticket(NamedTuple):
     @property
     def wait_ms(self) -> int:
         return self.due_ms - self.since_ms if self.due_ms else 0
+
+    @property
+    def ready_ms(self) -> int:
+        return self.due_ms or self.since_ms
 
     def delayed(self, since_ms: int, wait_ms: int, asked_ms: int = 0) -> Self:
         due_ms = min(since_ms + wait_ms, TIME_MS_MAX)
@@ -241,6 +235,10 @@ class Tickets:
         self._max_attempts = max_attempts
         self._backoff = backoff if callable(backoff) else delay_ms(backoff, "backoff") / 1000
 
+    def is_job(self, key: bytes) -> bool:
+        """Return whether a key of this queue is a well-formed waiting, taken or dead job."""
+        return _JOB_KEY.match(key, len(self.root)) is not None
+
     def ticket_of(self, key: bytes) -> Ticket:
         """Return the ticket of a waiting, taken or dead job."""
         return Ticket.parse(key[len(self.waiting) :])
@@ -278,6 +276,10 @@ class Tickets:
         """Return the key that finds a job by its ID, given its ticket's name."""
         size = STAMP_BYTES + _FIELDS_BYTES
         return self.id_prefix(name[size:]) + name[:size]
+
+    def read_error(self, key: bytes) -> Request[Any]:
+        """Read the last error of the job under a key, which is padded with spaces."""
+        return op.get(self.id_key(self.ticket_of(key).name), b"")
 
     def read_taken(self) -> list[Request[Any]]:
         """Read the arguments of `orphans`."""

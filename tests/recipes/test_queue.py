@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
+from kvorum.client.jobs.queues import QueueReader
 from kvorum.client.recipes.claims import Demand, Ending
 from kvorum.client.recipes.tickets import Ticket
 from tests.client.conftest import run_in_fork
@@ -291,9 +292,8 @@ def test_put_many_is_one_write_and_too_many_add_nothing(clerk):
     assert queue.put_many([]) == []
     ids = queue.put_many(values)
     assert len({item.mod_revision for item in clerk.scan("bulk//queue/waiting")}) == 1
-    assert [(job.id, job.value) for job in queue._jobs(dead=False)] == list(
-        zip(ids, values, strict=True)
-    )
+    listed = QueueReader(clerk, b"bulk").jobs("waiting")
+    assert [(job.id, job.value) for job in listed] == list(zip(ids, values, strict=True))
     clerk.delete_prefix("bulk//")
 
 

@@ -51,7 +51,7 @@ def set_error(monkeypatch, error_file):
 
 
 def problems(clerk):
-    return [each.detail for each in check_jobs(clerk.target) if each.result != "ok"]
+    return [each.detail for each in check_jobs(clerk.target) if each.result == "failed"]
 
 
 def test_delays_that_began_in_the_future_start_again(clerk, set_error):
@@ -83,6 +83,7 @@ def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_erro
     set_error(0)
     clerk.batch(op.put(f"large/{number}", "") for number in range(2_001))
     # Time runs out after the first page.
+    monkeypatch.setattr("kvorum.client.jobs.discovery.STEP_KEYS", 1)
     clock = Mock(monotonic=count(step=2 * SEARCH_S).__next__)
     monkeypatch.setattr("kvorum.cluster.doctor.jobs.time", clock)
 

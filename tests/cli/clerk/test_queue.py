@@ -3,6 +3,7 @@
 import json
 
 from kvorum.cli.output import ExitCode
+from kvorum.client.recipes.common import process_name
 
 
 def test_queues_are_listed_inspected_and_repaired(cluster, run):
@@ -21,6 +22,9 @@ def test_queues_are_listed_inspected_and_repaired(cluster, run):
         ]
         _, *rows = run("queue", "jobs", "app/mails")[1].decode().splitlines()
         assert [row.split()[1] for row in rows] == ["running", "ready", "delayed"]
+        assert [process_name() in row for row in rows] == [True, False, False]
+        running = json.loads(run("queue", "jobs", "app/mails", "--json")[1].splitlines()[0])
+        assert running["worker"] == process_name() and running["claimed_at"]
         assert len(run("queue", "jobs", "app/bulk", "--json")[1].splitlines()) == 100
         assert run("queue", "dead", "app/mails")[1].endswith(b"\n    first line\n    last line\n")
         assert json.loads(run("queue", "dead", "app/mails", "--json")[1])["value_base64"] == "/xs="
@@ -32,3 +36,16 @@ def test_queues_are_listed_inspected_and_repaired(cluster, run):
         assert run("queue", "purge", "app/mails")[1] == b"deleted 2 jobs\n"
         job.done()
         db.delete_prefix("app/")
+
+
+def test_dead_letters_are_discarded_without_the_waiting_jobs(clerk, run):
+    queue = clerk.queue("discarded", max_attempts=1)
+    first, _, _, waiting = queue.put_many(["job"] * 4)
+    for _ in range(3):
+        queue.take().fail()
+
+    assert run("queue", "discard", "discarded")[0] == ExitCode.INVALID
+    assert run("queue", "discard", "discarded", first, waiting)[0] == ExitCode.NOT_FOUND
+    assert run("queue", "discard", "discarded", "--all")[1] == b"deleted 2 dead letters\n"
+    assert queue.counts() == (1, 0, 0, 0)
+    clerk.delete_prefix("discarded//")

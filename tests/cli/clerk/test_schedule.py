@@ -17,6 +17,7 @@ def test_a_job_is_listed_triggered_and_removed(cluster, run):
             until(lambda: b"failed" in run("schedule", "list")[1])
     job = json.loads(run("schedule", "list", "--json")[1])
     assert job["last"]["holder"].endswith(f":{os.getpid()}") and "-02-29T" in job["next_at"]
+    assert (job["failing"], job["overdue"], job["last_success_at"]) == (True, False, None)
     _, row = run("schedule", "history", "report")[1].splitlines()
     assert b"(manual)" in row and b"ZeroDivisionError" in row
 
