@@ -202,3 +202,56 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} has {{ $value }} peers, so its regions cannot split."
           action: "Add nodes, or raise regions.region_bytes_max."
+
+  # These metrics come from `JobCollector` or `clerk metrics`, perhaps in several processes at once.
+  - name: kvorum-jobs
+    rules:
+      - alert: KvorumDeadLetters
+        expr: max by (job, space, queue) (kvorum_queue_jobs{state="dead"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} has {{ $value }} dead letters."
+          action: "Read their errors with `clerk queue dead`, and then retry or discard them."
+
+      - alert: KvorumQueueWithoutWorkers
+        expr: >
+          max by (job, space, queue) (kvorum_queue_jobs{state="ready"}) > 0
+          and max by (job, space, queue) (kvorum_queue_workers) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} has {{ $value }} ready jobs and no workers."
+          action: "Start a worker, or find out from its log why it has stopped."
+
+      - alert: KvorumQueueBehind
+        expr: max by (job, space, queue) (kvorum_queue_oldest_ready_age_seconds) > 900
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of queue {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
+          action: "Look for stuck jobs with `clerk queue jobs`, or add workers."
+
+      - alert: KvorumScheduleFailing
+        expr: max by (job, space, scheduler, name) (kvorum_schedule_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled job {{ $labels.name }} is failing."
+          action: "Read its errors with `clerk schedule history`."
+
+      - alert: KvorumScheduleOverdue
+        expr: max by (job, space, scheduler, name) (kvorum_schedule_overdue) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled job {{ $labels.name }} is due, but no process runs it."
+          action: "Start a process that defines it, or remove it with `clerk schedule remove`."
+
+      - alert: KvorumJobsUnreadable
+        expr: kvorum_jobs_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read its queues and scheduled jobs."
+          action: "Its log gives the reason. Check the cluster, and the permissions of its login."

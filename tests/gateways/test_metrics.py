@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from kvorum.client.jobs.metrics import GAUGES as JOB_GAUGES
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.host.gateway_health import GatewayHealth, GatewayState
@@ -128,10 +129,15 @@ def test_the_dashboard_and_alerts_use_existing_metrics():
 
     used = {name for query in queries for name in re.findall(r"\b(?:kvorum|process)_\w+", query)}
     assert len(used) > 20
-    assert used - NAMES == REGION_NAMES
+    assert used - NAMES - JOB_GAUGES.keys() == REGION_NAMES
 
 
 @needs_promtool
 def test_alerts_fire_for_degraded_and_down_clusters_only():
     promtool("check", "config", str(DEPLOY / "prometheus.yaml"))
     promtool("test", "rules", str(ROOT / "tests/gateways/alerts.yaml"))
+
+
+@needs_promtool
+def test_job_alerts_fire_after_their_delays_and_end_with_the_incident():
+    promtool("test", "rules", str(ROOT / "tests/gateways/job_alerts.yaml"))
