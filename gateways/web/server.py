@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from ...client import KvorumError, PermissionDenied, Target, follow_key, operator_target
 from ..http import HttpRequest, HttpResponse, serve_until
+from .jobs import JobBrowser
 from .keys import KeyBrowser, Query
 from .live import LiveCluster
 from .monitoring import Monitoring
@@ -126,12 +127,15 @@ class Page:
         self._live = self._new_live()
         self._live_regions: dict[int, LiveCluster] = {}  # those that someone is viewing
         self._browser = KeyBrowser(target)
+        self._jobs = JobBrowser(target)
         self._routes: dict[str, Route] = {
             "history": lambda _: self._live.history(),
             "replay": self._replay,
             "spaces": lambda _: self._browser.spaces(),
             "keys": self._browser.keys,
             "key": self._browser.key,
+            "jobs": self._jobs.overview,
+            "queue": self._jobs.queue,
             "leases": lambda _: self._browser.leases(),
             "sessions": lambda _: self._live.sessions(),
             "watches": lambda _: self._live.watches(),
@@ -140,6 +144,7 @@ class Page:
     def close(self) -> None:
         """Close the connections to the nodes."""
         self._browser.close()
+        self._jobs.close()
 
     async def handle(self, request: HttpRequest) -> HttpResponse:
         """Return the response to a request."""

@@ -5,20 +5,23 @@ frames on a fake clock that waits for each screenshot, so it is smooth on any ma
 """
 
 import json
+import random
 import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
-from kvorum import Clerk, op
+from kvorum import Clerk, Job, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.status import leadership, poll_once
 from tests import ROOT
+from tests.cluster.harness.cluster import pause
 from tests.gateways.browser import chromium
 from tests.ports import reserve_base_port
 
@@ -64,6 +67,11 @@ LATEST = """() => {
   return [nodes.find((one) => one.role === "leader").name, node];
 }"""
 
+TRACEBACK = """Traceback (most recent call last):
+  File "/srv/shop/mail.py", line 41, in send_mail
+    smtp.send_message(message)
+smtplib.SMTPDataError: (552, b'Mailbox full')"""
+
 Frames = list[dict[str, Any]]
 
 
@@ -74,6 +82,7 @@ def main() -> None:
         film(browser, address, take_stills(browser, address))
     with chromium() as browser:
         take_region_map(browser)
+        take_jobs(browser)
 
 
 @contextmanager
@@ -149,6 +158,57 @@ def take_region_map(browser: Browser) -> None:
         launcher.main(["fault", "resume", "node5", f"--data={data}"])
     finally:
         launcher.main(["down", f"--data={data}"])
+
+
+def take_jobs(browser: Browser) -> None:
+    """Take a screenshot of a shop's queues and schedules, some of which need attention."""
+    data, base_port = tempfile.mkdtemp(), reserve_base_port()
+    launcher.main(["up", "--detach", "--nodes=1", f"--base-port={base_port}", f"--data={data}"])
+    try:
+        page = browser.new_page(viewport={"width": WIDTH, "height": 860}, device_scale_factor=2)
+        with (
+            patch("socket.gethostname", return_value="shop-1"),
+            Clerk([f"127.0.0.1:{base_port + 1}"], timeout=30) as clerk,
+            running_shop(clerk),
+        ):
+            page.goto(f"http://127.0.0.1:{base_port + 201}/#jobs")
+            page.get_by_role("button", name="mails", exact=True).dispatch_event("click")
+            page.wait_for_timeout(3 * BEFORE_MS)
+            page.screenshot(path=PICTURES / "jobs.png")
+    finally:
+        launcher.main(["down", f"--data={data}"])
+
+
+@contextmanager
+def running_shop(clerk: Clerk) -> Iterator[None]:
+    """Run the workers and the scheduled jobs of the screenshot."""
+    mails = clerk.queue("mails", max_attempts=3, backoff=0)
+    mails.put("to eve@example.org", id="receipt-1042")
+    mails.put("to eve@example.org", id="receipt-1077")
+    mails.put_many(["reminder"] * 48, delay=3_600)
+    thumbnails = clerk.queue("thumbnails")
+    thumbnails.put_many(["photo"] * 1_500)
+    clerk.queue("exports").put_many(["orders.csv"] * 3)
+
+    def send_mail(job: Job[bytes]) -> None:
+        if job.id.startswith("receipt"):
+            job.fail(TRACEBACK)
+        else:
+            pause(random.uniform(0.5, 2))
+
+    scheduler = clerk.scheduler()
+    digests = [f"to customer {number}" for number in range(30)]
+    rates = [1.08] * 8  # the job fails when they run out
+    scheduler.every(10, name="send_digests")(lambda: mails.put_many(digests))
+    scheduler.every(3, name="fetch_rates")(lambda: rates.pop())
+    scheduler.every(2, name="expire_carts")(lambda: pause(1))
+    scheduler.cron("0 3 * * *", name="nightly_report")(lambda: None)
+    with (
+        scheduler,
+        mails.work(send_mail, concurrency=3, background=True),
+        thumbnails.work(lambda _: pause(0.15), concurrency=4, background=True),
+    ):
+        yield
 
 
 def is_killed(frame: dict[str, Any], name: str) -> bool:

@@ -29,4 +29,30 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+/** Like `replaceChildren`, but changes only what differs, which keeps the focus, selected text and
+    open <details>. An element is reused only for one with the same tag and `data-key`. */
+export function updateChildren(parent, children) {
+  children.forEach((child, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(child);
+    else if (isSameKind(old, child)) updateNode(old, child);
+    else old.replaceWith(child);
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
+const isSameKind = (one, other) =>
+  one.nodeName === other.nodeName && one.dataset?.key === other.dataset?.key;
+
+function updateNode(old, wanted) {
+  if (old.nodeType === Node.TEXT_NODE) return setText(old, wanted.textContent);
+  for (const name of new Set([...old.getAttributeNames(), ...wanted.getAttributeNames()])) {
+    const value = wanted.getAttribute(name);
+    if (name === "open" || value === old.getAttribute(name)) continue;
+    if (value === null) old.removeAttribute(name);
+    else old.setAttribute(name, value);
+  }
+  updateChildren(old, [...wanted.childNodes]);
+}
+
 export const byId = (id) => document.getElementById(id);

@@ -2,6 +2,7 @@
 
 import { ClusterView } from "./cluster/view.js";
 import { byId, el, setText } from "./dom.js";
+import { JobsView } from "./jobs/view.js";
 import { KeysView } from "./keys/view.js";
 import { RegionsView } from "./regions/view.js";
 import { resetPalette } from "./canvas/palette.js";
@@ -12,12 +13,14 @@ const cluster = new ClusterView((map, nodes) => {
   regions.update(map, nodes);
 });
 const keys = new KeysView(() => cluster.term);
+const jobs = new JobsView();
 const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 
 const HELP = [
   ["C", "Show the cluster"],
   ["R", "Show the regions"],
   ["K", "Browse keys"],
+  ["J", "Show queues and schedules"],
   ["/", "Filter keys by prefix"],
   ["S", "Toggle slow motion"],
   ["Space", "Play or pause slow motion"],
@@ -32,6 +35,7 @@ const SHORTCUTS = {
   c: () => navigate("#cluster"),
   r: () => hasRegions() && navigate("#regions"),
   k: () => navigate("#keys"),
+  j: () => navigate("#jobs"),
   s: () => {
     if (byId("cluster").hidden) navigate("#cluster");
     cluster.toggleReplay();
@@ -64,7 +68,8 @@ function onKey(event) {
   const isButtonPress = event.key === " " && event.target.matches?.("button");
   const replayShortcut = cluster.replay && !isButtonPress && REPLAY_SHORTCUTS[event.key];
   const shortcut = SHORTCUTS[event.key] ?? SHORTCUTS[event.key.toLowerCase()];
-  const isScrolling = event.key.startsWith("Arrow") && !byId("regions").hidden;
+  const isLongView = !byId("regions").hidden || !byId("jobs").hidden;
+  const isScrolling = event.key.startsWith("Arrow") && isLongView;
   if ((!replayShortcut && !shortcut) || isScrolling) return;
   event.preventDefault();
   if (replayShortcut) replayShortcut(cluster.replay);
@@ -77,20 +82,21 @@ const navigate = (view) => {
 
 const hasRegions = () => !byId("to-regions").hidden;
 
-/** Show the view named in the URL fragment: #cluster, #regions, #region/ID, #keys or #keys/PREFIX. */
+/** Show the view named in the URL fragment: #cluster, #regions, #region/ID, #jobs or #keys[/PREFIX]. */
 function route() {
-  const view = /^#(keys|regions)/.exec(location.hash)?.[1] ?? "cluster";
+  const view = /^#(jobs|keys|regions)/.exec(location.hash)?.[1] ?? "cluster";
   const region = Number(/^#region\/(\d{1,9})$/.exec(location.hash)?.[1] ?? 0);
   const wasKeys = !byId("keys").hidden;
-  for (const name of ["cluster", "regions", "keys"]) {
+  for (const name of ["cluster", "regions", "keys", "jobs"]) {
     byId(name).hidden = name !== view;
     byId(`to-${name}`).ariaCurrent = name === (region ? "regions" : view) ? "page" : null;
   }
-  byId("summary").hidden = view === "keys";
+  byId("summary").hidden = view === "keys" || view === "jobs";
   byId("slow").hidden = view !== "cluster";
   cluster.select(region);
   if (view === "regions") cluster.back();
   regions.draw();
+  if (view === "jobs") jobs.open();
   if (view !== "keys") keys.close();
   else if (!wasKeys) keys.open(decodeURIComponent(location.hash.slice("#keys/".length)) || null);
 }

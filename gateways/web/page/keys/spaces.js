@@ -1,4 +1,4 @@
-/* The key browser's space selector. It appears once a named space exists. */
+/* The space selector of the keys and the jobs. It appears once a named space exists. */
 
 import { el } from "../dom.js";
 import { getJson } from "../api.js";
