@@ -4,7 +4,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -20,8 +20,7 @@ from ...backup.sharded import restore_region
 from ...client import Target
 from ...client.clerk import Clerk
 from ...client.errors import KvorumError
-from ...cluster.embedded.commands import keep_running
-from ...cluster.local.handle import ClusterHandle, OperationError, Selector
+from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error, on_sigterm
@@ -37,7 +36,7 @@ from ..files import (
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wants_json, warn
 from ..progress import KeyCounter
-from .connection import client_target
+from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
@@ -78,7 +77,10 @@ def create(
     transaction. FILE can be - for standard output.
     """
     started = time.monotonic()
-    with _keep_running(selector, connection), Clerk(client_target(selector, connection)) as clerk:
+    with (
+        keep_node_running(selector, connection),
+        Clerk(client_target(selector, connection)) as clerk,
+    ):
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
@@ -140,13 +142,13 @@ def run(
     def back_up_again() -> None:
         # The members and the keys may have changed, but a password can be read only once.
         current = target if is_interactive else client_target(selector, connection)
-        with _keep_running(selector, connection):
+        with keep_node_running(selector, connection):
             _add_backup(current, start, directory, keep)
 
     with _exit_on_sigterm(ExitCode.OK if every else ExitCode.FAILED):
         target = client_target(selector, connection)
         if every is None:
-            with _keep_running(selector, connection):
+            with keep_node_running(selector, connection):
                 _add_backup(target, start, directory, keep)
         else:
             _repeat(back_up_again, every)
@@ -185,7 +187,7 @@ def restore(
     started, target = time.monotonic(), client_target(selector, connection)
     with (
         _open_backup(file) as reader,
-        _keep_running(selector, connection, any_member=True),
+        keep_node_running(selector, connection, any_member=True),
         Clerk(target) as clerk,
     ):
         for _ in reader.blocks():
@@ -252,15 +254,6 @@ def verify(file: Path) -> None:
         for block in reader.blocks():
             bar.advance(len(block.items))
     _report("verified", reader.header, reader.summary, started)
-
-
-def _keep_running(
-    selector: Selector, connection: ConnectionOptions, *, any_member: bool = False
-) -> AbstractContextManager[object]:
-    # A config on standard input can be read only once, and is never an embedded node's.
-    if connection.endpoints or selector.config == STANDARD_STREAM:
-        return nullcontext()
-    return keep_running(ClusterHandle.select(selector), any_member=any_member)
 
 
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:

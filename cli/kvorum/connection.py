@@ -1,10 +1,14 @@
 """Builds connection settings for `kvorum` subcommands, from the config file or --endpoints."""
 
+from contextlib import AbstractContextManager, nullcontext
+
 from ...client import Target
 from ...client.monitor import ClusterMonitor, identify, monitor_of
 from ...client.target import operator_target
+from ...cluster.embedded.commands import keep_running
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...cluster.status.members import LocalMonitor, check_identity
+from ..files import STANDARD_STREAM
 from ..options import ConnectionOptions
 from .selection import select_existing
 
@@ -22,6 +26,16 @@ def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
         return operator_target(cluster.config)
 
     return connection.target(local_target)
+
+
+def keep_node_running(
+    selector: Selector, connection: ConnectionOptions, *, any_member: bool = False
+) -> AbstractContextManager[object]:
+    """Apply `keep_running` to the local cluster, if that is the one which a command uses."""
+    # A config on standard input can be read only once, and is never an embedded node's.
+    if connection.endpoints or selector.config == STANDARD_STREAM:
+        return nullcontext()
+    return keep_running(ClusterHandle.select(selector), any_member=any_member)
 
 
 def cluster_monitor(selector: Selector, connection: ConnectionOptions) -> ClusterMonitor:

@@ -11,7 +11,7 @@ from ...net.sockets import PortUnavailable, listen
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import report
-from .connection import client_target
+from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
 
@@ -45,7 +45,7 @@ def web(selector: Selector, connection: ConnectionOptions, host: str, port: int)
         listener = listen(host, port)
     except PortUnavailable as error:
         raise ConfigError(f"{error}; choose another --port") from None
-    with listener:
+    with listener, keep_node_running(selector, connection):
         asyncio.run(serve(listener, target, _print_link))
 
 
