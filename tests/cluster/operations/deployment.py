@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
@@ -65,6 +66,11 @@ class Deployment:
         with redirect_stdout(output), redirect_stderr(output):
             launcher.main([*arguments, "--data", str(self.data)])
         return output.getvalue()
+
+    def clerk_command(self, *arguments: str) -> str:
+        """Run a `clerk` command, which must succeed, and return what it printed."""
+        command = [sys.executable, "-m", "kvorum.cli.clerk.main", *arguments]
+        return subprocess.check_output([*command, "--data", str(self.data)], text=True)
 
     def clerk(self) -> Clerk:
         return Clerk([node.client for node in self.config.nodes], timeout=DEADLINE_S)

@@ -118,6 +118,84 @@ def frozen_gateway(deployment: Deployment) -> Iterator[list[str]]:
     yield ["node2"]  # the node repairs this itself
 
 
+@contextmanager
+def dead_letter(deployment: Deployment) -> Iterator[list[str]]:
+    with deployment.clerk() as clerk:
+        queue = clerk.queue("webhooks", max_attempts=1)
+        with queue.work(lambda _: 1 / 0, background=True):
+            queue.put("job")
+            try:
+                yield ["webhooks"]
+            finally:
+                deployment.clerk_command("queue", "discard", "webhooks", "--all")
+
+
+@contextmanager
+def backlog_without_workers(deployment: Deployment) -> Iterator[list[str]]:
+    with deployment.clerk() as clerk:
+        queue = clerk.queue("mails")
+        queue.put_many(["job"] * 3)
+        try:
+            yield ["mails"]
+        finally:
+            with queue.work(lambda _: None, background=True):
+                until(lambda: not any(queue.counts()), what="the queue has drained")
+
+
+@contextmanager
+def failing_schedule(deployment: Deployment) -> Iterator[list[str]]:
+    is_repaired = threading.Event()
+    with deployment.clerk() as clerk, clerk.scheduler() as scheduler:
+
+        @scheduler.cron("0 0 29 2 *")
+        def invoices() -> None:
+            if not is_repaired.is_set():
+                raise ConnectionError("the database is down")
+
+        until(lambda: scheduler.jobs(), what="the job is registered")
+        scheduler.trigger("invoices")
+        try:
+            yield ["invoices"]
+        finally:
+            is_repaired.set()
+            scheduler.trigger("invoices")
+            until(lambda: scheduler.history("invoices")[-1].outcome == "succeeded")
+
+
+@contextmanager
+def overdue_schedules(deployment: Deployment) -> Iterator[list[str]]:
+    names = ["cleanup", "refresh"]
+    with deployment.clerk() as clerk:
+        scheduler = clerk.scheduler()
+        for name in names:
+            scheduler.every(1, name=name)(lambda: None)
+        scheduler.start()
+        scheduler.stop()
+        try:
+            yield names
+        finally:
+            for name in names:
+                scheduler.remove(name)
+
+
+@contextmanager
+def healthy_jobs(deployment: Deployment) -> Iterator[None]:
+    """Keep a queue busy, and a scheduled run in progress far beyond its next firing."""
+    is_done = threading.Event()
+    with deployment.clerk() as clerk:
+        queue = clerk.queue("busy")
+        scheduler = clerk.scheduler("healthy")
+        scheduler.every(1, name="long")(lambda: is_done.wait())
+        scheduler.every(0.2, name="short")(lambda: queue.put_many(["job"] * 10))
+        with queue.work(lambda _: None, background=True), scheduler:
+            try:
+                yield
+            finally:
+                is_done.set()
+        for prefix in "busy//", "healthy//":
+            clerk.delete_prefix(prefix)
+
+
 def gateway_outage(detail: str, logged: str) -> dict[tools.Tool, str]:
     return {
         tools.readyz: detail,
@@ -193,6 +271,46 @@ INCIDENTS = [
         },
         quiet=[tools.readyz, tools.etcd_health],
     ),
+    Incident(
+        dead_letter,
+        reports={
+            tools.doctor: "warning jobs: queue 'webhooks' has 1 dead letter",
+            tools.jobs_tab: "dead letters",
+            tools.alerts: "KvorumDeadLetters",
+        },
+        quiet=[tools.readyz],
+    ),
+    Incident(
+        backlog_without_workers,
+        reports={
+            tools.doctor: "warning jobs: queue 'mails' has 3 ready jobs and no workers",
+            tools.jobs_tab: "unattended",
+            tools.alerts: "KvorumQueueWithoutWorkers",
+        },
+        quiet=[tools.readyz],
+    ),
+    Incident(
+        failing_schedule,
+        reports={
+            tools.doctor: "is failing: 'ConnectionError: the database is down'",
+            tools.jobs_tab: "failing",
+            tools.schedule_list: "failing",
+            tools.metrics: "kvorum_schedule_failing",
+            tools.alerts: "KvorumScheduleFailing",
+        },
+        quiet=[tools.readyz],
+    ),
+    Incident(
+        overdue_schedules,
+        reports={
+            tools.doctor: "is overdue",
+            tools.jobs_tab: "overdue",
+            tools.schedule_list: "overdue",
+            tools.metrics: "kvorum_schedule_overdue",
+            tools.alerts: "KvorumScheduleOverdue",
+        },
+        quiet=[tools.readyz],
+    ),
 ]
 
 
@@ -247,7 +365,7 @@ def test_a_healthy_cluster_under_load_reports_nothing(deployment):
 
     # A disk that is always busy must not count as hung, so the load outlasts that limit.
     end = time.monotonic() + LOG_HUNG_S
-    with ThreadPoolExecutor() as pool:
+    with healthy_jobs(deployment), ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, f"load/{number}") for number in range(4)]
         try:
             is_last_round = False

@@ -15,6 +15,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
+from kvorum import JobCollector
 from tests import ROOT
 from tests.cluster.operations.deployment import Deployment
 from tests.etcd.certificates import AUTHORITY_PEM
@@ -34,6 +35,9 @@ HEALTHY_VALUES = {
     "kvorum_disk_hung": 0,
     "kvorum_etcd_gateway_up": 1,
     "kvorum_etcd_certificate_stale": 0,
+    "kvorum_jobs_up": 1,
+    "kvorum_schedule_failing": 0,
+    "kvorum_schedule_overdue": 0,
 }
 
 ALERT_MINUTES = 15
@@ -65,6 +69,20 @@ def page(deployment: Deployment) -> list[str]:
         if all(node["state"] != "starting" for node in frame["nodes"]):
             return _problems(frame["nodes"])
     raise AssertionError("the page's stream has ended")
+
+
+def jobs_tab(deployment: Deployment) -> list[str]:
+    config = deployment.config
+    port = config.ports(config.nodes[0])["web"]
+    jobs = json.loads(Page(port).request("GET", "/api/jobs"))
+    dead = [f"{each['name']}: dead letters" for each in jobs["queues"] if each["counts"]["dead"]]
+    unattended = _flagged(jobs["queues"], "unattended")
+    return dead + unattended + _flagged(jobs["schedules"], "failing", "overdue")
+
+
+def schedule_list(deployment: Deployment) -> list[str]:
+    lines = deployment.clerk_command("schedule", "list", "--json").splitlines()
+    return _flagged(map(json.loads, lines), "failing", "overdue")
 
 
 def livez(deployment: Deployment) -> list[str]:
@@ -131,6 +149,8 @@ ALL: list[Tool] = [
     status_json,
     doctor,
     page,
+    jobs_tab,
+    schedule_list,
     livez,
     readyz,
     native_readyz,
@@ -144,6 +164,10 @@ ALL: list[Tool] = [
 
 def _problems(nodes) -> list[str]:
     return [f"{node['name']}: {each}" for node in nodes for each in node.get("problems", ())]
+
+
+def _flagged(items, *flags: str) -> list[str]:
+    return [f"{item['name']}: {flag}" for item in items for flag in flags if item[flag]]
 
 
 def _probe(names: list[str], url_of: Callable[[str], str], path: str) -> list[str]:
@@ -164,6 +188,9 @@ def _scrape(deployment: Deployment) -> Iterator[Sample]:
         for family in text_string_to_metric_families(text if is_ok else ""):
             for sample in family.samples:
                 yield sample._replace(labels=sample.labels | target)
+    with deployment.clerk() as clerk:
+        for family in JobCollector(clerk, timeout=HTTP_TIMEOUT_S).collect():
+            yield from family.samples
 
 
 def _value_for_promtool(sample: Sample) -> float:
