@@ -82,12 +82,12 @@ def check(db: Clerk[bytes]) -> None:
             space.revoke(lease)
         taken = [queue.take(timeout=30) for _ in range(4)]
         assert {job.value: job.attempt for job in taken} == {
-            b"running": 2,
+            b"running": 1,  # its first loss is free
             b"retried": 2,
             b"ready": 1,
             b"new": 1,
         }
-        assert [job.value for job in taken if job.attempt == 1] == [b"ready", b"new"]
+        assert [job.value for job in taken if job.attempt == 1] == [b"running", b"ready", b"new"]
         for job in taken:
             job.done()
 
