@@ -17,6 +17,9 @@ from ..recipes.schedules import to_datetime
 OVERDUE = timedelta(seconds=10)
 """How long a firing may wait for a process to claim it."""
 
+BLOCKED = timedelta(minutes=15)
+"""How long a firing may wait for an earlier run, which may be hanging."""
+
 RECENT_ATTEMPTS = 10
 
 
@@ -90,9 +93,9 @@ def _failure(attempts: list[Attempt]) -> Attempt | None:
 
 
 def _is_overdue(job: ScheduledJob, now: datetime) -> bool:
-    """Return whether a firing has waited too long. Waiting for an earlier run does not count."""
+    """Return whether a firing has waited too long, for a process or for an earlier run."""
     if job.running:
-        return False
+        return now - job.next_at > BLOCKED
     waiting_since = job.next_at
     # Until a scheduler records a loss, the lost attempt seems to have finished just now.
     if job.last and job.last.finished_at and job.last.outcome != "lost":

@@ -32,7 +32,8 @@ FIX_FAILING = (
     " `clerk schedule run NAME`."
 )
 FIX_OVERDUE = (
-    "Start a process that defines the job. If it is obsolete, run `clerk schedule remove NAME`."
+    "Start a process that defines the job, or restart the one in which its last run hangs."
+    " If the job is obsolete, run `clerk schedule remove NAME`."
 )
 
 

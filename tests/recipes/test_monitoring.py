@@ -250,7 +250,7 @@ def test_the_last_success_survives_later_failures(db, monkeypatch, recorded_by):
     assert "IndexError" in schedule(db).failure.error
 
 
-def test_a_long_run_is_no_incident_unless_it_is_lost_twice(db, monkeypatch):
+def test_a_long_run_is_no_incident_unless_it_hangs_or_is_lost_twice(db, monkeypatch):
     monkeypatch.setattr(schedules, "OVERDUE", timedelta(0))
     scheduler = db.scheduler()
     may_finish = threading.Event()
@@ -268,6 +268,9 @@ def test_a_long_run_is_no_incident_unless_it_is_lost_twice(db, monkeypatch):
     with scheduler:
         until(lambda: runs and schedule(db).running_s > 0.2)
         assert not schedule(db).is_overdue
+        with monkeypatch.context() as patch:
+            patch.setattr(schedules, "BLOCKED", timedelta(0))
+            assert schedule(db).is_overdue
         lose_attempt(1)
         assert schedule(db).last_finished.outcome == "lost" and not schedule(db).failure
         lose_attempt(2)
