@@ -1,7 +1,10 @@
 """The core of a worker: how many jobs to claim, which to start, and when to report their ends.
 
 It has no clock, threads or requests. async_worker.py tells it what has happened and what time it
-is, and does what it returns. Each claimed job is in one `ClaimState`:
+is, and does what it returns. A *runner* is a thread, task or child process that runs one job at a
+time. An *ending* is the write that completes a job, fails it or gives it back.
+
+Each claimed job is in one `ClaimState`:
 
     WAITING ──> RUNNING ──> STOPPED ──> ENDED <──> SENDING ──> (forgotten)
        │                       │          ^          ^
@@ -75,7 +78,7 @@ class Dispatcher:
         self._batch_max = batch_max
         self._time_limit = time_limit
         self._runners = 0
-        self._job_s = HOARD_S  # a moving average of the handler's duration
+        self._job_s = HOARD_S  # the handler's average duration; at first, too long to claim ahead
         self._flush_at = math.inf  # when the ENDED claims must be sent
         # The claims in each state by their keys, in the order in which they reached it.
         self._in: dict[ClaimState, dict[bytes, _Held]] = {state: {} for state in ClaimState}
@@ -121,7 +124,7 @@ class Dispatcher:
         jobs_per_runner = int(BATCH_S / max(self._job_s, BATCH_S / self._batch_max))
         limit = min(self.free + self._runners * jobs_per_runner, self._batch_max)
         times = {held.job.time for claims in self._in.values() for held in claims.values()}
-        return Demand(limit, min(self.free, limit), self._take_ended(), times)
+        return Demand(limit, free=min(self.free, limit), endings=self._take_ended(), held=times)
 
     def on_claimed(self, jobs: Iterable[ClaimedJob], now: float) -> None:
         for job in jobs:

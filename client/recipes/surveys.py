@@ -72,9 +72,10 @@ class Surveys:
         return op.delete(self._tickets.census)
 
     def take_turn(self, since: int = 1, *, is_full: bool) -> list[Request[Any]]:
-        """Return a transaction that succeeds unless the turn was taken at or after a revision.
+        """Return one transaction, which succeeds if this worker gets the turn.
 
-        A full store has no room for the key, so every worker succeeds there.
+        It fails if the turn's key exists, and was written at or after the revision `since`. A full
+        store has no room for the key, so every worker succeeds there.
         """
         turn = self._tickets.turn
         put = [] if is_full else [op.put(turn, b"", ttl=SURVEY_S)]
@@ -107,9 +108,9 @@ class Surveys:
             taken, workers = result.results
             orphans = self._tickets.orphans(taken, workers)
             return Listing(len(workers), orphans, is_from_census=False)
-        census, workers = result.results
-        if census == b"%d" % workers:
-            return Listing(workers, [], is_from_census=True)
+        census, alive = result.results
+        if census == b"%d" % alive:
+            return Listing(alive, [], is_from_census=True)
         self.distrust_census()
         return None
 

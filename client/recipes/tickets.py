@@ -15,7 +15,7 @@ Other keys help to find jobs and workers:
     wake/timer            expires when a job has waited too long, which wakes all idle workers
     wake/worker/LEASE     expires with a worker's lease, which wakes them too; see `WorkerNote`
     wake/census           how many workers a crowded queue had at its last survey (surveys.py)
-    wake/check            exists for a second after a worker has taken its turn to survey
+    wake/census-turn      exists for a second after a worker has taken its turn to survey
 
 Each step reads only the head of a range, so its cost does not depend on the length of the queue.
 Times are Unix milliseconds on the cluster's wall clock.
@@ -229,7 +229,7 @@ class Tickets:
         self.timer = root + b"wake/timer"
         self.workers = root + b"wake/worker/"
         self.census = root + b"wake/census"
-        self.turn = root + b"wake/check"
+        self.turn = root + b"wake/census-turn"
         key_bytes_max = len(self.waiting) + STAMP_BYTES + _FIELDS_BYTES + ID_BYTES_MAX
         self.batch_max = min(BATCH_MAX, BATCH_KEY_BYTES // key_bytes_max)
         self._max_attempts = max_attempts

@@ -2,12 +2,12 @@
 """Runs a handler for each job of a queue.
 
 The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the
-waiting and the I/O, and hold one lock whenever they call it:
+waiting and the I/O, and hold one lock whenever they change its state:
 
 - The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write.
 - A *run loop* for each runner passes one job at a time to the handler.
 - The *send loop* ends the attempts that cannot wait for the next claim.
-- The *supervisor* enforces the time limit and the grace period, and shuts the worker down.
+- The *timer loop* enforces the time limit and the grace period, and shuts the worker down.
 """
 
 import logging
@@ -103,18 +103,18 @@ class WorkerLoops:
 
         self._lock = threading.RLock()  # reentrant, because a signal handler may stop the worker
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
-        self._running: dict[bytes, _Running] = {}  # what the supervisor needs to abort each job
+        self._running: dict[bytes, _Running] = {}  # what the timer loop needs to abort each job
 
-        # Once the loops have started, only the supervisor changes these.
+        # Once the loops have started, only the timer loop changes these.
         self._runners: set[Runner] = set()
         self._is_shutting_down = False
 
         self._for_claims = Wakeups()
         self._for_runners = Wakeups()
         self._for_sends = Wakeups()
-        self._for_supervisor = Wakeups()
+        self._for_timers = Wakeups()
         self._request_loops = Group()
-        self._supervisor = Group()
+        self._timers = Group()
 
     @property
     def is_running(self) -> bool:
@@ -129,7 +129,7 @@ class WorkerLoops:
             self._add_runner(self._new_runner())
         self._spawn(self._request_loops, self._claim_loop, "kvorum-worker")
         self._spawn(self._request_loops, self._send_loop, "kvorum-worker")
-        self._spawn(self._supervisor, self._supervise, "kvorum-worker")
+        self._spawn(self._timers, self._timer_loop, "kvorum-worker")
 
     def run_until_signal(self) -> None:
         if not can_handle_signals():
@@ -149,10 +149,10 @@ class WorkerLoops:
             self._dispatcher.stop(time.monotonic() + seconds)
         self._for_claims.wake()
         self._for_runners.wake(self.options.concurrency)
-        self._for_supervisor.wake()
+        self._for_timers.wake()
 
     def join(self, deadline: float) -> bool:
-        return not self._process.is_current or self._supervisor.join(deadline)
+        return not self._process.is_current or self._timers.join(deadline)
 
     def __repr__(self) -> str:
         return f"<Worker {self._claimer.tickets.root!r} jobs={len(self._dispatcher)}>"
@@ -210,7 +210,7 @@ class WorkerLoops:
         self._spawn(Group(), partial(self._run_loop, runner), "kvorum-job")
 
     def _run_loop(self, runner: Runner) -> None:
-        """Run jobs until the worker stops, or until the supervisor aborts this runner."""
+        """Run jobs until the worker stops, or until the timer loop aborts this runner."""
         _running_for.set(self)
         while self._prepare(runner):
             with self._lock:
@@ -238,6 +238,7 @@ class WorkerLoops:
         return self.is_running
 
     def _start_next(self, runner: Runner) -> _Running | None:
+        # The timer loop need not be woken. It has a tick planned for as long as any job waits.
         with self._lock:
             claim = self._dispatcher.start_next(time.monotonic())
             if claim is None:
@@ -279,7 +280,7 @@ class WorkerLoops:
             if dispatcher.send_at < send_at:
                 self._for_sends.wake()
             if dispatcher.is_stopping:
-                self._for_supervisor.wake()
+                self._for_timers.wake()
 
     # The send loop
 
@@ -311,7 +312,7 @@ class WorkerLoops:
                 self._dispatcher.on_unavailable(endings, time.monotonic())
             else:
                 self._dispatcher.on_rejected(endings, time.monotonic())
-        self._for_supervisor.wake()
+        self._for_timers.wake()
 
     def _on_error(self, action: str, error: Exception) -> None:
         if isinstance(error, ClerkClosed):
@@ -319,12 +320,12 @@ class WorkerLoops:
         else:
             logger.warning("%r cannot %s jobs, and will retry: %s", self, action, error)
 
-    # The supervisor
+    # The timer loop
 
-    def _supervise(self) -> None:
+    def _timer_loop(self) -> None:
         try:
             while (seconds := self._tick()) is not None:
-                self._for_supervisor.wait(seconds)
+                self._for_timers.wait(seconds)
             self._end_request_loops()
             self._request_loops.join(math.inf)
             self._send_remaining()
@@ -385,7 +386,9 @@ class WorkerLoops:
         """Make one last try to end each claim, including those of a claim that was in flight."""
         with self._lock:
             self._dispatcher.tick(time.monotonic())
-            writes = list(iter(partial(self._dispatcher.next_endings, math.inf), []))
+            writes = []
+            while endings := self._dispatcher.next_endings(now=math.inf):
+                writes.append(endings)
         for endings in writes:
             try:
                 self._claimer.finish(endings)
@@ -393,7 +396,8 @@ class WorkerLoops:
                 raise
             except KvorumError as error:
                 logger.warning("%r cannot finish a job, which will run again: %s", self, error)
-            self._on_written(endings, None)
+            else:
+                self._on_written(endings, None)
 
     def _close_runners(self) -> None:
         closing = Group()
