@@ -1,7 +1,7 @@
 # Requires only make and Python 3.11 or newer with its venv module.
 FITS := import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))
 # Prefer the distribution's Python. It is built with profile-guided optimization, without which a
-# put takes 20% longer (docs/decisions/0012).
+# put takes 20% longer.
 PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
 	$$python -c '$(FITS)' 2>/dev/null && break; done; echo $$python)
 WORKERS ?= auto

@@ -1,7 +1,8 @@
-"""The system calls that differ between Linux, macOS and other Unix systems (decision 0079).
+"""The system calls that differ between Linux, macOS and other Unix systems.
 
 Each function tests for the feature that it needs, not for the name of the system. This module can
-be imported anywhere, but only `check_platform` works on Windows.
+be imported anywhere, but only `check_platform` works on Windows. It is not called `platform`,
+because that would hide the standard module when launcher.py runs from a checkout.
 """
 
 import ctypes

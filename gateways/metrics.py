@@ -1,4 +1,8 @@
-"""Converts a node's status and counters to Prometheus metrics. docs/metrics.md lists them."""
+"""Converts a node's status and counters to Prometheus metrics. docs/metrics.md lists them.
+
+The actors keep plain integers, which are converted only for a scrape. Recording a value in a
+`prometheus_client` histogram would take about 20 times as long.
+"""
 
 import time
 from collections.abc import Iterator, Mapping

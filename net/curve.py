@@ -1,6 +1,6 @@
 """Decides which client connections are encrypted and with which key, and diagnoses failures.
 
-All nodes share one CURVE key pair on their client ports (decision 0035). Its public key lets a
+All nodes share one CURVE key pair on their client ports (decision 0019). Its public key lets a
 client tell a node from an impostor. Clients authenticate separately, by logging in.
 """
 

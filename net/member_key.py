@@ -2,7 +2,7 @@
 
 A hash of the public key is the node's incarnation, the number that identifies its data directory.
 Each member's expected incarnation can be derived from the Raft configuration, so a node verifies a
-peer by hashing the peer's key, and needs no table of keys (decision 0036).
+peer by hashing the peer's key, and needs no table of keys (decision 0019).
 """
 
 import hashlib

@@ -1,5 +1,8 @@
 """Observability for the Raft actor: a message trace for the web page, and metrics.
 
+Both ends of a message record it. They sample by log index or read round, so they select the same
+messages, and no message needs a trace ID.
+
 Nothing here influences Raft's behavior.
 """
 

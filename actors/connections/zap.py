@@ -10,7 +10,7 @@ takes precedence. The socket option ZAP_ENFORCE_DOMAIN refuses connections while
 running, when a forged value would otherwise be used.
 
 The client port accepts any ZMTP 3 peer that uses the same mechanism, encrypted or plain (decision
-0035). It still needs the handler, because without one libzmq delivers arbitrary bytes as messages
+0019). It still needs the handler, because without one libzmq delivers arbitrary bytes as messages
 (93,725 messages from 1,500 garbage connections in one test). Clients are refused when file
 descriptors run low, so that other nodes can always connect.
 """

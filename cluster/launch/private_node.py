@@ -1,4 +1,4 @@
-"""The single node behind `kvorum etcd serve`, which only its owner can reach (decision 0082)."""
+"""The single node behind `kvorum etcd serve`, which only its owner can reach (decision 0032)."""
 
 import math
 import socket

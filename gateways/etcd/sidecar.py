@@ -1,4 +1,4 @@
-"""Runs a node's etcd gateway in a child process, and keeps it serving (decision 0033).
+"""Runs a node's etcd gateway in a child process, and keeps it serving (decision 0032).
 
 The two processes share a socket pair, the *channel*. The gateway's event loop sends its health
 over it as a heartbeat, so silence means that it hangs. The gateway stops when the channel closes.

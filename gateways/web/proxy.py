@@ -1,7 +1,7 @@
 """The server of `kvorum web`, which shows a cluster's page with one user's permissions.
 
 The token is the first segment of every path. The page's URLs are relative, so each request carries
-it without a cookie, which the browser would also send to other ports (decision 0087).
+it without a cookie, which the browser would also send to other ports.
 """
 
 import asyncio

@@ -54,7 +54,7 @@ class RecordRestore(NamedTuple):
 
     `fingerprint` identifies the backup. `revision` is the revision at which the restore began or,
     if `is_finished` is set, finished. New sharded spaces start from it, so it is given on their
-    clock (decision 0065).
+    clock (decision 0095).
     """
 
     fingerprint: int

@@ -16,7 +16,7 @@ class BatchDelay:
     """Delays a batch of writes briefly, so that more clients can join the batch.
 
     Many clients send their next write as soon as they get a response. Without the delay, such a
-    write just misses the next batch and has to wait for a whole commit (decision 0017). The batch
+    write just misses the next batch and has to wait for a whole commit (decision 0007). The batch
     therefore waits for as long as these clients keep arriving within one commit time of each other.
     """
 

@@ -3,7 +3,7 @@
 Whether a change is safe depends on which voters are healthy, and on earlier changes that have not
 taken effect yet. The leader records the voters' health in the command's log entry, and the pending
 changes are part of the replicated state, so every replica reaches the same decision (decision
-0064).
+0025).
 """
 
 from collections.abc import Sequence

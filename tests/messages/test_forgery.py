@@ -72,7 +72,7 @@ def deliver(server: Server, message: Message) -> None:
         return
     try:
         server.call(core.step, decoded)
-    except LogRegressionError:  # expected: a real node rejoins as a new member (decision 0030)
+    except LogRegressionError:  # expected: a real node rejoins as a new member (decision 0053)
         assert isinstance(decoded, Heartbeat) and decoded.leader_commit > server.raft.log.last_index
         server.restart()
 

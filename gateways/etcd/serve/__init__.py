@@ -1,1 +1,1 @@
-"""`kvorum etcd serve`, which takes the place of the etcd binary (decision 0082)."""
+"""`kvorum etcd serve`, which takes the place of the etcd binary (decision 0032)."""

@@ -1,6 +1,6 @@
 """The server side of an HTTP/2 connection. Sans-IO: it turns bytes into requests and back.
 
-This is the only module that imports the HTTP/2 library (decision 0027).
+This is the only module that imports the HTTP/2 library (decision 0032).
 """
 
 from collections.abc import Iterable

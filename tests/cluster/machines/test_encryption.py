@@ -1,4 +1,4 @@
-"""Encryption between hosts, emulated with network namespaces. See decision 0035 for the keys."""
+"""Encryption between hosts, emulated with network namespaces. See decision 0019 for the keys."""
 
 import json
 import shlex
