@@ -104,6 +104,7 @@ class KvorumScheduler(Scheduler):
 
     def __init__(self, app: Celery, *args: object, **kwargs: object) -> None:
         # Nothing connects before the first tick: Celery also makes an instance for its banner.
+        # Celery hides settings named "database" in its reports, which protects a URL's password.
         self._connect = connector(app.conf.get("kvorum_database"))
         self._prefix = app.conf.get("kvorum_prefix", f"celery/{app.main or '__main__'}/")
         if not isinstance(self._prefix, str):
