@@ -88,13 +88,16 @@ nav:
       - Applications:
           - Embed a node: embedded.md
           - Use the Python client: client.md
+          - Use Kvorum from a shell: shell.md
           - Use locks, elections and caches: recipes.md
           - Run a job queue: queue.md
           - Run scheduled jobs: scheduler.md
           - Run Celery beat with failover: celery.md
           - Share APScheduler jobs: apscheduler.md
           - Shard a space: scaling.md
+          - Test your application: testing.md
           - Serve etcd clients: etcd.md
+          - Migrate from etcd: etcd-migration.md
       - Operations:
           - Deploy three hosts: deploy.md
           - Run in containers: containers.md
@@ -130,7 +133,6 @@ nav:
       - data-directory.md
       - Limits: limits.md
       - platforms.md
-      - Features compared with etcd: features.md
       - Benchmarks:
           - Running benchmarks: benchmarks/README.md
           - Compared with etcd: benchmarks/versus.md
@@ -149,6 +151,7 @@ nav:
           - papermap.md
           - scenarios.md
           - simulation.md
+          - etcd-testing.md
       - Contributing: CONTRIBUTING.md
       - adding-an-operation.md
       - Decision records: decisions/README.md
