@@ -254,7 +254,7 @@ def test_links_and_referenced_files_exist():
     broken = [
         f"{page}: {link}"
         for page in pages
-        for link in re.findall(r"\]\(([^)#:]+)[^):]*\)", page.read_text())
+        for link in re.findall(r"\]\(([^)#:]+)[^):]*\)", _prose(page))
         if not (page.parent / link).exists()
     ]
     folders = "|".join([*MAY_IMPORT, "bench", "docs", "tests"])
@@ -265,6 +265,11 @@ def test_links_and_referenced_files_exist():
         if not (ROOT / path).exists()
     ]
     assert broken == []
+
+
+def _prose(page: Path) -> str:
+    """Return a page without its code blocks, in which `table[key](value)` looks like a link."""
+    return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
 def files(*packages: str) -> list[Path]:
