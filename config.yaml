@@ -38,7 +38,7 @@ quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/securit
   bytes_per_space: 0    # total size of a space's current keys and values
   leases_per_user: 0    # leases that one user owns
   sessions_per_user: 0  # a clerk that writes has one; a new one displaces the oldest
-  watches_per_user: 0   # watches of one user on each node
+  watches_per_user: 0   # watches of one user on each node, per region
 
 security:  # encryption between clients and nodes; see docs/security.md
   client_encryption: auto  # auto (encrypt unless a node uses only loopback), always or never

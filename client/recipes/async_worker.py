@@ -40,6 +40,9 @@ from .tickets import Step
 
 logger = logging.getLogger("kvorum")
 
+LEAVE_S = 5.0
+"""How long a worker waits for the cluster after its grace period."""
+
 _TEMPORARY = OutcomeUnknown, Overloaded, Unavailable, ClerkClosed
 """The errors that say nothing against the write itself."""
 
@@ -264,11 +267,10 @@ class AsyncWorkerLoops:
                 return False
         if not may_start:
             self._end(claim, attempt.abort(is_overdue=False))
-        elif failure:
+            return True
+        self._end(claim, attempt.conclude(failure.details if failure else None))
+        if failure:
             failure.log(f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}")
-            self._end(claim, attempt.conclude(failure.details))
-        else:
-            self._end(claim, attempt.conclude(None))
         return True
 
     def _end(self, claim: ClaimedJob, step: Step | None) -> None:
@@ -329,12 +331,10 @@ class AsyncWorkerLoops:
             while (seconds := self._tick()) is not None:
                 await self._for_timers.wait(seconds)
             self._end_request_loops()
-            await self._request_loops.join(math.inf)
-            await self._send_remaining()
-            await self._claimer.revoke()
-        except KvorumError as error:
-            if len(self._dispatcher):
-                logger.warning("%r has stopped, and its claims will expire: %s", self, error)
+            leaving = AsyncGroup()
+            leaving.spawn(self._leave_queue, "kvorum-worker")
+            if not await leaving.join(max(self._dispatcher.stop_at, time.monotonic()) + LEAVE_S):
+                logger.warning("%r has stopped without a response from the cluster", self)
         finally:
             self._claimer.close(is_reusable=False)
             if self._process.is_current:
@@ -383,6 +383,17 @@ class AsyncWorkerLoops:
         self._is_shutting_down = True
         self._for_sends.wake()
         self._claimer.interrupt()
+
+    async def _leave_queue(self) -> None:
+        try:
+            await self._request_loops.join(math.inf)
+            await self._send_remaining()
+            await self._claimer.revoke()
+        except KvorumError as error:
+            if len(self._dispatcher):
+                logger.warning("%r has stopped, and its claims will expire: %s", self, error)
+        finally:
+            self._claimer.close(is_reusable=False)
 
     async def _send_remaining(self) -> None:
         """Make one last try to end each claim, including those of a claim that was in flight."""

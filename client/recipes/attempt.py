@@ -39,6 +39,7 @@ class JobAttempt:
         self._time_limit = time_limit
         self._deadline = time.monotonic() + time_limit
         self._is_finished = False
+        self._is_aborted = False
         self._was_done_called = False
         self._unconfirmed_completions = 0
         self._unconfirmed_step: Step | None = None  # that of a failed `fail` or `requeue`
@@ -121,7 +122,7 @@ class JobAttempt:
         A handler on a thread may be ending the job at this moment. That is harmless, because only
         the first of the two writes finds the job.
         """
-        self._deadline = 0
+        self._is_aborted = True
         if self._is_finished:
             return self._unconfirmed_step
         if is_overdue:
@@ -135,7 +136,7 @@ class JobAttempt:
 
     @property
     def _is_overdue(self) -> bool:
-        return time.monotonic() >= self._deadline
+        return self._is_aborted or time.monotonic() >= self._deadline
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.
@@ -147,6 +148,8 @@ class JobAttempt:
 
     def _release(self, step: Step) -> None:
         self._check_unfinished()
+        if self._is_aborted:  # or the block of a cancelled handler would requeue an overdue job
+            return
         self._unconfirmed_step = step
         self._is_finished = True
         try:

@@ -9,8 +9,10 @@ import signal
 import subprocess
 import threading
 from pathlib import Path
+from unittest.mock import patch
 
 from kvorum import UsageError, op
+from kvorum.client.recipes.runners.channel import Channel
 
 
 def hold_the_gil(seconds: int) -> None:
@@ -48,6 +50,9 @@ def obey(job) -> None:
             hang(Path(file))
         case ["hang-in-group", file]:
             hang(Path(file), is_detached=False)
+        case ["interrupt"]:
+            with patch.object(Channel, "receive", side_effect=TimeoutError):  # as from SIGALRM
+                job.check()
         case ["pools"]:
             use_pools()
         case ["pid", key]:

@@ -82,6 +82,14 @@ def test_a_crash_fails_only_its_own_job(clerk):
     assert "in obey" in raised.error and raised.error.endswith("ZeroDivisionError")
 
 
+def test_an_interrupted_question_does_not_mix_up_the_outcomes_of_later_jobs(clerk):
+    queue = clerk.queue("interrupted", max_attempts=1)
+    queue.put_many(["interrupt", "fine", "raise", "fine"])
+    with queue.work(handlers.obey, processes=True, background=True):
+        until(lambda: sum(queue.counts()[:3]) == 0)
+    assert [letter.value for letter in queue.dead_letters()] == [b"interrupt", b"raise"]
+
+
 def test_a_child_that_dies_while_it_is_idle_costs_no_attempt(clerk):
     queue = clerk.queue("idle")
     with queue.work(handlers.obey, processes=True, background=True):

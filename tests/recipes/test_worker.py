@@ -382,6 +382,24 @@ def test_a_cancelled_or_overdue_coroutine_fails_its_attempt(cluster, clerk):
     assert [letter.error for letter in queue.dead_letters()] == 2 * errors
 
 
+def test_the_block_of_an_overdue_coroutine_does_not_requeue_its_job(cluster, clerk):
+    async def handle(job):
+        attempts.append(job.attempt)
+        async with job:
+            await asyncio.Event().wait()
+
+    async def main():
+        async with cluster.async_clerk(timeout=30) as db:
+            queue = db.queue("block", max_attempts=2, time_limit=0.1)
+            await queue.put("job")
+            async with await queue.work(handle, background=True):
+                await asyncio.to_thread(until, lambda: clerk.queue("block").counts().dead)
+
+    attempts: list[int] = []
+    asyncio.run(main())
+    assert attempts == [1, 2]
+
+
 @pytest.mark.slow
 def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
     with clerk.lease(0.5):

@@ -24,7 +24,8 @@ class UnusableFunction(TypeError):
     def __init__(self, function: object, reason: object) -> None:
         super().__init__(
             f"cannot run {function!r} in a child process. With processes=True, the function and any"
-            f" custom codec must be defined at the top level of an importable module: {reason}"
+            " custom codec must be defined at the top level of an importable module, other than"
+            f" a package's __main__.py: {reason}"
         )
 
 

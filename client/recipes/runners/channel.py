@@ -74,14 +74,18 @@ class Channel:
         """Send a message, unless the other process has gone. `receive` reports that."""
         data = pickle.dumps(message)
         with self._sending, suppress(OSError):
-            self._socket.sendall(_LENGTH.pack(len(data)) + data)
+            try:
+                self._socket.sendall(_LENGTH.pack(len(data)) + data)
+            except BaseException:  # nothing may follow half a message
+                self.shut_down()
+                raise
 
     def receive(self) -> Any:  # noqa: ANN401 - any message
         """Wait for the next message. Return None once the other process has gone."""
         try:
             (length,) = _LENGTH.unpack(self._read(_LENGTH.size))
             data = self._read(length)
-        except (EOFError, OSError):
+        except (EOFError, ConnectionError):
             return None
         return pickle.loads(data)  # noqa: S301 - from a process of the same application
 

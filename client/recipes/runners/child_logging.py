@@ -33,8 +33,9 @@ class ForwardingHandler(logging.Handler):
             logging.StreamHandler().emit(record)
             return
         try:
-            self.format(record)  # which stores the message and the traceback as text
-            fields = vars(record) | {"msg": record.message, "args": None, "exc_info": None}
+            logging.Formatter().format(record)  # stores the message and the traceback as text
+            message = record.msg if isinstance(record.msg, dict) else record.message  # structlog
+            fields = vars(record) | {"msg": message, "args": None, "exc_info": None}
             self._channel.send(logging.makeLogRecord({k: _plain(v) for k, v in fields.items()}))
         except Exception:  # noqa: BLE001 - logging never raises
             self.handleError(record)

@@ -4,10 +4,11 @@ import asyncio
 import inspect
 import io
 import pickle
+import signal
 import socket
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import closing, suppress
+from contextlib import closing
 from multiprocessing import spawn
 from typing import Any
 
@@ -17,7 +18,7 @@ from ..async_job_runner import AsyncRun
 from ..claims import ClaimedJob
 from ..job import Job
 from ..job_runner import Run
-from ..signals import ignore_stop_signals
+from ..signals import STOP_SIGNALS, ignore_stop_signals
 from .calls import Failure, JobArgument, RunArgument, is_importing
 from .channel import Channel, Returned, Setup, Start
 from .child_logging import ForwardingHandler
@@ -28,6 +29,9 @@ def main(descriptor: int) -> None:
     """Serve the parent at the other end of a socket, until it shuts that down."""
     # systemd sends SIGTERM to all processes of a service, but the job is owed its grace period.
     ignore_stop_signals()
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+    if isinstance(sys.stdout, io.TextIOWrapper):  # a crash or a kill would lose buffered output
+        sys.stdout.reconfigure(line_buffering=True)
     # The parent learns of this process's death when the socket closes, so nobody may inherit it.
     connection = socket.socket(fileno=descriptor)
     connection.set_inheritable(False)
@@ -80,8 +84,9 @@ class _Program:
         if not self._process.is_current:
             sys.exit()
         parent.end_call()
-        with suppress(OSError, ValueError, AttributeError):  # the function may have closed it
-            sys.stdout.flush()  # or killing this process during a later job would lose the output
+        if parent.is_interrupted:
+            details = failure.details if failure else ""
+            sys.exit(f"kvorum: an exception has interrupted a method of the job\n{details}")
         return failure
 
     def close(self) -> None:

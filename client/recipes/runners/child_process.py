@@ -26,7 +26,8 @@ EXIT_S = 2.0
 """How long an exiting child may take for its exit handlers, before it is killed."""
 
 _PROGRAM = f"""
-import sys
+import signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until `main` ignores it
 sys.path[:] = sys.argv[2:]
 from {__package__}.child_main import main
 main(int(sys.argv[1]))
@@ -116,7 +117,9 @@ def _start_guardian() -> "subprocess.Popen[bytes]":
 
 
 def _start_child(descriptor: int, group: int) -> "subprocess.Popen[bytes]":
-    command = [sys.executable, "-c", _PROGRAM, str(descriptor), *map(str, sys.path)]
+    flags = ["-O"] * sys.flags.optimize + [f"-Xutf8={sys.flags.utf8_mode}"]
+    flags += [f"-W{option}" for option in sys.warnoptions]
+    command = [sys.executable, *flags, "-c", _PROGRAM, str(descriptor), *map(str, sys.path)]
     return subprocess.Popen(  # noqa: S603 - our own program
         command, stdin=subprocess.DEVNULL, pass_fds=[descriptor], process_group=group
     )
@@ -125,4 +128,7 @@ def _start_child(descriptor: int, group: int) -> "subprocess.Popen[bytes]":
 def _log(record: logging.LogRecord) -> None:
     logger = logging.getLogger(record.name)
     if logger.isEnabledFor(record.levelno):
-        logger.handle(record)
+        try:
+            logger.handle(record)
+        except Exception:  # noqa: BLE001 - a filter may depend on the context of the child
+            logging.StreamHandler().emit(record)

@@ -23,9 +23,15 @@ class CallEnded(UsageError):
 
 
 class Parent:
-    """Asks the parent process questions during one call. Any thread of the child may use it."""
+    """Asks the parent process questions during one call. Any thread of the child may use it.
+
+    Attributes:
+        is_interrupted: Whether an exception, as from a SIGALRM handler, has left an answer unread.
+            The channel is then unusable, because that answer would be taken for the next message.
+    """
 
     def __init__(self, channel: Channel) -> None:
+        self.is_interrupted = False
         self._channel = channel
         self._process = current_process()
         self._lock = threading.Lock()
@@ -37,9 +43,13 @@ class Parent:
             raise CallEnded("a job cannot be used in a process that its handler has forked")
         answer: Answer | None = None
         with self._lock:
+            if self.is_interrupted:
+                raise CallEnded("a job cannot be used after one of its methods was interrupted")
             if self._is_open:
+                self.is_interrupted = True
                 self._channel.send(Question(function))
                 answer = self._channel.receive()
+                self.is_interrupted = False
         if answer is None:
             raise CallEnded("a job cannot be used after its handler has returned")
         if answer.error:
