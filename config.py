@@ -854,11 +854,13 @@ def _parse_variable(name: str, text: str) -> object:
 
 def _check_dependent_settings(config: Config) -> None:
     raft = config.raft
-    bound, minimum = "one tick", raft.tick_ms
+    bound = "one tick"
+    minimum = raft.tick_ms
     for key in ("heartbeat_ms", "election_timeout_ms_min", "election_timeout_ms_max"):
         if (value := getattr(raft, key)) < minimum:
             raise _invalid(f"raft.{key}", value, f"at least {bound} ({minimum})")
-        bound, minimum = f"{key} + one tick", value + raft.tick_ms
+        bound = f"{key} + one tick"
+        minimum = value + raft.tick_ms
     if raft.lease_reads and not raft.check_quorum:
         raise ConfigError("raft.lease_reads is true: raft.check_quorum must be true as well")
     if (address := config.host.listen_address) and not is_ip_address(address):

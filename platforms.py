@@ -59,7 +59,8 @@ _PROC_PIDTASKINFO = 4
 _RESIDENT_SIZE = struct.Struct("8xQ80x")  # proc_taskinfo.pti_resident_size
 _SIZE_IN_USE = struct.Struct("8xQ16x")  # malloc_statistics_t.size_in_use
 
-_SO_PEEK_OFF, _PEEK_OFFSET_MAX = 42, 2**31 - 1
+_SO_PEEK_OFF = 42
+_PEEK_OFFSET_MAX = 2**31 - 1
 
 _BYTES_RECEIVED = {
     "TCP_CONNECTION_INFO": struct.Struct("88xQ"),  # macOS: tcp_connection_info.tcpi_rxbytes

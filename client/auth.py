@@ -271,7 +271,8 @@ def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> Steps[list[L
 
     Unless `needs_all` is set, this does not wait for members that have never responded.
     """
-    deadline, late = time.monotonic() + CONFIRM_TIMEOUT_S, members
+    deadline = time.monotonic() + CONFIRM_TIMEOUT_S
+    late = members
     awaited = {member.node for member in members if needs_all}
     term = index = 0
     while True:
@@ -280,7 +281,8 @@ def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> Steps[list[L
         leader = _current_leader(members, responses)
         if leader and leader.term != term:
             # A new leader's commit index may lag, but its log has every committed entry.
-            term, index = leader.term, leader.last_index
+            term = leader.term
+            index = leader.last_index
         applied = {node for node, each in responses.items() if 0 < index <= each.applied_index}
         late = [member for member in late if member.node not in applied]
         awaited |= responses.keys()

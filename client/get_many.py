@@ -28,8 +28,12 @@ class GetMany:
         consistency: Consistency,
         timeout: float | None,
     ) -> None:
-        self._transport, self._space, self._keys, self._default = transport, space, keys, default
-        self._consistency, self._timeout = consistency, timeout
+        self._transport = transport
+        self._space = space
+        self._keys = keys
+        self._default = default
+        self._consistency = consistency
+        self._timeout = timeout
         self._get = partial(op.get, default=default, consistency=consistency, timeout=timeout)
 
     def at(self, revision: int) -> Batches:
@@ -58,7 +62,8 @@ class GetMany:
         return values
 
     def _across_shards(self) -> Batches:
-        keys, timeout = self._keys, self._timeout
+        keys = self._keys
+        timeout = self._timeout
         if len(keys) <= LIST_LENGTH_MAX:
             gets = map(self._get, keys)
             request = op.txn(then=gets, consistency=self._consistency, timeout=timeout)

@@ -277,14 +277,16 @@ class ClusterMonitor:
 
     def status(self, processes: Processes | None = None) -> ClusterStatus:
         """Return the status according to the latest responses, and the supervisor's report."""
-        reports, versions = self.poller.reports(), self.poller.incompatibilities()
+        reports = self.poller.reports()
+        versions = self.poller.incompatibilities()
         nodes = []
         for address in self._nodes:
             node = self._identify(address, reports.get(address.client))
             node.incompatibility = versions.get(address.client, "")
             if process := (processes or {}).get(address.name):
                 node.report = node.report if node.pid == process["pid"] else None  # it restarted
-                node.state, node.pid = ChildState(process["state"]), process["pid"]
+                node.state = ChildState(process["state"])
+                node.pid = process["pid"]
                 node.since_ms = process.get("since_ms", 0)
                 if node.state in {ChildState.WAITING, ChildState.REFUSED}:
                     node.exit_reason = process["reason"]
@@ -322,12 +324,16 @@ class ClusterMonitor:
 
     def read(self, timeout_s: float = READ_TIMEOUT_S) -> ClusterStatus:
         """Poll until every node that may be running has responded, or has had `timeout_s`."""
-        processes, deadline = self._processes(), time.monotonic() + timeout_s
-        status, may_extend = self.status(processes), True
+        processes = self._processes()
+        deadline = time.monotonic() + timeout_s
+        status = self.status(processes)
+        may_extend = True
         while any(map(self._is_awaited, status.nodes)) and time.monotonic() < deadline:
-            polled, status = len(self._nodes), self.poll(processes=processes)
+            polled = len(self._nodes)
+            status = self.poll(processes=processes)
             if may_extend and len(self._nodes) > polled:
-                deadline, may_extend = time.monotonic() + timeout_s, False
+                deadline = time.monotonic() + timeout_s
+                may_extend = False
                 self.discard_responses()  # so that all of them are from the same moment
                 status = self.status(processes)
         return status
@@ -351,7 +357,8 @@ class ClusterMonitor:
     def _identify(self, address: NodeAddress, report: NodeReport | None) -> NodeStatus:
         if report is None:
             return NodeStatus(address)
-        status, named = report.status, address
+        status = report.status
+        named = address
         if not self._name:
             named = address._replace(name=status.name, node_id=status.node)
         elif address.name == _UNNAMED.format(address.node_id):
@@ -396,8 +403,10 @@ def identify(
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
     """
-    unique, versions = {each: each for each in endpoints}, dict[str, str]()
-    reports, nodes = poll_once(unique, timeout_s, encryption, versions), []
+    unique = {each: each for each in endpoints}
+    versions = dict[str, str]()
+    reports = poll_once(unique, timeout_s, encryption, versions)
+    nodes = []
     for index, endpoint in enumerate(unique):
         report = reports.get(endpoint)
         name, node_id = (report.status.name, report.status.node) if report else (endpoint, -index)

@@ -47,7 +47,8 @@ def list_all(
 
 
 def split(space: Text, key: Text, *, keep: bool = True, timeout: float) -> Steps[bool]:
-    deadline, name = time.monotonic() + timeout, space_name(space)
+    deadline = time.monotonic() + timeout
+    name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     is_new = False
     while True:  # a split is abandoned if a peer fails before the region is sealed
@@ -128,7 +129,8 @@ def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> 
     deadline = time.monotonic() + timeout
     command = RecoverRegion(region, (yield from node_id(node)), int(empty))
     regions = yield from list_all(include_sealed=True)
-    info, successor = next((each for each in regions if each.id == region), None), 0
+    info = next((each for each in regions if each.id == region), None)
+    successor = 0
     if info and not empty and command.node in survivors(info):
         # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
         successor = pending_successor(regions, region, command.node)

@@ -22,7 +22,8 @@ def create_space(request: Request[bool]) -> Steps[bool]:
 
 def drop_space(name: Text, timeout: float | None) -> Steps[bool]:
     existed = yield from call(op.drop_space(name, timeout=timeout))
-    listing, transport = list_regions(name, timeout=timeout), (yield from current_transport())
+    listing = list_regions(name, timeout=timeout)
+    transport = yield from current_transport()
     deadline = time.monotonic() + (transport.timeout if timeout is None else timeout)
     while any(space.is_dropping for space in (yield from call(listing)).spaces):
         if time.monotonic() >= deadline:

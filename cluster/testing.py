@@ -161,12 +161,14 @@ class Cluster:
 
     def _start_all(self, selector: Selector, deadline: float) -> None:
         """Start all nodes on free ports, retrying if another process takes one of them first."""
-        nodes, environment = self._processes, environment_without_settings()
+        nodes = self._processes
+        environment = environment_without_settings()
         for _ in range(ATTEMPTS_MAX):
             selector = selector._replace(base_port=reserve_ports(selector.nodes or 0, self._ports))
             self._config = _load(selector)
             for name in [node.name for node in self._config.nodes]:
-                command, log = selector.node_command(name), log_path(self.directory, name)
+                command = selector.node_command(name)
+                log = log_path(self.directory, name)
                 nodes[name] = Child(name, command, log, NEVER_RESTART, env=environment)
                 self.start(name)
             if self._wait_until_serving(deadline):

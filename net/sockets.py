@@ -209,7 +209,8 @@ def skip_message(router: Socket) -> bytes:
     Python. It forwards to sockets that are already dropping a message, and fails at the next one.
     An empty in-process message ensures that there is a next one.
     """
-    name, kinds = f"inproc://{os.urandom(8).hex()}", (zmq.ROUTER, zmq.XPUB, zmq.SUB, zmq.DEALER)
+    name = f"inproc://{os.urandom(8).hex()}"
+    kinds = (zmq.ROUTER, zmq.XPUB, zmq.SUB, zmq.DEALER)
     with ExitStack() as stack:
         sink, capture, captured, last = [
             stack.enter_context(router.context.socket(kind)) for kind in kinds

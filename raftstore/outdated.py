@@ -18,7 +18,8 @@ class OutdatedCopy(Exception):  # noqa: N818 - it names the state of the data
 def commit_notices(raft: Raft) -> list[CommitNotice]:
     """Return what a member regularly tells the other nodes, under their former server IDs too."""
     index = raft.commit_index
-    membership, term = membership_at(raft, index), raft.log.term_at(index)
+    membership = membership_at(raft, index)
+    term = raft.log.term_at(index)
     servers = membership.servers()
     known = servers.union(membership.removed)
     has_grown = max(known, default=0) >= NODE_IDS  # the ID of a server that joined
@@ -35,7 +36,9 @@ def commit_notices(raft: Raft) -> list[CommitNotice]:
 
 def check_notice(raft: Raft, notice: CommitNotice) -> None:
     """Raise `OutdatedCopy` if this server is the only voter, and lacks what a member committed."""
-    own, theirs, log = raft.membership, notice.membership, raft.log
+    own = raft.membership
+    theirs = notice.membership
+    log = raft.log
     if {*own.voters, *own.outgoing} != {raft.server_id} or notice.source not in theirs.servers():
         return
     if notice.commit_index >= log.truncated_index:

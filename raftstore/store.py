@@ -307,7 +307,8 @@ class Store:
         return max(0, TURN_TICKS_MAX // len(self._idle.awake) - 1)
 
     def _next_period(self) -> None:
-        rafts, pace = map(_RAFT, self._idle.awake.values()), self._pace
+        rafts = map(_RAFT, self._idle.awake.values())
+        pace = self._pace
         is_stalled = any(
             raft.writing and raft.write_elapsed >= timeouts.disk_stall(raft) for raft in rafts
         )
@@ -321,7 +322,8 @@ class Store:
                 core.step_down(peer.raft)
 
     def _adapt_to_pace(self) -> None:
-        peers, pace = self.peers.values(), self._pace
+        peers = self.peers.values()
+        pace = self._pace
         for peer, delays in zip(peers, pace.update(list(map(_RAFT, peers))), strict=True):
             peer.set_pace(delays, pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft))
         trip, *writes = self.system.raft.delays

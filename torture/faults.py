@@ -115,8 +115,11 @@ async def depose(nemesis: Nemesis) -> str:
 
 async def slow_disk(nemesis: Nemesis) -> str:
     """Slow down a leader's disk, or all disks and pause a leader. Writes must succeed meanwhile."""
-    testbed, client, rng = nemesis.testbed, nemesis.client, nemesis.rng
-    leader, delay_s = testbed.nodes[await nemesis.pick_leader()], rng.choice(DISK_DELAYS_S)
+    testbed = nemesis.testbed
+    client = nemesis.client
+    rng = nemesis.rng
+    leader = testbed.nodes[await nemesis.pick_leader()]
+    delay_s = rng.choice(DISK_DELAYS_S)
     needs_election = len(testbed.nodes) > 2 and rng.random() < 0.7
     slow = testbed.nodes.values() if needs_election else [leader]
 

@@ -179,7 +179,8 @@ def read_history(path: Path) -> History:
                     records[type(record)].append(record)
             except (msgspec.DecodeError, UnicodeDecodeError) as error:
                 raise HistoryError(f"{path}, line {number}: {error}") from None
-    settings, ends = records[Settings], records[End]
+    settings = records[Settings]
+    ends = records[End]
     # A truncated file lacks the calls that were in flight, whose effects would look like bugs.
     if len(settings) != 1 or len(ends) != 1:
         raise HistoryError(

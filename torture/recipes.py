@@ -82,7 +82,8 @@ async def queue(client: Client) -> None:
 
 async def _add_jobs(client: Client, db: AsyncClerk[str] | Clerk[str], jobs: AnyQueue) -> None:
     """Add one job, a batch, or one job twice under its own ID. Sometimes cancel one."""
-    delay, how = client.rng.choice((0, 0, TTL_S / 2)), client.rng.choice(("one", "many", "twice"))
+    delay = client.rng.choice((0, 0, TTL_S / 2))
+    how = client.rng.choice(("one", "many", "twice"))
     values = [
         client.unique_value() for _ in range(client.rng.randint(2, 6) if how == "many" else 1)
     ]
@@ -156,7 +157,8 @@ async def _finish(client: Client, jobs: AnyQueue, job: AnyJob) -> None:
         return
     if client.rng.random() < 0.03:
         await asyncio.sleep(client.rng.uniform(1, 2) * TTL_S)
-    write, lease = client.put("results/queue"), lease_of(job)
+    write = client.put("results/queue")
+    lease = lease_of(job)
     calls = [client.begin("done", job=job.value, lease=lease, writes=(write,))]
     requests = [to_request(write)]
     if client.rng.random() < 0.1:

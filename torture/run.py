@@ -139,7 +139,9 @@ class Run:
             await asyncio.sleep(REST_S)
 
     async def _inject(self, kind: str, nemesis: Nemesis) -> None:
-        start, detail, ended = self._recorder.now(), "unfinished", None
+        start = self._recorder.now()
+        detail = "unfinished"
+        ended = None
         try:
             detail = await FAULTS[kind].inject(nemesis)
             ended = self._recorder.now()

@@ -458,14 +458,17 @@ class Connections:
             if self._lacks_key(endpoint):
                 code, state = ErrorCode.UNREACHABLE, "skipped: it requires public_key"
             elif not (connection and connection.is_up) and (local or endpoint == NO_ADDRESS):
-                code, state = ErrorCode.UNREACHABLE, "not running" if local else _NO_DIRECTORY
+                code = ErrorCode.UNREACHABLE
+                state = "not running" if local else _NO_DIRECTORY
             elif not (connection and connection.is_up):
                 code = faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
             elif incompatibility := self.incompatibility(endpoint):
-                code, state = ErrorCode.BAD_VERSION, incompatibility.removeprefix(f"{endpoint} ")
+                code = ErrorCode.BAD_VERSION
+                state = incompatibility.removeprefix(f"{endpoint} ")
             elif needs_leader and endpoint in self.router.lineage.outdated:
-                code, state = ErrorCode.UNAVAILABLE, "skipped: it runs on an outdated copy"
+                code = ErrorCode.UNAVAILABLE
+                state = "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:
                 code, state = ErrorCode.UNAVAILABLE, "reachable"
             else:

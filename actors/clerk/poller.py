@@ -103,7 +103,8 @@ class Patience:
 
     def on_response(self, now: float) -> None:
         """End the silence."""
-        silence, self._silent_since = now - self._silent_since, NEVER
+        silence = now - self._silent_since
+        self._silent_since = NEVER
         if PATIENCE_S_MIN / SLOW_FACTOR < silence <= SLOW_S_MAX:
             self._silences.append((now, silence))
         while self._silences and self._silences[0][0] < now - SLOW_MEMORY_S:
@@ -187,7 +188,8 @@ class StatusPoller:
 
     def report(self, name: str) -> NodeReport | None:
         """Return a node's latest status and metrics, or None if it has not responded recently."""
-        node, now = self._nodes[name], time.monotonic()
+        node = self._nodes[name]
+        now = time.monotonic()
         if self.is_adaptive:
             return None if node.patience.has_run_out(now) else node.report
         return node.report if node.report and now - node.report.received_at < STALE_S else None
@@ -281,11 +283,13 @@ class _PolledNode:
         self.has_served_read = self.has_rejected_secret = False
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
-        self._counters_at, self._rates = -NEVER, NO_RATES
+        self._counters_at = -NEVER
+        self._rates = NO_RATES
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
-        response, now = outcome.value if isinstance(outcome, Ok) else None, time.monotonic()
+        response = outcome.value if isinstance(outcome, Ok) else None
+        now = time.monotonic()
         if kind == "bootstrap":
             self.has_rejected_secret = outcome == Failed(ErrorCode.UNAUTHENTICATED)
         elif isinstance(response, ReadResponse):

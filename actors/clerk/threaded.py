@@ -205,7 +205,8 @@ class Transport:
         return future, partial(runner.resume, future, read)
 
     def _current_runner(self, request: AnyRequest) -> "Runner":
-        runner, domain = self._runner, current_domain()
+        runner = self._runner
+        domain = current_domain()
         if runner is not None and runner.domain == domain:
             return runner
         command = request.command if isinstance(request, Request) else None

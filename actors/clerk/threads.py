@@ -70,7 +70,8 @@ def daemon(function: Callable[[], object], name: str) -> threading.Thread:
             else:
                 park_if_forked()  # `threading` has forgotten this thread, so it cannot end
 
-    process, is_native = current_process(), not is_green()
+    process = current_process()
+    is_native = not is_green()
     return threading.Thread(target=run, name=name, daemon=True)
 
 
@@ -101,7 +102,8 @@ def new_wakeups() -> "queue.SimpleQueue[None]":
 def _freeze_native_threads() -> None:
     """Stop the threads from before a patch: greenlet crashes if they wake up during shutdown."""
     if _native_threads and is_green():
-        hub_type, frozen = import_module("gevent.hub").Hub, _native(queue, "SimpleQueue")()
+        hub_type = import_module("gevent.hub").Hub
+        frozen = _native(queue, "SimpleQueue")()
         others = _native_threads - {_native(_thread, "get_ident")()}
         for hub in gc.get_objects():
             if type(hub) is hub_type and hub.thread_ident in others:

@@ -121,10 +121,8 @@ class Inbox:
         turn = self._turn = self._turn + 1
         try:
             while size < DRAIN_BYTES_MAX:
-                client, self._next_client = (
-                    self._next_client or receive_frame(router, _NOBLOCK),
-                    b"",
-                )
+                client = self._next_client or receive_frame(router, _NOBLOCK)
+                self._next_client = b""
                 frame = receive_frame(router, _NOBLOCK, copy=False)
                 connection = self._connections.get(client) or self._add(client, frame)
                 length = len(frame)
@@ -255,7 +253,8 @@ class Inbox:
         unfinished multipart message without reporting it. Where there are no such statistics, the
         listener's memory limit ends a flood by disconnecting all clients.
         """
-        listener, local = self._listener, self._listener.local_name
+        listener = self._listener
+        local = self._listener.local_name
         framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
         allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
         backlogs: list[tuple[int, _Connection | None, int, int]] = []

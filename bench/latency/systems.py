@@ -26,7 +26,9 @@ TIMEOUT_S = 30.0
 
 # A node's port is one of these plus its ID.
 ETCD_CLIENT_PORT, ETCD_PEER_PORT = 2380, 2480
-CLIENT_PORT, PEER_PORT, GATEWAY_PORT = 3000, 3100, 3300
+CLIENT_PORT = 3000
+PEER_PORT = 3100
+GATEWAY_PORT = 3300
 
 _TOOLS = ("gcc", "pkg-config", "ip", "unshare", "mkfs.ext4", "redis-server")
 _LIBRARIES = ("aetcd", "redis")

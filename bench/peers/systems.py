@@ -148,7 +148,8 @@ class Kvorum(Peer):
 class Redis(Peer):
     """Redis with `appendfsync always`, redis-py's lock, and RQ without forks or results."""
 
-    programs, libraries = ("redis-server",), ("redis", "rq")
+    programs = ("redis-server",)
+    libraries = ("redis", "rq")
 
     def versions(self) -> list[str]:
         version = run_command(_find("redis-server"), "--version").partition("v=")[2].split()[0]
@@ -220,7 +221,8 @@ class SQLite(Peer):
 class Postgres(Peer):
     """Postgres with its default settings: a table, advisory locks and PgQueuer."""
 
-    programs, libraries = ("initdb", "postgres"), ("psycopg", "asyncpg", "pgqueuer")
+    programs = ("initdb", "postgres")
+    libraries = ("psycopg", "asyncpg", "pgqueuer")
 
     def versions(self) -> list[str]:
         version = run_command(_find("postgres"), "--version").split()[2]

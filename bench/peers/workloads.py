@@ -13,7 +13,9 @@ from ..systems.base import EXTRA_S, SystemFailed
 from .job import VALUE_BYTES, clear_log, count_started, new_job, waiting_times
 from .systems import Peer
 
-BULK, BACKLOG_MAX, CONTENDERS = 500, 2_000, 8
+BULK = 500
+BACKLOG_MAX = 2_000
+CONTENDERS = 8
 VALUE = bytes(VALUE_BYTES)
 POLL_S = 0.002
 
@@ -33,13 +35,15 @@ class Round(NamedTuple):
 
 def put_and_get(this: Round) -> Figures:
     def measure() -> Figures:
-        store, keys = this.peer.store(), list[str]()
+        store = this.peer.store()
+        keys = list[str]()
 
         def put() -> None:
             keys.append(f"{this.name}/{len(keys)}")
             store.put(keys[-1], VALUE)
 
-        puts, written = _timings(put, this.seconds / 2), cycle(keys)
+        puts = _timings(put, this.seconds / 2)
+        written = cycle(keys)
         assert store.get(keys[0]) == VALUE
         gets = _timings(lambda: store.get(next(written)), this.seconds / 2)
         return {"Get, ms": _median_ms(gets), "Put, ms": _median_ms(puts)}
@@ -134,7 +138,8 @@ def start_latency(this: Round) -> Figures:
         return {}
 
     def measure() -> Figures:
-        producer, sent = this.peer.producer(this.name), count(1)
+        producer = this.peer.producer(this.name)
+        sent = count(1)
 
         def send() -> None:
             producer.put(new_job())
@@ -166,7 +171,8 @@ WORKLOADS: dict[str, Callable[[Round], Figures]] = {
 def _timings(step: Callable[[], object], seconds: float) -> list[float]:
     """Warm up with one step, and return the durations of further ones."""
     step()
-    durations, deadline = list[float](), time.perf_counter() + seconds
+    durations = list[float]()
+    deadline = time.perf_counter() + seconds
     while (started := time.perf_counter()) < deadline or not durations:
         step()
         durations.append(time.perf_counter() - started)
@@ -178,7 +184,8 @@ def _median_ms(durations: list[float]) -> float:
 
 
 def _rates(seconds: float, *counters: Callable[[], int]) -> list[float]:
-    started, before = time.perf_counter(), [read() for read in counters]
+    started = time.perf_counter()
+    before = [read() for read in counters]
     time.sleep(seconds)
     elapsed = time.perf_counter() - started
     return [(read() - first) / elapsed for read, first in zip(counters, before, strict=True)]

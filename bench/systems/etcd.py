@@ -84,7 +84,8 @@ class Etcd(System):
 class PlainEtcd(Etcd):
     """etcd as it runs by default, without TLS between its members."""
 
-    name, peer_scheme = "etcd-plain", "http"
+    name = "etcd-plain"
+    peer_scheme = "http"
 
 
 def build_server() -> str:

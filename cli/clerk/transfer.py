@@ -66,7 +66,9 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
-    clerk, query, prefix = session.clerk, Query.of(**options), options["prefix"]
+    clerk = session.clerk
+    query = Query.of(**options)
+    prefix = options["prefix"]
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
     if looks_like_file and not query.count_keys(clerk).result:
         raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")

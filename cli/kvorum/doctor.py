@@ -58,7 +58,8 @@ def doctor(
             survey = survey_remote(target)
         else:
             cluster = ClusterHandle.select(selector)
-            survey, target = survey_local(cluster), operator_target(cluster.config)
+            survey = survey_local(cluster)
+            target = operator_target(cluster.config)
         jobs = (
             check_jobs(target._replace(endpoints=[survey.leader.endpoint])) if survey.leader else []
         )

@@ -140,7 +140,8 @@ def _serve_sidecar(
     if handle.embedded_node:
         mark_as_daemon()
     config = handle.config
-    node, log = config.node(name), EventLog(name, config.logging.level, config.logging.format)
+    node = config.node(name)
+    log = EventLog(name, config.logging.level, config.logging.format)
     cluster = ServedCluster(
         config.nodes,
         config.etcd_url,
@@ -151,7 +152,8 @@ def _serve_sidecar(
     )
     own = config.etcd
     tls = load_tls(log, own.cert, own.key, own.client_ca, own.client_crl, own.cipher_suites)
-    target, drops = operator_target(config), log.report_growth
+    target = operator_target(config)
+    drops = log.report_growth
     encryption = target.encryption._replace(local={node.client: socket_path(config, node)})
     serve(
         [Listener(listener, tls)],

@@ -56,7 +56,8 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
                     "membership changes need every node's peer address: select the cluster with"
                     " --config or --data instead of --endpoints or KVORUM_ENDPOINTS"
                 )
-            cluster, force = select_existing(selector), kwargs.pop("force", False)
+            cluster = select_existing(selector)
+            force = kwargs.pop("force", False)
             if needs_directory:
                 check_directory(cluster)
             target = connection.target(lambda: operator_target(cluster.config))
@@ -193,7 +194,9 @@ def _rows(view: ClusterStatus) -> list[MemberRow]:
     }
     draining = view.draining
     for node in view.nodes:
-        name, node_id, role = node.name, node.id, view.kind(node.id)
+        name = node.name
+        node_id = node.id
+        role = view.kind(node.id)
         note = "" if node.report else "not responding"
         if node_id in draining:
             note = ", ".join(filter(None, ["draining", note]))

@@ -207,7 +207,8 @@ def export(selector: Selector, connection: ConnectionOptions, path: Path) -> Non
         file.seek(0)
         output.write(file_digest(file, "sha256").digest())
     lines = [f"exported revision {revision:,} to {path}. It leaves out:", *left_out]
-    message, stderr = "\n".join(["\n  ".join(lines), *warnings]), is_standard_output(path)
+    message = "\n".join(["\n  ".join(lines), *warnings])
+    stderr = is_standard_output(path)
     report(message, revision=revision, left_out=left_out, warnings=warnings, stderr=stderr)
 
 

@@ -18,10 +18,12 @@ def summary(view: ClusterStatus, regions: RegionMap | None) -> Text | None:
     Without `regions`, which need a login, the numbers come from the nodes' counters.
     """
     if regions and regions.regions:
-        total, leaderless = len(regions.serving), len(regions.leaderless)
+        total = len(regions.serving)
+        leaderless = len(regions.leaderless)
     else:
         counters = view.counters(view.leader or min(view.statuses, default=0))
-        total, leaderless = counters.get("regions", 0), counters.get("regions_without_leader", 0)
+        total = counters.get("regions", 0)
+        leaderless = counters.get("regions_without_leader", 0)
     if not total:
         return None
     count = f"{total:,} region{'s' * (total != 1)}"

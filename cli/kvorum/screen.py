@@ -131,10 +131,8 @@ class LiveScreen:
         """Lay out the tables, as many recent events as fit, and the footer."""
         terminal = self._live.console
         trends = self._trends.table([node.name for node in view.nodes], terminal.width)
-        top, bottom = (
-            Group(overview(view, regions), Padding(trends, (0, 0, 1, 1))),
-            Text(footer, "dim"),
-        )
+        top = Group(overview(view, regions), Padding(trends, (0, 0, 1, 1)))
+        bottom = Text(footer, "dim")
         # Two more lines are needed for the gap above the footer and for the cursor.
         free_lines = terminal.height - len(terminal.render_lines(Group(top, bottom))) - 2
         events: list[Text] = []
@@ -190,7 +188,8 @@ def config_differences(view: ClusterStatus) -> Iterator[str]:
     if not view.configured:
         return
     for node in view.nodes:
-        name, membership = node.name, view.kind(node.id)
+        name = node.name
+        membership = view.kind(node.id)
         if membership == "removed":
             yield f"{name} was removed from the cluster: delete it from the config file"
         elif membership == NON_MEMBER and not (node.report and node.report.status.reason):
@@ -272,7 +271,8 @@ def _table(view: ClusterStatus, regions: RegionMap | None, columns: Sequence[str
     for column in columns:
         grid.add_column(column, no_wrap=True, justify="left" if column == "client" else "right")
     for node in view.nodes:
-        role, cells = _role(node, view.kind(node.id)), _cells(node)
+        role = _role(node, view.kind(node.id))
+        cells = _cells(node)
         if regions and regions.regions:
             cells |= region_status.node_cells(regions, node.id)
         name = Text(node.name, role.style if node.report else "default")

@@ -293,7 +293,8 @@ class BaseClaimer:
     def _if_drained(self, offer: Offer) -> Request[Any]:
         """If a claim leaves no job that is due, postpone the timer, and perhaps become idle."""
         tickets = self.tickets
-        start, end = tickets.waiting, tickets.due_before(offer.now_ms)
+        start = tickets.waiting
+        end = tickets.due_before(offer.now_ms)
 
         def fewer_than(number: int) -> Compare:
             return (op.version(start=start, end=end) < number)._replace(target=COUNT)

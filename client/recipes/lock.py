@@ -65,7 +65,8 @@ class Lock(BaseLock[Lease]):
         if not self._in_use.acquire(blocking=False):
             raise UsageError(f"{self!r} is already in use; create one lock for each holder")
         timeout = self._timeout if timeout is None else timeout
-        deadline, token = deadline_after(timeout if blocking else 0), 0
+        deadline = deadline_after(timeout if blocking else 0)
+        token = 0
         # The time keeps a semaphore's waiters in order, so that each watches a narrow range.
         key = self._prefix + b"%016x%s" % (time.time_ns(), secrets.token_hex(8).encode())
         leases: list[Lease] = []
@@ -79,7 +80,10 @@ class Lock(BaseLock[Lease]):
                     with suppress(KvorumError):  # the lease then expires
                         self._leave(key, leases[0])
         if token:
-            self.token, self._key, self._lease, self._is_held = token, key, leases[0], True
+            self.token = token
+            self._key = key
+            self._lease = leases[0]
+            self._is_held = True
         elif blocking:
             raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
         return token
@@ -133,7 +137,8 @@ class Lock(BaseLock[Lease]):
             self._clerk.call(op.contains(key))  # reveals whether the space is sharded
         if not is_sharded(self._clerk):
             lease_id = random_lease_id()
-            terms, may_exist = Terms.starting_now(self._ttl, None), True
+            terms = Terms.starting_now(self._ttl, None)
+            may_exist = True
             try:
                 return self._enqueue(key, lease_id, op.grant(terms.ttl, lease=lease_id))
             except NotApplied:

@@ -121,8 +121,10 @@ class Contents:
         return (yield from self._load_once(timeout))
 
     def _load_once(self, timeout: float | None) -> Steps[None]:
-        paginator, before = Paginator(self._prefix, timeout=timeout), self.snapshot
-        (_, end), values = key_range(self._prefix), dict[bytes, bytes]()
+        paginator = Paginator(self._prefix, timeout=timeout)
+        before = self.snapshot
+        _, end = key_range(self._prefix)
+        values = dict[bytes, bytes]()
         revisions: dict[bytes, int] = {}  # by the start of each page
         while request := paginator.next():
             assert isinstance(request.command, Scan)
@@ -208,7 +210,8 @@ class BaseCache(ProcessLocal, Mapping[Any, V]):
     def __repr__(self) -> str:
         mirror = self._mirror
         contents = mirror.contents if mirror else Contents(self._prefix)
-        revision, values = contents.snapshot.revision, contents.snapshot.values
+        revision = contents.snapshot.revision
+        values = contents.snapshot.values
         state = " closed" if self._is_closed or (mirror and mirror.stop_reason) else ""
         name = type(self).__name__
         return f"<{name} {self._prefix!r} keys={len(values)} revision={revision}{state}>"

@@ -456,7 +456,8 @@ class MemberChanges:
 
     def _allocate_node(self, name: str) -> NodeAddress:
         """Choose an unused ID and the next free ports on this machine."""
-        config, nodes = self._cluster.config, self._snapshot.addresses
+        config = self._cluster.config
+        nodes = self._snapshot.addresses
         if private := [node for node in nodes.values() if not node.client_port]:
             raise ConfigError(
                 f"other nodes cannot reach {private[0].name}, which has no address: pass `address`"

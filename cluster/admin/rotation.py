@@ -55,7 +55,8 @@ def poll_nodes(
     started_at = time.monotonic()
     with LocalMonitor(cluster) as monitor:
         while True:
-            snapshot, waited_s = monitor.poll(), time.monotonic() - started_at
+            snapshot = monitor.poll()
+            waited_s = time.monotonic() - started_at
             statuses = {
                 node: snapshot.statuses.get(node_id)
                 for node_id, node in sorted(snapshot.addresses.items())

@@ -63,7 +63,8 @@ def survey_remote(target: Target) -> Survey:
         survey = _survey(monitor.read(POLL_S), target.encryption)
     found = {node.endpoint for node in survey.nodes}
     for node in given:
-        endpoint, report = node.endpoint, node.report
+        endpoint = node.endpoint
+        report = node.report
         if report and report.status.cluster_id != monitor.known.cluster_id:
             survey.nodes.append(
                 NodeFacts(node.address._replace(name=endpoint, node_id=0), is_foreign=True)
@@ -88,7 +89,8 @@ def survey_local(cluster: ClusterHandle) -> Survey:
     start = config.cluster, config.nodes, cluster.known_members()
     with ClusterMonitor(*start, encryption, with_counters=True) as monitor:
         survey = _survey(monitor.read(POLL_S), encryption)
-    survey.config, survey.can_connect = config, all(map(monitor.can_connect, config.nodes))
+    survey.config = config
+    survey.can_connect = all(map(monitor.can_connect, config.nodes))
     for node in survey.nodes:
         if node.name in lookups:
             node.has_data = os.path.exists(cluster.data / node.name / "member")  # noqa: PTH110

@@ -46,7 +46,8 @@ class Attachment:
             startup.ensure_running(data)
             self._configured_at = self._modified_at()
             config = startup.load(data).config
-            self._local, target = local_sockets(config), operator_target(config)
+            self._local = local_sockets(config)
+            target = operator_target(config)
             self.target: Target = target._replace(
                 encryption=target.encryption._replace(local=self._local),
                 nodes_min=len(config.nodes),

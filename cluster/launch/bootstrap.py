@@ -70,7 +70,8 @@ def bootstrap_new_nodes(
     Returns:
         False if `is_running` returned False first, or the timeout expired.
     """
-    deadline, cluster_id = time.monotonic() + timeout_s, read_key(config.data_directory).cluster
+    deadline = time.monotonic() + timeout_s
+    cluster_id = read_key(config.data_directory).cluster
     with closing(_poller(config)) as poller:
         while is_running() and time.monotonic() < deadline:
             poller.turn(POLL_INTERVAL_S)

@@ -257,7 +257,8 @@ class Supervisor:
         return [node for node in self._status.nodes if node.state]
 
     def _track_leader(self) -> None:
-        previous, (leader, term) = self._leadership, self._status.leadership
+        previous = self._leadership
+        leader, term = self._status.leadership
         self._leadership = Leadership(leader, max(term, previous.term))
         if self._leadership == previous or self._stops_handled:
             return
@@ -328,7 +329,8 @@ class Supervisor:
         if is_one_of_several or len(self._children) < self._quorum():
             # An election needs nodes on other machines, so wait only for the local ones.
             return all(map(_is_up, self._local_nodes()))
-        leader, term = self._status.leader, self._leadership.term
+        leader = self._status.leader
+        term = self._leadership.term
         if not leader:  # nodes that wait for `kvorum bootstrap` must keep running
             is_waiting = self._is_bootstrapping() and not self._may_bootstrap()
             return is_waiting and all(map(_is_up, self._local_nodes()))

@@ -206,7 +206,8 @@ class Child:
         """
         if self._process and (code := self._process.poll()) is not None:
             self._close_input()
-            self._process, self.exit_code = None, code
+            self._process = None
+            self.exit_code = code
             return self._on_exit(code, now)
         if self.state is ChildState.STOPPING and now >= self._due_at:
             self._due_at = float("inf")

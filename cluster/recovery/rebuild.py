@@ -87,7 +87,8 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
             machine = _replay(StateStore(directory.state), _load(directory))
-            catalog, known = machine.catalog.regions, _surviving_members(data, machine)
+            catalog = machine.catalog.regions
+            known = _surviving_members(data, machine)
             del machine  # its memtables may be large, and the copy replays the log again
             held = intact_peers(directory, catalog)
             plan = plan_regions(catalog, node, held)

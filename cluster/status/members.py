@@ -42,8 +42,10 @@ class LocalMonitor(ClusterMonitor):
 
     def __init__(self, cluster: ClusterHandle) -> None:
         self.obstacle = ""
-        self._cluster, config = cluster, cluster.config
-        encryption, known = configured_encryption(config), cluster.known_members()
+        self._cluster = cluster
+        config = cluster.config
+        encryption = configured_encryption(config)
+        known = cluster.known_members()
         for node in config.nodes:
             encryption.check(node.client)
         super().__init__(config.cluster, config.nodes, known, encryption, with_counters=True)
@@ -78,13 +80,16 @@ class LocalMonitor(ClusterMonitor):
         Raises:
             ConfigError: The node refused to start.
         """
-        applied, received, self.obstacle = 0, 0, ""
+        applied = 0
+        received = 0
+        self.obstacle = ""
         progressed_at = checked_at = time.monotonic()
         while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
             snapshot = self.poll()
             if condition(snapshot):
                 return True
-            before, status = (applied, received), snapshot.statuses.get(node.node_id)
+            before = (applied, received)
+            status = snapshot.statuses.get(node.node_id)
             applied = status.applied_index if status else applied
             if now - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = now
@@ -123,7 +128,8 @@ class LocalMonitor(ClusterMonitor):
 
     def _full_disk(self, node: NodeAddress, snapshot: ClusterStatus) -> str:
         """Return a message if the node's or the leader's disk is full, or else ""."""
-        data, reserve = self._cluster.data, self._cluster.config.storage.disk_reserve_bytes
+        data = self._cluster.data
+        reserve = self._cluster.config.storage.disk_reserve_bytes
         if (counters := snapshot.counters(node.node_id)).get("disk_full"):
             return f"the disk of {node.name} is full: free space on {node.host}"
         if not counters and is_local(node.host):  # it may lack the space even to start

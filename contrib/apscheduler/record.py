@@ -84,7 +84,8 @@ class Record(msgspec.Struct, frozen=True):
 
     def rewound(self, now: datetime) -> "Record":
         """Return the record of a job that continues from `now`, although it has run later."""
-        state, record = self.state(), Record(reached=self.last_run)
+        state = self.state()
+        record = Record(reached=self.last_run)
         next_run = state["trigger"].get_next_fire_time(None, now)
         return record.with_job(state | {"next_run_time": next_run})
 

@@ -193,11 +193,13 @@ class StoreReader:
 
 def _fill_pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[list[T]]:
     """Divide elements into pages. One that is larger than a page gets its own."""
-    page, size = list[T](), HEAD.size
+    page = list[T]()
+    size = HEAD.size
     for element in elements:
         if page and size + size_of(element) > PAGE_BYTES:
             yield page
-            page, size = [], HEAD.size
+            page = []
+            size = HEAD.size
         page.append(element)
         size += size_of(element)
     yield page

@@ -19,7 +19,8 @@ def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], 
 
     No user is allowed more than in Kvorum.
     """
-    is_enabled, warnings = access.AUTH_ENABLED in records, []
+    is_enabled = access.AUTH_ENABLED in records
+    warnings = []
     roles = _decode(records, access.ROLE_PREFIX, access.decode_role)
     admin_roles = {name for name in roles if any(one.actions & access.ADMIN for one in roles[name])}
     if ROOT not in admin_roles and roles.pop(ROOT, ()) != ():

@@ -228,7 +228,8 @@ class LiveCluster:
                 self._requests[poll, node.id] = asyncio.create_task(poll(node))
 
     async def _poll_raft(self, node: NodeStatus) -> None:
-        after, every = self._model.trace_cursor(node.id), self._model.sample_every
+        after = self._model.trace_cursor(node.id)
+        every = self._model.sample_every
         request = read_raft_view(
             node.endpoint,
             after=after,
@@ -237,7 +238,8 @@ class LiveCluster:
             timeout=RAFT_VIEW_TIMEOUT_S,
         )
         with suppress(NotApplied):
-            requested_at, view = _now_us(), await perform(self._clerk, request)
+            requested_at = _now_us()
+            view = await perform(self._clerk, request)
             self._views.append((node.id, view, requested_at, _now_us()))
 
     async def _poll_peers(self, node: NodeStatus) -> None:

@@ -329,7 +329,8 @@ class ShardRouter:
         if is_ordered:
             coordinator.release(call)
         routes = self._spaces.get(call.space) or self._routes_of(call.space)
-        operation, sharding = call.operation, routes.sharding
+        operation = call.operation
+        sharding = routes.sharding
         call.scope = call.compacted = None
         call.position = call.stream.position if call.stream else None
         if sharding is None:
@@ -394,7 +395,9 @@ class ShardRouter:
         if isinstance(outcome, Failed) and outcome.code in _REROUTED | _MISROUTED:
             for route, space in spaces.items():
                 if route.region == outcome.region:
-                    call.space, call.route, call.region = space, route, route.region
+                    call.space = space
+                    call.route = route
+                    call.region = route.region
                     self._on_outcome(call, route, outcome)
                     return
         self._finish(call, outcome)
@@ -570,7 +573,8 @@ class ShardRouter:
 
     def _on_page(self, listing: _Listing, outcome: Outcome, now: float) -> None:
         routes = self._spaces[listing.space]
-        routes.is_listing, routes.list_at = False, now + LIST_INTERVAL_S
+        routes.is_listing = False
+        routes.list_at = now + LIST_INTERVAL_S
         routes.has_failed = not isinstance(outcome, Ok)
         if not isinstance(outcome, Ok):
             if outcome.code not in _TRANSIENT:

@@ -125,7 +125,8 @@ class Subscriptions:
         batches = [Batch(list(map(change_at, indexes)), size) for size, *indexes in message.pages]
         for update in message.updates:
             watch_ids, from_revision, from_offset, revision, offset, page, code, _ = update
-            start, batch = (from_revision, from_offset), batches[page]
+            start = (from_revision, from_offset)
+            batch = batches[page]
             for watch_id in watch_ids:
                 subscription = self._open.get(watch_id)
                 if subscription is None:

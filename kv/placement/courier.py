@@ -126,13 +126,17 @@ class Courier:
 
     def _walk(self, region: Region) -> Iterator[Notice]:
         """Send those of a region's notices that are due, and pause after considering each."""
-        earlier, since_ms, is_stuck = self._since_ms.get(region.id, {}), {}, False
+        earlier = self._since_ms.get(region.id, {})
+        since_ms = {}
+        is_stuck = False
         record = self._host.system.machine.catalog.regions.regions.get(region.id)
         for notice in _unanswered(region):
-            now_ms, is_leader = self._host.timers.now_ms, region.replica.is_leader
+            now_ms = self._host.timers.now_ms
+            is_leader = region.replica.is_leader
             since_ms[notice] = earlier.get(notice, now_ms)
             late_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
-            reports, transactions = late_ms // self._report_ms, region.machine.transactions
+            reports = late_ms // self._report_ms
+            transactions = region.machine.transactions
             is_lost = reports >= PATIENCE_REPORTS + STUCK_REPORTS
             is_stuck |= is_lost and (region.id, notice.region) not in self._replied_ms
             is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
@@ -166,7 +170,8 @@ class Courier:
         if region.replica.is_leader or not region.replica.role.leader_id:
             return region.replica.is_leader
         if self._host.timers.now_ms - self._seen_at_ms >= STUCK_REPORTS * self._report_ms:
-            self._seen, self._seen_at_ms = set(), self._host.timers.now_ms
+            self._seen = set()
+            self._seen_at_ms = self._host.timers.now_ms
         is_repeated = (region.id, notice) in self._seen
         if len(self._seen) < NOTICES_MAX:
             self._seen.add((region.id, notice))
@@ -197,7 +202,8 @@ class Courier:
                 del self._inboxes[target]
             elif not region.writes.has_internal_operations:
                 waiting = list(self._inboxes.pop(target))
-                notices, rest = waiting[:ROUND_NOTICES_MAX], waiting[ROUND_NOTICES_MAX:]
+                notices = waiting[:ROUND_NOTICES_MAX]
+                rest = waiting[ROUND_NOTICES_MAX:]
                 if rest:
                     self._inboxes[target] = dict.fromkeys(rest)
                 region.propose_internal([encode(HandleNotice(*each)) for each in notices])

@@ -25,7 +25,8 @@ from .clerks import Workload
 from .cluster import NodeCluster
 from .swarm import NodePlan
 
-SLOW_DISK_CHANCE, SLOW_LINK_CHANCE = 0.4, 0.3
+SLOW_DISK_CHANCE = 0.4
+SLOW_LINK_CHANCE = 0.3
 
 SYNC_TICKS = 20, 20, 35, 60, 115
 """How long each sync of a slow disk takes, from 200 ms to over 1 s.
@@ -109,7 +110,8 @@ class LastingFaults:
 
         With `calm_chance`, the other nodes are as healthy as the core.
         """
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         crashed = cluster.disks.keys() - cluster.servers.keys()
         partitioned = cluster.network.down_links
         cluster.heal()
@@ -159,7 +161,8 @@ class LastingFaults:
             is_brief: Whether one round without a problem is enough.
             recovery_delays: How many syncs and round trips the recovery may take.
         """
-        timeline, delay_ticks = self._timeline, self.delay_ticks
+        timeline = self._timeline
+        delay_ticks = self.delay_ticks
         steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
         steady_ticks *= self._random.choice((*[1] * 19, 8))  # timeouts may shorten again
         recovery_ticks = RECOVERY_TICKS + recovery_delays * delay_ticks
@@ -198,7 +201,8 @@ class LastingFaults:
 
     def _choose_core(self) -> None:
         """Pick a bare majority of nodes that have their data, usually without a leader."""
-        cluster, roster = self._cluster, self._cluster.roster
+        cluster = self._cluster
+        roster = self._cluster.roster
         size = len(cluster.disks) // 2 + 1
         # A bootstrap needs every node. The timeline's limit on events ends an endless wait.
         while len(intact := [each for each in roster.intact() if each in cluster.servers]) < size:
@@ -215,14 +219,17 @@ class LastingFaults:
         return sorted(self._random.sample(nodes, count))
 
     def _slow_down(self) -> None:
-        cluster, random = self._cluster, self._random
+        cluster = self._cluster
+        random = self._random
         if random.random() < SLOW_DISK_CHANCE:
-            self._sync_ticks, nodes = random.choice(SYNC_TICKS), self._some_nodes()
+            self._sync_ticks = random.choice(SYNC_TICKS)
+            nodes = self._some_nodes()
             self.note("slow disks", f"{nodes}: {self._sync_ticks} ticks")
             for number in nodes:
                 cluster.disks[number].slow_down(self._sync_ticks * TICK)
         if random.random() < SLOW_LINK_CHANCE:
-            self._round_trip_ticks, nodes = random.choice(ROUND_TRIP_TICKS), self._some_nodes()
+            self._round_trip_ticks = random.choice(ROUND_TRIP_TICKS)
+            nodes = self._some_nodes()
             self.note("slow links", f"{nodes}: {self._round_trip_ticks} ticks")
             units = self._round_trip_ticks * TICK // 2
             for one, other in product(nodes, cluster.disks):
@@ -261,14 +268,16 @@ class LastingFaults:
 
 def check_liveness(cluster: NodeCluster, workload: Workload, keys: list[bytes]) -> None:
     """Check that every clerk can write and read under lasting faults."""
-    faults, random = LastingFaults(cluster), cluster.timeline.random
+    faults = LastingFaults(cluster)
+    random = cluster.timeline.random
     faults.start(calm_chance=0.1)
     workload.resume()
 
     def submit() -> list[Call]:
         calls: list[Call] = []
         for clerk in workload.clerks:
-            key, value = Key(random.choice(keys)), Value(b"at %d" % cluster.timeline.now)
+            key = Key(random.choice(keys))
+            value = Value(b"at %d" % cluster.timeline.now)
             calls.append(clerk.call(Delete(key) if faults.is_core_full else Put(key, value)))
             calls.append(clerk.call(Get(key)))
         return calls

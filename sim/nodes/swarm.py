@@ -25,7 +25,8 @@ NODE_FAULTS = {
 RESIZE_FAULTS = {"shrink": 10, "delay_commits": 40}
 """The additional faults of the runs in which the cluster shrinks to one node and grows again."""
 
-RESIZE_CHANCE, RESIZE_TICKS = 0.15, 500
+RESIZE_CHANCE = 0.15
+RESIZE_TICKS = 500
 
 PARTITION_FAULTS = ("partition_link", "partition_one_way", "partition", "isolate_leader", "depose")
 

@@ -19,7 +19,8 @@ from ..transcript import TICK
 from .clerks import COUNTER, LOG, OPERATOR_LOGIN, USER_LOGIN, ShardClerk, Workload
 from .operator import RegionOperator
 
-USER_CLERK, ADMIN_CLERK = 6, 7
+USER_CLERK = 6
+ADMIN_CLERK = 7
 
 CALM_CHANCE = 0.4
 """The chance that all nodes are healthy, though perhaps slow. Only then can a merge start."""
@@ -130,7 +131,8 @@ class RegionLiveness:
 
     def _lose_region(self) -> RegionRecord | None:
         """Cut off a region in mid-transaction, and return the transaction's other region."""
-        clerk, prepared = self._workload.clerks[-1], self._invariants.transactions.prepared
+        clerk = self._workload.clerks[-1]
+        prepared = self._invariants.transactions.prepared
         counters = [key for key in self._usable_keys() if key.endswith(COUNTER)]
         if len(counters) < 2:
             return None

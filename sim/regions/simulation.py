@@ -87,7 +87,8 @@ class RegionSimulation:
 
     def _split(self, key: bytes) -> None:
         """Give transactions another region from the start, because faults delay most splits."""
-        admin, invariants = self._other_clerks[0], self.invariants
+        admin = self._other_clerks[0]
+        invariants = self.invariants
         sealed = sum(shard.is_sealed for shard in invariants.shards.values())
         for _ in range(SETUP_TICKS_MAX):
             if sum(shard.is_sealed for shard in invariants.shards.values()) > sealed:

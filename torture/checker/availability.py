@@ -22,7 +22,8 @@ def check_availability(history: History, findings: Findings) -> None:
             streams[call.shard, "write" if call.writes else "read"].append(call)
     outages = [fault for fault in history.faults if fault.outage]
     for (shard, kind), calls in streams.items():
-        succeeded_at, waiting = 0.0, []
+        succeeded_at = 0.0
+        waiting = []
         calls.sort(key=attrgetter("end"))
         for call in calls:
             waiting.append(call)
@@ -33,14 +34,16 @@ def check_availability(history: History, findings: Findings) -> None:
                     where = f" of {shard}" if shard else ""
                     message = f"no {kind}{where} succeeded for {stall:.0f} s, despite a majority"
                     findings.fail(Rule.AVAILABILITY, message, call, waiting[0])
-                succeeded_at, waiting = call.end, []
+                succeeded_at = call.end
+                waiting = []
 
 
 def _waited(calls: list[Operation], since: float, outages: list[Fault]) -> float:
     """Return how long at least one of the calls was in progress, apart from the outages."""
     total = 0.0
     for call in sorted(calls, key=attrgetter("start")):
-        start, since = max(since, call.start), max(since, call.end)
+        start = max(since, call.start)
+        since = max(since, call.end)
         total += since - start
         for fault in outages:
             total -= max(0, min(since, fault.start + fault.outage) - max(start, fault.start))

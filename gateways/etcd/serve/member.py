@@ -133,7 +133,8 @@ def run_member(
     from ..services.watch import PROGRESS_S  # noqa: PLC0415
 
     notifier = Notifier.from_environment()
-    settings, token_lifetime = _node_settings(options, warn), _token_lifetime(options, warn)
+    settings = _node_settings(options, warn)
+    token_lifetime = _token_lifetime(options, warn)
     style = "json" if options.log_format == "json" else "human"
     log = EventLog(options.name, LOG_LEVELS[options.log_level], style)
     progress_s = _seconds(
@@ -243,7 +244,8 @@ def _listen(
     _check_tls_flags(options, warn, clients)
     tls = _tls(options, warn, log)
     client_access = Access.FULL if options.client_cert_auth else Access.NO_CERTIFICATE_LOGIN
-    listeners, bound = [], []
+    listeners = []
+    bound = []
     for urls, access in (
         (clients, client_access),
         (options.listen_metrics_urls, Access.MONITORING),

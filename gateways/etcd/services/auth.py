@@ -117,7 +117,8 @@ class AuthService:
         """Grant a role to a user. The root role need not have been added."""
         await self._user_roles(request.user, errors.USER_NOT_FOUND)
         if request.role == ROOT:
-            roles, users = await self._admin.roles(), await self._admin.users()
+            roles = await self._admin.roles()
+            users = await self._admin.users()
             is_admin = ROOT_PERMISSIONS[0] in roles.get(ROOT, ())
             if not is_admin and any(ROOT in user.roles for user in users):
                 raise failed(errors.ROOT_ROLE_TAKEN)

@@ -164,7 +164,8 @@ class MaintenanceService:
         async for _request in requests:
             try:
                 with TemporaryFile(dir=self._directory) as file:
-                    clerk, directory = self._callers.clerk, self._directory
+                    clerk = self._callers.clerk
+                    directory = self._directory
                     warnings = (await save_snapshot(clerk, file, directory, CLUSTER_VERSION))[1]
                     if warnings:
                         self._log("etcd_snapshot_differs", "warning", warnings=warnings)

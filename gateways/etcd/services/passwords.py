@@ -39,7 +39,8 @@ def etcd_hash(password: str) -> bytes:
 
 async def keep_etcd_hash(operator: AsyncClerk, name: str, password: str, secret: bytes) -> None:
     """Store the bcrypt hash of a password that has been verified, unless the user has one."""
-    users, key = operator.space(access.USERS), access.USER_PREFIX + name.encode()
+    users = operator.space(access.USERS)
+    key = access.USER_PREFIX + name.encode()
     if _fits(password) and (item := await users.lookup(key)):
         user = access.decode_user(item.value)
         if not user.etcd_hash and access.matches_any(secret, user.digests[:1]):

@@ -118,9 +118,11 @@ def _handlers(
     spool = Spool(served.directory)
     watches = WatchService(callers, view, spool, served.progress_s)
     kv = KeyValueService(callers, view, spool, served.txn_ops_max)
-    lease, auth = LeaseService(callers, view), AuthService(callers, view)
+    lease = LeaseService(callers, view)
+    auth = AuthService(callers, view)
     candidates = Candidates(kv, lease, watches)
-    lock, election = LockService(candidates, kv), ElectionService(candidates)
+    lock = LockService(candidates, kv)
+    election = ElectionService(candidates)
     cluster = ClusterService(callers, view, served.sole_member)
     maintenance = MaintenanceService(callers, view, served.directory, served.log)
     return {

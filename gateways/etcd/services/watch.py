@@ -100,7 +100,8 @@ class WatchService:
             Compacted: The changes that follow `after` have been compacted.
         """
         start, end = ranges.bounds(key, range_end)
-        account, size = self.callers.account, watch_bytes(start, end)
+        account = self.callers.account
+        size = watch_bytes(start, end)
         if not self.shares.allows(account, size):
             raise failed(TOO_MANY_REQUESTS)
         self.shares.add(account, size)
@@ -169,7 +170,8 @@ class WatchStream:
     def __init__(self, service: WatchService) -> None:
         self.callers, self.view, self.spool = service.callers, service.view, service.spool
         self._service = service
-        self._call, self._account = service.callers.call, service.callers.account
+        self._call = service.callers.call
+        self._account = service.callers.account
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         self._unsent = deque[Composite[Any]]()

@@ -109,7 +109,8 @@ class CallMetrics:
             if counts.durations.count:
                 durations = dict(counts.durations.counters("calls"))
                 add_durations(seconds, counts.labels, durations, "calls")
-            method, pending = counts.labels[-1], counts.started - counts.handled.total()
+            method = counts.labels[-1]
+            pending = counts.started - counts.handled.total()
             if name := SUCCESSES.get(method):
                 yield CounterMetricFamily(name, f"{method} calls.", counts.handled[StatusCode.OK])
             if method == "Watch" and counts.labels[0] == "bidi_stream":

@@ -156,7 +156,8 @@ class ClusterModel:
             status = status._replace(listed=last.listed, listed_index=last.listed_index)
         self.status = status
         for node in status.nodes:
-            self.names[node.id], state = node.name, self._states[node.id]
+            self.names[node.id] = node.name
+            state = self._states[node.id]
             if report := node.report:
                 if report.counters:
                     self._on_counters(node.name, state.counters, report)
@@ -166,7 +167,8 @@ class ClusterModel:
         """Record a node's Raft state and the messages that it recently sent and received."""
         state = self._states[node]
         offset = state.estimate_offset(view.clock_us, requested_at, now)
-        state.raft, state.viewed_at = dict(view.state), now
+        state.raft = dict(view.state)
+        state.viewed_at = now
         state.terms, state.snapshots = view.terms, view.snapshots
         self._check_snapshot(node, self.unix_ms(now))
         for row in view.trace:
@@ -211,7 +213,8 @@ class ClusterModel:
         messages = self._matcher.take(now)
         for message in messages:
             (self._votes if message.is_vote else self._other_messages).append(message)
-        polling, status = self._polling, self.status
+        polling = self._polling
+        status = self.status
         # A node that has stopped after its removal is no failure.
         shown = [node for node in status.nodes if node.is_up or status.kind(node.id) != "removed"]
         if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
@@ -257,7 +260,8 @@ class ClusterModel:
         }
 
     def _on_counters(self, name: str, before: Mapping[str, int], report: NodeReport) -> None:
-        counters, now = report.counters, round(report.received_at * 1e6)
+        counters = report.counters
+        now = round(report.received_at * 1e6)
         at = self.unix_ms(now)
         started_s = counters.get("started_s", 0)
         # A start after polling resumed is reported as a change of state instead.
@@ -272,12 +276,15 @@ class ClusterModel:
 
     def _group_status(self, node: int) -> Status | None:
         """Return a node's last status, with its Raft state in the region that the page shows."""
-        report, raft = self._states[node].report, self._states[node].raft
+        report = self._states[node].report
+        raft = self._states[node].raft
         if not (report and self._region):
             return report.status if report else None
         if not raft:
             return None
-        role, term, leader = ROLES[raft["role"]], raft["term"], node_of(raft["leader"])
+        role = ROLES[raft["role"]]
+        term = raft["term"]
+        leader = node_of(raft["leader"])
         status = report.status._replace(role=role, term=term, leader=leader)
         return status._replace(commit_index=raft["commit"], applied_index=raft["applied"])
 
@@ -336,8 +343,11 @@ class ClusterModel:
 
     def _node_json(self, node: NodeStatus, now: int) -> dict[str, Any]:
         """Return one node's state as JSON for the web page. docs/web.md describes the fields."""
-        state, status = self._states[node.id], self._group_status(node.id)
-        last, raft, counters = state.report, state.raft, state.counters
+        state = self._states[node.id]
+        status = self._group_status(node.id)
+        last = state.report
+        raft = state.raft
+        counters = state.counters
         lag_us = self._lag.lag(state.viewed_at, raft["applied"]) if raft else None
         indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
         writes, reads, write_ms = last.rates if last else (None, None, None)
@@ -382,17 +392,16 @@ class ClusterModel:
         return {"to": self.names.get(node_of(peer)), "sent": sent, "total": total or None}
 
     def _check_snapshot(self, node: int, at: float) -> None:
-        name, target = self.names[node], (self._snapshot_json(self._states[node]) or {}).get("to")
+        name = self.names[node]
+        target = (self._snapshot_json(self._states[node]) or {}).get("to")
         text = f"{target} is receiving a snapshot; {name} has compacted the entries it needs"
         self.events.on_condition(EventTime(at), name, "snapshot", target, text if target else "")
 
     def _on_role_change(self, node: int, row: TraceRow, offset: int) -> None:
         node_time, _, role, term, _, voted_for, commit, last = row
-        name, at, votes = (
-            self.names[node],
-            self.unix_ms(node_time + offset),
-            self._states[node].votes,
-        )
+        name = self.names[node]
+        at = self.unix_ms(node_time + offset)
+        votes = self._states[node].votes
         voters = {self.names.get(voter, "") for voter in votes.get(term, ())}
         votes.clear()
         self.events.on_role(at, name, is_leader=ROLES[role] == LEADER, term=term, voters=voters)

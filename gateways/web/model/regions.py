@@ -76,7 +76,9 @@ class RegionMap:
         """
         if (catalog is None) != (self._catalog is None):
             self._previous = None
-        self._catalog, self._version, self._read_at = catalog, version, now
+        self._catalog = catalog
+        self._version = version
+        self._read_at = now
 
     def on_reports(self, node: int, reports: Sequence[PeerReport]) -> None:
         """Store the latest status reports of a node's peers."""
