@@ -17,13 +17,13 @@ from ..raft.state.record import LEADER, Raft
 PATIENCE_PERIODS = 6
 """For how many periods another voter must be fitter. It outlasts the interval between pings."""
 
-REASONS = (
-    "this node reaches too few working disks",
-    "this node's disk is full",
-    "this node reaches too few disks with free space",
-    "this node is cut off from the leader",
-)
-"""What a node lacks for each false element of its rank."""
+REASONS = {
+    "can_commit": "this node reaches too few working disks",
+    "has_space": "this node's disk is full",
+    "quorum_has_space": "this node reaches too few disks with free space",
+    "reaches_system": "this node is cut off from the leader",
+}
+"""Why a node gives up its leadership, by the first field of its `Rank` that is false."""
 
 
 class Condition(NamedTuple):
@@ -34,13 +34,30 @@ class Condition(NamedTuple):
     writers: tuple[int, ...]  # the nodes that it reaches whose disks work, including itself
 
 
+class Rank(NamedTuple):
+    """How well a node could lead a group. A greater rank is better; earlier fields matter more."""
+
+    can_commit: bool  # its own disk works, and it reaches a quorum whose disks work
+    has_space: bool
+    quorum_has_space: bool
+    reaches_system: bool
+
+
+class Successor(NamedTuple):
+    """A voter that could take over. Of two with equal rank, the more up-to-date one is better."""
+
+    rank: Rank
+    match_index: int
+    node: int
+
+
 class Fitness:
     """Compares one node's condition with that of the nodes that answer its pings."""
 
     def __init__(self, system: Raft) -> None:
         self._system = system
         self._node = node_of(system.server_id)
-        self.own = Condition((self._node,), reaches_system=True, writers=(self._node,))
+        self.own = Condition(with_space=(self._node,), reaches_system=True, writers=(self._node,))
         self._heard: dict[int, Condition] = {}  # by node
         self._differing: dict[int, Condition] = {}  # the responsive nodes that may rank differently
         self._periods: dict[int, int] = {}  # by region: for how long another voter has been fitter
@@ -53,33 +70,46 @@ class Fitness:
     def update(self, responsive: Collection[int], *, has_space: bool, is_stalled: bool) -> bool:
         """Start a new period, and return whether the ranking of the nodes may have changed."""
         writers = [node for node in responsive if node in self._heard[node].writers]
-        writers += [] if is_stalled else [self._node]
+        if not is_stalled:
+            writers.append(self._node)
         with_space = [node for node in responsive if node in self._heard[node].with_space]
-        with_space += [self._node] if has_space else []
-        reaches_system = node_of(self._system.leader_id) in (self._node, *responsive)
-        own = Condition(tuple(sorted(with_space)), reaches_system, tuple(sorted(writers)))
-        self.own = own
-        before, healthy = self._differing, {*with_space} & {*writers}
-        self._differing = {
-            node: self._heard[node]
-            for node in responsive
-            if self._heard[node] != own or not healthy >= {node, self._node}
-        }
-        return bool(before or self._differing)
+        if has_space:
+            with_space.append(self._node)
+        system_leader = node_of(self._system.leader_id)
+        self.own = Condition(
+            with_space=tuple(sorted(with_space)),
+            reaches_system=system_leader == self._node or system_leader in responsive,
+            writers=tuple(sorted(writers)),
+        )
+
+        # Two nodes have the same rank if they report the same, and both their disks are healthy.
+        healthy = set(with_space) & set(writers)
+        was_uneven = bool(self._differing)
+        self._differing = {}
+        for node in responsive:
+            both_healthy = node in healthy and self._node in healthy
+            if self._heard[node] != self.own or not both_healthy:
+                self._differing[node] = self._heard[node]
+        return was_uneven or bool(self._differing)
 
     def less_fit(self, raft: Raft) -> set[int]:
         """Return the nodes that would be worse leaders of a group than this one."""
-        own = _rank(raft, self._node, self.own)
+        own = self._own_rank(raft)
         return {node for node, each in self._differing.items() if _rank(raft, node, each) < own}
 
     def transfers(self, rafts: Iterable[Raft]) -> list[TransferLeadership]:
         """Return the leadership transfers that are due. Call this once per period."""
-        earlier, self._periods, due = self._periods, {}, []
-        for raft in rafts if self._differing else ():
+        earlier = self._periods
+        self._periods = {}
+        if not self._differing:
+            return []
+        due = []
+        for raft in rafts:
             if raft.role is LEADER and (successor := self._successor(raft)):
-                self._periods[raft.group] = periods = earlier.get(raft.group, 0) + 1
+                periods = earlier.get(raft.group, 0) + 1
+                self._periods[raft.group] = periods
                 if periods % PATIENCE_PERIODS == 0:
-                    due.append(TransferLeadership(raft.group, successor, self._reason(raft)))
+                    due.append(TransferLeadership(raft.group, successor.node, self._reason(raft)))
         return due
 
     def must_step_down(self, raft: Raft) -> bool:
@@ -90,30 +120,42 @@ class Fitness:
         if self._periods.get(raft.group, 0) < 2 * PATIENCE_PERIODS:
             return False
         successor = self._successor(raft)
-        can_commit, *_ = _rank(raft, successor, self._differing[successor])
-        return can_commit and not _rank(raft, self._node, self.own)[0]
+        assert successor is not None, "`transfers` has found one in this period"
+        return successor.rank.can_commit and not self._own_rank(raft).can_commit
 
-    def _successor(self, raft: Raft) -> int:
-        candidates = [
-            (_rank(raft, node, self._differing[node]), raft.progress[voter].match_index, node)
-            for voter in raft.membership.voters
-            if (node := node_of(voter)) in self._differing
-        ]
-        own = _rank(raft, self._node, self.own)
-        return max(candidates)[-1] if candidates and max(candidates)[0] > own else 0
+    def _own_rank(self, raft: Raft) -> Rank:
+        return _rank(raft, self._node, self.own)
+
+    def _successor(self, raft: Raft) -> Successor | None:
+        """Return the best of the voters that rank above this node, if there is one."""
+        candidates = []
+        for voter in raft.membership.voters:
+            node = node_of(voter)
+            if node in self._differing:
+                rank = _rank(raft, node, self._differing[node])
+                candidates.append(Successor(rank, raft.progress[voter].match_index, node))
+        own = self._own_rank(raft)
+        fitter = [each for each in candidates if each.rank > own]
+        return max(fitter, default=None)
 
     def _reason(self, raft: Raft) -> str:
-        return REASONS[_rank(raft, self._node, self.own).index(False)]
+        abilities = self._own_rank(raft)._asdict()
+        lacking = [name for name, is_able in abilities.items() if not is_able]
+        return REASONS[lacking[0]]
 
 
-def _rank(raft: Raft, node: int, condition: Condition) -> tuple[bool, bool, bool, bool]:
-    with_space, reaches_system, writers = condition
-    can_commit = node in writers and _is_quorum(raft, writers)
-    can_grow = _is_quorum(raft, {*with_space} & {*writers})
-    return can_commit, node in with_space, can_grow, reaches_system
+def _rank(raft: Raft, node: int, condition: Condition) -> Rank:
+    healthy = set(condition.with_space) & set(condition.writers)
+    return Rank(
+        can_commit=node in condition.writers and _is_quorum(raft, condition.writers),
+        has_space=node in condition.with_space,
+        quorum_has_space=_is_quorum(raft, healthy),
+        reaches_system=condition.reaches_system,
+    )
 
 
 def _is_quorum(raft: Raft, nodes: Collection[int]) -> bool:
-    voters, outgoing, *_ = raft.membership
+    voters = raft.membership.voters
+    outgoing = raft.membership.outgoing
     votes = {server: node_of(server) in nodes for server in (*voters, *outgoing)}
     return bool(voters) and joint_vote_result(voters, outgoing, votes) is VoteResult.WON

@@ -236,7 +236,7 @@ def _slowdown(peer: Peer) -> int:
     raft = peer.raft
     step = BACKOFF_TIMEOUTS * raft.config.election_ticks_max
     backoff = min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
-    # A timeout that has already been lengthened needs that much less.
+    # If slowness has already lengthened the election timeout, that counts towards the backoff.
     return max(1, backoff * raft.election_timeout // timeouts.election_timeout(raft))
 
 

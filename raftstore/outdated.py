@@ -22,7 +22,7 @@ def commit_notices(raft: Raft) -> list[CommitNotice]:
     term = raft.log.term_at(index)
     servers = membership.servers()
     known = servers.union(membership.removed)
-    has_grown = max(known, default=0) >= NODE_IDS  # the ID of a server that joined
+    has_grown = max(known, default=0) >= NODE_IDS  # only servers that joined have such IDs
     if term is None or raft.server_id not in servers or not has_grown:
         return []
     # An initial member, whose server ID is its node ID, is told even after it has been removed.
@@ -39,12 +39,14 @@ def check_notice(raft: Raft, notice: CommitNotice) -> None:
     own = raft.membership
     theirs = notice.membership
     log = raft.log
-    if {*own.voters, *own.outgoing} != {raft.server_id} or notice.source not in theirs.servers():
+    is_only_voter = {*own.voters, *own.outgoing} == {raft.server_id}
+    if not is_only_voter or notice.source not in theirs.servers():
         return
     if notice.commit_index >= log.truncated_index:
         is_known = log.term_at(notice.commit_index) == notice.commit_term
         is_known = is_known and membership_at(raft, notice.commit_index) == theirs
-    else:  # a membership never forgets a server
+    else:
+        # The entry is compacted. A later membership still lists every server of an earlier one.
         is_known = theirs.servers() <= own.servers().union(own.removed)
         is_known = is_known and set(theirs.removed) <= set(own.removed)
     if not is_known:

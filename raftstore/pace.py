@@ -17,8 +17,14 @@ from ..raft.state.record import NO_DELAYS, Delays, Raft
 from ..raft.timeouts import MARGIN
 from .fitness import Fitness
 
-PERIOD_TICKS, PERIODS = 50, 30
-"""Measurements are kept for PERIODS periods of PERIOD_TICKS each, 15 s in production."""
+PERIOD_TICKS = 50
+"""The length of a period. Only the longest duration of each period is kept."""
+
+PERIODS = 30
+"""For how many periods measurements are kept, which is 15 s in production."""
+
+ELECTION_STEPS = 5
+"""An election has this many steps. A delay is negligible if they still fit into its timeout."""
 
 LASTING_PERIODS = 3
 """A delay counts once it has occurred in this many periods. One outage is not slowness."""
@@ -40,7 +46,7 @@ class Samples:
     """The longest duration in each of the recent periods, in ticks."""
 
     def __init__(self) -> None:
-        self._peaks = deque([0] * PERIODS, PERIODS)
+        self._peaks = deque([0] * PERIODS, maxlen=PERIODS)
 
     def __bool__(self) -> bool:
         return any(self._peaks)
@@ -61,9 +67,16 @@ class Neighbor(NamedTuple):
     """What is known about another node."""
 
     round_trips: Samples
-    write: int = 0
-    pause: int = 0
-    replied_at: int = 0
+    write: int = 0  # how many ticks its log writes take
+    pause: int = 0  # how many ticks late it wakes up
+    replied_at: int = 0  # the tick at which it last answered a ping
+
+
+class Latency(NamedTuple):
+    """How many ticks another node takes to receive an entry, write it and respond."""
+
+    round_trip: int  # including the pauses of both nodes
+    write: int
 
 
 class Pace:
@@ -75,9 +88,10 @@ class Pace:
 
     def __init__(self, system: Raft) -> None:
         self._system = system
-        self._negligible = system.config.election_ticks_min // 5  # an election has five such steps
+        self._negligible = system.config.election_ticks_min // ELECTION_STEPS
         self._now = 0
-        self._writes, self._pauses = Samples(), Samples()
+        self._writes = Samples()
+        self._pauses = Samples()
         self._last_write = 0
         self._neighbors: dict[int, Neighbor] = {}  # by node
         self._is_slow = False  # some measurement is not negligible
@@ -90,18 +104,14 @@ class Pace:
         """Start a new period, and return the pings to send. `servers` maps nodes to server IDs."""
         self._now = now
         self._neighbors = {node: each for node, each in self._neighbors.items() if node in servers}
-        neighbors = self._neighbors.values()
-        windows = self._writes, self._pauses, *(each.round_trips for each in neighbors)
-        for window in windows:
-            window.next_period()
-        if not self._writes:
-            self._last_write = 0
-        self.is_outdated |= self._is_slow
-        is_uneven = self.fitness.update(self._links(), has_space=has_space, is_stalled=is_stalled)
-        self.is_outdated |= is_uneven
-        self._is_slow = any(windows) or any(each.write or each.pause for each in neighbors)
-        is_healthy = self._system.leader_id and not (self._is_slow or is_uneven)
-        if is_healthy and now % (HEALTHY_PING_PERIODS * PERIOD_TICKS):
+        was_slow = self._is_slow
+        self._forget_oldest_period()
+        responsive = self._latencies().keys()
+        is_uneven = self.fitness.update(responsive, has_space=has_space, is_stalled=is_stalled)
+        if was_slow or is_uneven:
+            self.is_outdated = True
+        is_healthy = self._system.leader_id and not self._is_slow and not is_uneven
+        if is_healthy and now % (HEALTHY_PING_PERIODS * PERIOD_TICKS) != 0:
             return []
         others = sorted(set(servers.values()) - {self._system.server_id})
         return [self._ping(server, now, is_reply=False) for server in others]
@@ -122,7 +132,8 @@ class Pace:
         node = node_of(ping.source)
         before = self._neighbors.get(node) or Neighbor(Samples())
         after = before._replace(write=ping.write_ticks, pause=ping.pause_ticks)
-        self.is_outdated |= after != before
+        if after != before:
+            self.is_outdated = True
         if ping.is_reply:
             self._record(after.round_trips, now - ping.sent_at)
             after = after._replace(replied_at=now)
@@ -132,20 +143,18 @@ class Pace:
     def update(self, rafts: list[Raft]) -> list[Delays]:
         """Return the current `Delays` of each Raft group."""
         self.is_outdated = False
-        links = self._links()
-        return [self._delays(raft, links) for raft in rafts]
+        latencies = self._latencies()
+        return [self._delays(raft, latencies) for raft in rafts]
 
     def slower_nodes(self, delays: Delays) -> set[int]:
         """Return the nodes that should not lead a group, for their much slower disks or links."""
-        least = self._system.config.election_ticks_min
-        write, round_trip = (
-            max(MARGIN * self._write, least),
-            max(MARGIN * delays.round_trip, least // MARGIN),
-        )
+        timeout = self._system.config.election_ticks_min
+        write_max = max(MARGIN * self._write, timeout)
+        round_trip_max = max(MARGIN * delays.round_trip, timeout // MARGIN)
         return {
             node
             for node, each in self._neighbors.items()
-            if each.write > write or each.round_trips.lasting > round_trip
+            if each.write > write_max or each.round_trips.lasting > round_trip_max
         }
 
     def counters(self, tick_ms: int) -> CounterList:
@@ -153,16 +162,22 @@ class Pace:
 
         A delay is reported as 0 unless it alone would endanger an election at configured timeouts.
         """
-        pause, write = self._pauses.lasting, self._writes.lasting
+        pause = self._pauses.lasting
+        write = self._writes.lasting
+        # A pause also lengthens writes and round trips, but it is reported only as a slow CPU.
         disk = write if write > WRITE_PAUSES * pause else 0
-        on_the_wire = (
-            each.round_trips.lasting - each.pause - pause for each in self._neighbors.values()
-        )
-        delays = {"disk": disk, "cpu": pause, "network": max([0, *on_the_wire])}
-        least = self._system.config.election_ticks_min // MARGIN
-        return tuple(
-            (f"slow_{cause}_ms", ticks * tick_ms if ticks >= least else 0)
-            for cause, ticks in delays.items()
+        network = 0
+        for neighbor in self._neighbors.values():
+            network = max(network, neighbor.round_trips.lasting - neighbor.pause - pause)
+        threshold = self._system.config.election_ticks_min // MARGIN
+
+        def reported_ms(ticks: int) -> int:
+            return ticks * tick_ms if ticks >= threshold else 0
+
+        return (
+            ("slow_disk_ms", reported_ms(disk)),
+            ("slow_cpu_ms", reported_ms(pause)),
+            ("slow_network_ms", reported_ms(network)),
         )
 
     @property
@@ -170,7 +185,18 @@ class Pace:
         # The last write counts at once. Otherwise several elections would have to fail first.
         return max(self._last_write, self._writes.lasting)
 
+    def _forget_oldest_period(self) -> None:
+        neighbors = self._neighbors.values()
+        measurements = [self._writes, self._pauses]
+        measurements += [each.round_trips for each in neighbors]
+        for samples in measurements:
+            samples.next_period()
+        if not self._writes:
+            self._last_write = 0
+        self._is_slow = any(measurements) or any(each.write or each.pause for each in neighbors)
+
     def _record(self, samples: Samples, ticks: int) -> int:
+        """Add a duration to `samples` and return it, or return 0 if it is negligible."""
         if ticks <= self._negligible:
             return 0
         samples.add(ticks)
@@ -178,35 +204,68 @@ class Pace:
         return ticks
 
     def _ping(self, server: int, sent_at: int, *, is_reply: bool) -> Ping:
-        own = self._write, self._pauses.lasting, *self.fitness.own
-        return Ping(SYSTEM_REGION, self._system.server_id, server, is_reply, sent_at, *own)
+        condition = self.fitness.own
+        return Ping(
+            group=SYSTEM_REGION,
+            source=self._system.server_id,
+            target=server,
+            is_reply=is_reply,
+            sent_at=sent_at,
+            write_ticks=self._write,
+            pause_ticks=self._pauses.lasting,
+            with_space=condition.with_space,
+            reaches_system=condition.reaches_system,
+            writers=condition.writers,
+        )
 
-    def _links(self) -> dict[int, tuple[int, int]]:
-        """Return the round trip and the write time of each node that responds."""
-        links, own_pause = {}, self._pauses.lasting
-        for node, (round_trips, write, pause, replied_at) in self._neighbors.items():
-            # Pings are too rare to coincide with every pause.
-            round_trip = round_trips.lasting + pause + own_pause
-            if self._now - replied_at <= HEALTHY_PING_PERIODS * PERIOD_TICKS + MARGIN * round_trip:
-                links[node] = round_trip, write
-        return links
+    def _latencies(self) -> dict[int, Latency]:
+        """Return the latency of each node that responds."""
+        own_pause = self._pauses.lasting
+        latencies = {}
+        for node, neighbor in self._neighbors.items():
+            # Pings are too rare to coincide with every pause, so the pauses are added.
+            round_trip = neighbor.round_trips.lasting + neighbor.pause + own_pause
+            silence_max = HEALTHY_PING_PERIODS * PERIOD_TICKS + MARGIN * round_trip
+            if self._now - neighbor.replied_at <= silence_max:
+                latencies[node] = Latency(round_trip, neighbor.write)
+        return latencies
 
-    def _delays(self, raft: Raft, links: Mapping[int, tuple[int, int]]) -> Delays:
-        """Return the delays of the fastest quorum, so that a slow minority slows nobody down."""
-        voters, outgoing, *_ = raft.membership
-        leader = links.get(node_of(raft.leader_id), (self._pauses.lasting, 0))
-        needed = [(leader[0], 0)]
-        for group in filter(None, (voters, outgoing)):
-            # A node with a stalled disk answers pings at once, but not a new term's messages.
-            others = sorted(
-                (node not in self.fitness.own.writers, sum(links[node]), links[node])
-                for node in map(node_of, group)
-                if node in links
-            )
-            count = majority(group) - (raft.server_id in group)
-            if raft.current_term - raft.log.last_term >= FAILED_TERMS:
-                count = len(group)
-            needed += [link for *_, link in others[:count]]
-        round_trip, quorum_write = map(max, zip(*needed, strict=True))
-        delays = Delays(round_trip, self._write, quorum_write)
+    def _delays(self, raft: Raft, latencies: Mapping[int, Latency]) -> Delays:
+        """Return the delays of the fastest quorum, so that a slow minority slows nobody down.
+
+        The round trip also covers the leader, even if it is not part of that quorum.
+        """
+        quorum = self._fastest_quorum(raft, raft.membership.voters, latencies)
+        quorum += self._fastest_quorum(raft, raft.membership.outgoing, latencies)
+        leader = latencies.get(node_of(raft.leader_id))
+        to_leader = leader.round_trip if leader else self._pauses.lasting
+        to_quorum = max((each.round_trip for each in quorum), default=0)
+        delays = Delays(
+            round_trip=max(to_leader, to_quorum),
+            own_write=self._write,
+            quorum_write=max((each.write for each in quorum), default=0),
+        )
         return delays if any(delays) else NO_DELAYS
+
+    def _fastest_quorum(
+        self, raft: Raft, voters: tuple[int, ...], latencies: Mapping[int, Latency]
+    ) -> list[Latency]:
+        """Return the latencies of the other nodes that this one needs for a majority of voters."""
+        if not voters:
+            return []
+        if raft.current_term - raft.log.last_term >= FAILED_TERMS:
+            needed = len(voters)
+        elif raft.server_id in voters:
+            needed = majority(voters) - 1
+        else:
+            needed = majority(voters)
+
+        def slowness(node: int) -> tuple[bool, int, int]:
+            # A node with a stalled disk answers pings at once, but not a new term's messages.
+            is_stalled = node not in self.fitness.own.writers
+            round_trip, write = latencies[node]
+            return is_stalled, round_trip + write, round_trip
+
+        responsive = [node for node in map(node_of, voters) if node in latencies]
+        responsive.sort(key=slowness)
+        return [latencies[node] for node in responsive[:needed]]

@@ -281,8 +281,9 @@ class Peer:
         if message.source in membership.servers():
             self._full_until = {key: end for key, end in self._full_until.items() if end > now_ms}
             self._full_until[message.source] = now_ms + FULL_DISK_REPORT_MS
-            unable = dict.fromkeys({*self._full_until, *self.senders.silent()}, False)
-            if joint_vote_result(membership.voters, membership.outgoing, unable) is VoteResult.LOST:
+            unable = self._full_until.keys() | self.senders.silent()
+            votes = dict.fromkeys(unable, False)
+            if joint_vote_result(membership.voters, membership.outgoing, votes) is VoteResult.LOST:
                 self._output.to_server.append(message)
 
     def on_local(self, message: ToRaft) -> None:
@@ -372,7 +373,8 @@ class Peer:
         over. The only voter commits the change without it.
         """
         raft = self.raft
-        if raft.memberships[-1][0] <= raft.last_applied or raft.membership.outgoing:
+        last_changed_at, _ = raft.memberships[-1]
+        if last_changed_at <= raft.last_applied or raft.membership.outgoing:
             return False
         return raft.membership.voters == (raft.server_id,) and any(
             old.is_only(raft.server_id) and changed_at > raft.last_applied

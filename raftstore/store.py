@@ -324,10 +324,13 @@ class Store:
     def _adapt_to_pace(self) -> None:
         peers = self.peers.values()
         pace = self._pace
-        for peer, delays in zip(peers, pace.update(list(map(_RAFT, peers))), strict=True):
-            peer.set_pace(delays, pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft))
-        trip, *writes = self.system.raft.delays
-        ticks = min(trip + max(writes), self._config.delay_ticks_max)
+        all_delays = pace.update([peer.raft for peer in peers])
+        for peer, delays in zip(peers, all_delays, strict=True):
+            worse_leaders = pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft)
+            peer.set_pace(delays, worse_leaders)
+        system = self.system.raft.delays
+        commit_ticks = system.round_trip + max(system.own_write, system.quorum_write)
+        ticks = min(commit_ticks, self._config.delay_ticks_max)
         self._to_server.append(Slowness(ticks * self._tick_ms))
 
     def _after_ticks(self) -> None:
@@ -446,9 +449,10 @@ class Store:
             peer.report_status((*self.counters.counters(), *self._pace.counters(self._tick_ms)))
             return
         if kind is LogWritten:
-            # The first includes the wait for earlier writes, and the second any skipped ticks.
-            ticks = max(peer.raft.write_elapsed, message.duration_ns // (self._tick_ms * 1_000_000))
-            self._pace.on_write(ticks)
+            # Raft's count of ticks includes the wait for earlier writes, but only the writer's
+            # measurement includes the ticks that were skipped.
+            measured_ticks = message.duration_ns // (self._tick_ms * 1_000_000)
+            self._pace.on_write(max(peer.raft.write_elapsed, measured_ticks))
             self.counters.on_written(self._clock_ns(), message.region, message.duration_ns)
         peer.on_local(message)
         if kind is DesiredMembers and peer is self.system:
