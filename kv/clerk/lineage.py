@@ -20,10 +20,12 @@ class Lineage:
         self._id: int | None = None
 
     def on_welcome(self, endpoint: str, welcome: Welcome) -> bool:
-        """Judge a server, and return whether a new cluster has replaced the previous one."""
+        """Record whether a server is outdated. Return whether the cluster has been replaced."""
         is_replaced = self._id not in (None, welcome.lineage)
         self._id = welcome.lineage
-        self._nodes = max(0 if is_replaced else self._nodes, welcome.nodes)
+        if is_replaced:
+            self._nodes = 0
+        self._nodes = max(self._nodes, welcome.nodes)
         if welcome.is_only_voter and welcome.nodes < self._nodes:
             self.outdated.add(endpoint)
         else:

@@ -479,8 +479,9 @@ class Router:
         request_id = getattr(reply, "request_id", getattr(reply, "number", 0))
         if endpoint not in self.lineage.outdated or request_id >> ID_BITS == NODE_CALLS_RANGE:
             return False
-        for session in self._id_ranges.values() if type(reply) is Welcome else ():
-            session.on_unreachable(endpoint, self._now)
+        if type(reply) is Welcome:
+            for session in self._id_ranges.values():
+                session.on_unreachable(endpoint, self._now)
         return True
 
     def _on_cluster_reply(self, reply: Welcome | MemberList) -> None:

@@ -67,8 +67,11 @@ from .reads import ReadCall
 from .routes import Route, RoutedCall, Routes
 from .two_phase import TURN_S, Send, find_sharded, sleep
 
-LIST_INTERVAL_S, LIST_TIMEOUT_S = 0.02, 5.0
-"""The pause before a space's regions are listed again, and the timeout of one listing."""
+LIST_INTERVAL_S = 0.02
+"""The pause before a space's regions are listed again."""
+
+LIST_TIMEOUT_S = 5.0
+"""The timeout of a stale catalog read."""
 
 LINEARIZABLE_LIST_S = 1.0
 """The timeout of a linearizable catalog read. After it, the client falls back to a stale read."""
@@ -77,7 +80,12 @@ LOCKED_READS_MAX = 3
 """After finding its keys locked this often, a read goes through the log, where it is queued."""
 
 _REROUTED = {ErrorCode.SHARDED, ErrorCode.REGION_SEALED, ErrorCode.REGION_GONE}
+"""The errors of a region whose keys have moved to other regions."""
+
 _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
+"""The errors of a region that holds other keys than the client expected."""
+
+_ROUTING_ERRORS = _REROUTED | _MISROUTED
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
 _SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | SEQUENCE_OPCODES | {COMPACT, LIST_PINNED}
 _SPACE = itemgetter(SPACE)
@@ -115,6 +123,11 @@ class _Listing:
     space: bytes
     is_stale: bool  # regions keep serving while the system region has no quorum
     records: dict[int, RegionRecord] = field(default_factory=dict)
+
+    @property
+    def newest_region(self) -> int:
+        """The highest region ID so far, after which the next page starts."""
+        return max(self.records, default=0)
 
 
 class _Pinning(NamedTuple):
@@ -201,9 +214,13 @@ class ShardRouter:
         shards: set[tuple[bytes, bytes] | None] = set()
         for space, keys in reads:
             sharding = self.sharding_of(space)
-            if sharding and not sharding.is_one_shard(keys):
+            if sharding is None:
+                shards.add(None)
+            elif sharding.is_one_shard(keys):
+                start, _ = keys
+                shards.add((space, sharding.shard_key(start)))
+            else:
                 return True
-            shards.add((space, sharding.shard_key(keys[0])) if sharding else None)
         return len(shards) > 1
 
     def submit(self, call: RoutedCall) -> None:
@@ -247,7 +264,7 @@ class ShardRouter:
             if any(route.region == region for route in routes.all):
                 routes.unreachable.add(region)
                 if not routes.is_listing and now >= routes.list_at:
-                    self._list(_Listing(space, routes.has_failed), now)
+                    self._list(_Listing(space, is_stale=routes.has_failed), now)
 
     def turn(self, now: float) -> None:
         """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
@@ -256,7 +273,7 @@ class ShardRouter:
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
                 del self.stalled[space]
             elif not routes.is_listing and now >= routes.list_at:
-                self._list(_Listing(space, routes.has_failed), now)
+                self._list(_Listing(space, is_stale=routes.has_failed), now)
 
     def due(self, now: float) -> float:
         """Return the next time at which to refresh a routing table or time out a waiting call.
@@ -276,19 +293,30 @@ class ShardRouter:
         self.coordinator.fail_all(code)
 
     def _routes_of(self, space: bytes) -> Routes:
-        return self._spaces.get(space) or self._spaces.setdefault(space, Routes())
+        if space not in self._spaces:
+            self._spaces[space] = Routes()
+        return self._spaces[space]
 
     def _shard_keys(self, operation: Operation) -> dict[ShardKey, None]:
+        """Return the shard keys that an operation uses in named spaces, as an ordered set."""
         keys: dict[ShardKey, None] = {}
         for span in spans_of(operation):
-            if span.space and (sharding := self.sharding_of(span.space)):
-                shard_key = span.space, sharding.shard_key(span.keys[0])
-                keys[shard_key if sharding.is_one_shard(span.keys) else None] = None
-            elif span.space:
-                keys[span.space, None] = None
+            if not span.space:
+                continue
+            sharding = self.sharding_of(span.space)
+            shard_key: ShardKey
+            if sharding is None:
+                shard_key = span.space, None
+            elif sharding.is_one_shard(span.keys):
+                start, _ = span.keys
+                shard_key = span.space, sharding.shard_key(start)
+            else:
+                shard_key = None  # a range over several shard keys
+            keys[shard_key] = None
         return keys
 
     def _claim(self, call: RoutedCall) -> None:
+        """Keep later writes to the same shard keys from overtaking a write."""
         if call.consistency is None:
             self.coordinator.claim(call, self._shard_keys(call.operation))
 
@@ -328,7 +356,7 @@ class ShardRouter:
             return
         if is_ordered:
             coordinator.release(call)
-        routes = self._spaces.get(call.space) or self._routes_of(call.space)
+        routes = self._routes_of(call.space)
         operation = call.operation
         sharding = routes.sharding
         call.scope = call.compacted = None
@@ -347,52 +375,58 @@ class ShardRouter:
         spans = [(span.space, span.keys) for span in spans_of(call.operation)]
         call.compacted = None
         if not self.is_cross_shard((space or b"", keys) for space, keys in spans):
-            spans = list(dict(spans).items())  # one for each space
+            # All keys are in one region, so one range of each space is enough to find it.
+            range_by_space = dict(spans)
+            spans = list(range_by_space.items())
         elif self._misuses_revisions(decode(call.operation)):
             self._refuse(call, self._routes_of(call.space), ErrorCode.CROSS_SHARD)
             return
         routes = {
             (space, keys): self._routes_of(space or b"").of_range(keys) for space, keys in spans
         }
-        spaces = {route: space for (space, _), covering in routes.items() for route in covering}
-        is_local = len({route.region for route in spaces}) == 1
+        spaces: dict[Route, bytes | None] = {}
+        for (space, _), covering in routes.items():
+            for route in covering:
+                spaces[route] = space
+        is_one_region = len({route.region for route in spaces}) == 1
         named = {route: space for route, space in spaces.items() if space}
+        # If any route is closed, choose that one. It holds the call until it has been replaced.
         route = max(named, key=attrgetter("is_closed"))
-        if is_local and (len(named) == 1 or not route.is_closed):  # the route keeps the order
+        # A closed route holds back later writes to its own space, but not those to other spaces.
+        route_keeps_order = len(named) == 1 or not route.is_closed
+        if is_one_region and route_keeps_order:
             self.coordinator.release(call)
         else:
             self._claim(call)
-        if is_local or route.is_closed:
+        if is_one_region or route.is_closed:
             call.space = named[route]
             self._send(call, route)
         else:
             transaction: Any = decode(call.operation)
-            self.coordinator.commit(
-                call, transaction, routes, partial(self._on_commit, call, named)
-            )
+            on_done = partial(self._on_commit, call, named)
+            self.coordinator.commit(call, transaction, routes, on_done)
 
     def _misuses_revisions(self, command: Command) -> bool:
-        """Return whether a transaction over several shard keys contains what needs a single one."""
+        """Return whether part of a cross-shard transaction works only within one shard."""
         if type(command) is Transaction:
-            return any(
-                (
-                    compare.target == COUNT
-                    or (compare.target == UNCHANGED and compare.relation != PINNED_RELATION)
-                )
-                and self.is_cross_shard([(compare.space or b"", (compare.start, compare.end))])
-                for compare in command.compares
-            ) or any(map(self._misuses_revisions, (*command.then, *command.otherwise)))
-        if isinstance(command, SEQUENCE_COMMANDS) or (
-            type(command) is Scan and _needs_common_revision(command)
-        ):
+            for compare in command.compares:
+                is_unpinned = compare.target == UNCHANGED and compare.relation != PINNED_RELATION
+                needs_one_shard = compare.target == COUNT or is_unpinned
+                keys = compare.start, compare.end
+                if needs_one_shard and self.is_cross_shard([(compare.space or b"", keys)]):
+                    return True
+            return any(map(self._misuses_revisions, (*command.then, *command.otherwise)))
+        is_scan_by_revision = type(command) is Scan and _needs_common_revision(command)
+        if is_scan_by_revision or isinstance(command, SEQUENCE_COMMANDS):
             spans = spans_of(encode(command))
             if self.is_cross_shard((span.space or b"", span.keys) for span in spans):
                 return True
         space = getattr(command, "space", None)
-        return bool(getattr(command, "revision", 0) and space and self.sharding_of(space))
+        revision = getattr(command, "revision", 0)
+        return bool(revision and space and self.sharding_of(space))
 
     def _on_commit(self, call: RoutedCall, spaces: dict[Route, bytes], outcome: Outcome) -> None:
-        if isinstance(outcome, Failed) and outcome.code in _REROUTED | _MISROUTED:
+        if isinstance(outcome, Failed) and outcome.code in _ROUTING_ERRORS:
             for route, space in spaces.items():
                 if route.region == outcome.region:
                     call.space = space
@@ -408,16 +442,18 @@ class ShardRouter:
 
         def reroute(sharded: list[bytes]) -> None:
             for space in sharded:
-                routes[space].is_closed |= routes[space].region == SYSTEM_REGION
+                if routes[space].region == SYSTEM_REGION:
+                    routes[space].is_closed = True
             self._dispatch(call)
 
         self._claim(call)
         self.coordinator.run(call, find_sharded(list(routes), call.deadline), reroute)
 
     def _on_locked_read(self, call: RoutedCall, route: Route) -> None:
+        """Retry a read whose keys a transaction has locked, in the end as a transaction itself."""
         call.times_locked += 1
         operation = _with_range(call.operation, call.scope) if call.scope else call.operation
-        transaction = Transaction((), (decode(operation),), ())
+        transaction = Transaction(compares=(), then=(decode(operation),), otherwise=())
         if call.times_locked < LOCKED_READS_MAX:
             pause = sleep(TURN_S * call.times_locked)
             self.coordinator.run(call, pause, lambda _: self._dispatch(call))
@@ -452,10 +488,10 @@ class ShardRouter:
         elif isinstance(command, Changes) and len(covering) > 1:
             # Waiting here would hide the other regions' events, so the watch must divide its range.
             scope = intersection(keys, covering[0].keys)
-            self._finish(call, Ok((command.after, (), (), 0, scope), 0))
+            self._finish(call, _divide_watch(command, scope))
         elif isinstance(command, Changes | Scan) and not _is_sort(command):
             is_reverse = isinstance(command, Scan) and command.options & REVERSE
-            route = covering[-1 if is_reverse else 0]
+            route = covering[-1] if is_reverse else covering[0]
             call.scope = intersection(keys, route.keys) or keys
             self._send(call, route)
         elif len(covering) == 1:
@@ -465,8 +501,10 @@ class ShardRouter:
             command = for_each_region(command)
             whole = call.whole_range or keys
             for route in covering:
-                part = _with_range(encode(command), intersection(keys, route.keys) or keys)
-                self._send(replace(call, token=fan_out, operation=part, whole_range=whole), route)
+                part_keys = intersection(keys, route.keys) or keys
+                operation = _with_range(encode(command), part_keys)
+                part = replace(call, token=fan_out, operation=operation, whole_range=whole)
+                self._send(part, route)
 
     def _send(self, call: RoutedCall, route: Route) -> None:
         call.route = route
@@ -493,19 +531,25 @@ class ShardRouter:
         route = call.route
         assert route is not None
         call.read = None
-        route.writes -= call.consistency is None
+        if call.consistency is None:
+            route.writes -= 1
         if call.region != route.region:
             self._sessions.retire(call.region)
         self._on_outcome(call, route, outcome)
 
     def _on_outcome(self, call: RoutedCall, route: Route, outcome: Outcome) -> None:
-        if isinstance(outcome, Ok):
-            value = (*outcome.value, call.scope) if call.scope else outcome.value
-            self._finish(call, Ok(value, outcome.revision) if call.scope else outcome)
-            return
+        if not isinstance(outcome, Ok):
+            self._on_failure(call, route, outcome)
+        elif call.scope:
+            scoped_value = (*outcome.value, call.scope)
+            self._finish(call, Ok(scoped_value, outcome.revision))
+        else:
+            self._finish(call, outcome)
+
+    def _on_failure(self, call: RoutedCall, route: Route, outcome: Failed | Unknown) -> None:
         is_read = call.consistency is not None
         has_advanced = call.stream and call.stream.position != call.position
-        if has_advanced and call.token is not None and outcome.code in _REROUTED | _MISROUTED:
+        if has_advanced and call.token is not None and outcome.code in _ROUTING_ERRORS:
             call.was_misrouted = False
             self._dispatch(call)  # another region may have the history from its new position
         elif outcome.code is ErrorCode.COMPACTED and is_read and isinstance(outcome, Failed):
@@ -519,7 +563,7 @@ class ShardRouter:
         elif outcome.code not in _REROUTED:
             self._finish(call, _with_region(outcome, call.region))
         elif call.compacted is not None:
-            self._finish(call, call.compacted)
+            self._finish(call, call.compacted)  # the parent that had the history is gone
         else:
             route.is_closed = True
             if isinstance(outcome, Failed) and call.token is not None:
@@ -543,17 +587,19 @@ class ShardRouter:
         command: Any = decode(call.operation)
         left, right = (intersection(call.scope, keys) for keys in parents.values())
         if isinstance(command, Changes):
-            self._finish(call, Ok((command.after, (), (), 0, left), 0))
+            self._finish(call, _divide_watch(command, left))
         else:
             call.scope = right if command.options & REVERSE else left
             self._ask_parent(call, compacted)
 
     def _on_misrouted(self, call: RoutedCall, route: Route, outcome: Failed | Unknown) -> None:
         """Retry once with fresh routes. After a restore, the region's ID may be another's."""
-        call.was_misrouted = route.is_suspect = True
+        call.was_misrouted = True
+        route.is_suspect = True
         if isinstance(outcome, Failed):
-            self.stalled[call.space] = self._spaces[call.space]
-            self.stalled[call.space].unconfirmed_errors.append((call, outcome.code))
+            routes = self._spaces[call.space]
+            routes.unconfirmed_errors.append((call, outcome.code))
+            self.stalled[call.space] = routes
         else:
             self._finish(call, outcome)
 
@@ -566,10 +612,11 @@ class ShardRouter:
 
     def _list(self, listing: _Listing, now: float) -> None:
         self._spaces[listing.space].is_listing = True
-        command = ListRegions(Name(listing.space), max(listing.records, default=0))
+        command = ListRegions(Name(listing.space), listing.newest_region)
         timeout_s = LIST_TIMEOUT_S if listing.is_stale else LINEARIZABLE_LIST_S
         read = ReadCall(listing, encode(command), now + timeout_s)
-        self._sessions.send_read(STALE if listing.is_stale else LINEARIZABLE, read, SYSTEM_REGION)
+        consistency = STALE if listing.is_stale else LINEARIZABLE
+        self._sessions.send_read(consistency, read, SYSTEM_REGION)
 
     def _on_page(self, listing: _Listing, outcome: Outcome, now: float) -> None:
         routes = self._spaces[listing.space]
@@ -585,14 +632,17 @@ class ShardRouter:
         if has_more:
             self._list(listing, now)
             return
-        if listing.is_stale and max(listing.records, default=0) < routes.newest_region:
+        if listing.is_stale and listing.newest_region < routes.newest_region:
             return  # the node's catalog is older than this client's routes
         self._check_unreachable(routes, listing)
-        self._update(routes, decode_space(spaces[0]) if spaces else None, listing)
+        space = decode_space(spaces[0]) if spaces else None
+        self._update(routes, space, listing)
 
     def _check_unreachable(self, routes: Routes, listing: _Listing) -> None:
         """Stop waiting for the unreachable regions that `listing` shows to be sealed or gone."""
-        for route in (each for each in routes.all if each.region in routes.unreachable):
+        for route in routes.all:
+            if route.region not in routes.unreachable:
+                continue
             record = listing.records.get(route.region)
             if record is None and not listing.is_stale:
                 self._sessions.abandon(route.region)
@@ -614,11 +664,12 @@ class ShardRouter:
                 self._dispatch(call)
 
     def _fail_held(self, routes: Routes, code: ErrorCode, now: float = NEVER) -> None:
+        """Fail the waiting calls whose deadline is `now` or earlier; by default, all of them."""
         for call, refusal in routes.unconfirmed_errors:
             if call.deadline <= now:
                 self._finish(call, Failed(refusal))
         routes.unconfirmed_errors = [
-            each for each in routes.unconfirmed_errors if each[0].token is not None
+            (call, refusal) for call, refusal in routes.unconfirmed_errors if call.token is not None
         ]
         for route in routes.all:
             for call in route.held:
@@ -640,6 +691,12 @@ def _rejoin_parts(calls: list[RoutedCall]) -> list[RoutedCall]:
                 continue
         joined.append(call)
     return joined
+
+
+def _divide_watch(command: Changes, scope: KeyRange | None) -> Ok:
+    """Return a result without events, which tells a watch to follow `scope` separately."""
+    no_changes = command.after, (), (), 0
+    return Ok((*no_changes, scope), revision=0)
 
 
 def _named_spaces(call: RoutedCall) -> list[bytes]:
@@ -685,10 +742,15 @@ def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> boo
     revisions.
     """
     if isinstance(command, Scan):
-        has_filter = command.min_create_revision or command.max_create_revision
-        has_filter |= command.min_mod_revision or command.max_mod_revision
-        has_filter |= command.options & _REVISION_SORTS
-        return bool(has_filter or (command.revision and not command.options & PINNED))
+        filters_by_revision = (
+            command.min_create_revision
+            or command.max_create_revision
+            or command.min_mod_revision
+            or command.max_mod_revision
+        )
+        sorts_by_revision = command.options & _REVISION_SORTS
+        reads_at_revision = command.revision and not command.options & PINNED
+        return bool(filters_by_revision or sorts_by_revision or reads_at_revision)
     if isinstance(command, Changes):
         return not command.options & PINNED
     return isinstance(command, Count) and command.revision > 0
@@ -698,7 +760,8 @@ def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
     """Combine the outcomes of a count, a sort or a deletion in several regions."""
     command = decode(operation)
     results = [outcome for outcome in outcomes if isinstance(outcome, Ok)]
-    if failures := [outcome for outcome in outcomes if not isinstance(outcome, Ok)]:
+    failures = [outcome for outcome in outcomes if not isinstance(outcome, Ok)]
+    if failures:
         has_effect = results or any(isinstance(outcome, Unknown) for outcome in failures)
         is_partial = isinstance(command, DeleteRange) and has_effect
         return Unknown(failures[0].code) if is_partial else failures[0]

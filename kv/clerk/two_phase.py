@@ -36,11 +36,14 @@ Otherwise each transaction with a region that is down would lock keys in the hea
 TURN_S, PAUSE_S_MAX = 0.003, 0.1
 """How long to wait for each request that is ahead in a region's queue, and at most."""
 
-RESERVE_S, RESERVE_COMMITS = 0.5, 3
-"""No retry starts unless this much time is left, and the time for this many commits.
+RESERVE_S = 0.5
+"""No retry starts unless this much time is left.
 
 It could end with an unknown outcome, which leaves keys locked until the regions have settled it.
 """
+
+RESERVE_COMMITS = 3
+"""For the same reason, a retry needs enough time for this many commits."""
 
 FINISH_S = 1.0
 """The least time for unlocking, even if the call's deadline has passed."""
@@ -105,7 +108,8 @@ class TwoPhaseCommit:
         self._routes = routes
         self._deadline = deadline
         self._retry_until = deadline - min(RESERVE_S, (deadline - context.now) / 2)
-        self._commits_s = 0.0, 0.0  # the last two, because one may have waited for an election
+        # How long the last two commits took. One alone may have waited for an election.
+        self._commits_s = 0.0, 0.0
         self._has_writes = not is_read_only(transaction)
         self._seen: dict[Condition, bool] = {}
         self._is_contended = False
@@ -293,7 +297,8 @@ class TwoPhaseCommit:
         started = self._context.now
         outcomes: list[Outcome] = (yield sends) if sends else []
         if any(type(command) in (Prepare, Decide) for command in commands.values()):
-            self._commits_s = self._commits_s[1], self._context.now - started
+            _, previous_s = self._commits_s
+            self._commits_s = previous_s, self._context.now - started
         for (region, command, _), outcome in zip(sends, outcomes, strict=True):
             is_queued = _ahead(outcome) > 0
             is_prepared = (
