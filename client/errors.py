@@ -40,8 +40,15 @@ class KvorumError(Exception):
         self.limit = limit
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # The default would call __init__ with the full text as `message`.
-        return type(self).__new__, (type(self),), self.__dict__ | {"args": self.args}
+        """Tell `pickle` to create a blank exception, and then to restore its attributes.
+
+        By default, it would pass `args` to `__init__`. That would put the key into `message`, and
+        fail for a subclass with other parameters, such as `BatchFailed`.
+        """
+        error_type = type(self)
+        create_blank = error_type.__new__
+        attributes = {**self.__dict__, "args": self.args}  # `args` is not stored in `__dict__`
+        return create_blank, (error_type,), attributes
 
 
 class NotApplied(KvorumError):
