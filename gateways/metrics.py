@@ -40,13 +40,8 @@ class Definition(NamedTuple):
 
     name: str
     help: str
-    source: str | Mapping[str, str] = ""  # a counter name or pattern, or label value -> counter
+    source: str | Mapping[str, str]  # a counter name or pattern, or label value -> counter
     label: str = ""  # label names, separated by ", "
-
-    @property
-    def counters(self) -> str | Mapping[str, str]:
-        """The `source`. Without one, `kvorum_x` and `kvorum_x_total` export the counter `x`."""
-        return self.source or self.name.removeprefix("kvorum_").removesuffix("_total")
 
 
 NODE = Definition(
@@ -58,7 +53,7 @@ NODE = Definition(
 
 COUNTERS = (
     Definition("kvorum_writes_total", "Writes applied by this node.", "operations"),
-    Definition("kvorum_reads_total", "Reads served by this node."),
+    Definition("kvorum_reads_total", "Reads served by this node.", "reads"),
     Definition(
         "kvorum_refused_total",
         "Requests rejected by this node. Clients usually retry them on another node.",
@@ -68,6 +63,7 @@ COUNTERS = (
     Definition(
         "kvorum_expelled_connections_total",
         "Client connections closed for flooding the node or sending malformed requests.",
+        "expelled_connections",
     ),
     Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
@@ -75,10 +71,16 @@ COUNTERS = (
         "Snapshot bytes received from a leader.",
         "snapshot_bytes",
     ),
-    Definition("kvorum_verifications_total", "Completed checks of all stored data."),
-    Definition("kvorum_verified_bytes_total", "Stored data checked for damage."),
-    Definition("kvorum_etcd_gateway_outages_total", "Times the etcd gateway stopped serving."),
-    Definition("kvorum_repairs_total", "Times the node replaced its damaged data."),
+    Definition(
+        "kvorum_verifications_total", "Completed checks of all stored data.", "verifications"
+    ),
+    Definition("kvorum_verified_bytes_total", "Stored data checked for damage.", "verified_bytes"),
+    Definition(
+        "kvorum_etcd_gateway_outages_total",
+        "Times the etcd gateway stopped serving.",
+        "etcd_gateway_outages",
+    ),
+    Definition("kvorum_repairs_total", "Times the node replaced its damaged data.", "repairs"),
     Definition(
         "kvorum_actor_busy_seconds_total",
         "Time each actor spent working. A rate near 1 means that the actor is the bottleneck.",
@@ -97,11 +99,14 @@ CERTIFICATE_GAUGES = (
     Definition(
         "kvorum_etcd_certificate_stale",
         "1 if the etcd gateway keeps its old certificate because the new files are unusable.",
+        "etcd_certificate_stale",
     ),
 )
 
 GAUGES = (
-    Definition("kvorum_ready", "1 if the node can serve native clients: /readyz?exclude=etcd."),
+    Definition(
+        "kvorum_ready", "1 if the node can serve native clients: /readyz?exclude=etcd.", "ready"
+    ),
     Definition("kvorum_raft_is_leader", "1 if this node is the leader.", "is_leader"),
     Definition("kvorum_raft_has_leader", "1 if this node knows of a leader.", "has_leader"),
     Definition("kvorum_raft_term", "Current Raft term.", "term"),
@@ -116,23 +121,27 @@ GAUGES = (
         "behind_*",
         "node",
     ),
-    Definition("kvorum_revision", "Current revision of the store."),
-    Definition("kvorum_sessions", "Open sessions. Each client that writes has one."),
-    Definition("kvorum_leases", "Active leases."),
-    Definition("kvorum_watches", "Watches waiting for a change on this node."),
-    Definition("kvorum_spaces", "Number of spaces, including the default space."),
-    Definition("kvorum_waiting_write_bytes", "Total size of the writes in progress."),
+    Definition("kvorum_revision", "Current revision of the store.", "revision"),
+    Definition("kvorum_sessions", "Open sessions. Each client that writes has one.", "sessions"),
+    Definition("kvorum_leases", "Active leases.", "leases"),
+    Definition("kvorum_watches", "Watches waiting for a change on this node.", "watches"),
+    Definition("kvorum_spaces", "Number of spaces, including the default space.", "spaces"),
+    Definition(
+        "kvorum_waiting_write_bytes", "Total size of the writes in progress.", "waiting_write_bytes"
+    ),
     Definition(
         "kvorum_waiting_requests",
         "Queued requests: reads waiting to be served, and requests waiting for a leader.",
         {"read": "waiting_reads", "leader": "waiting_for_leader"},
         "kind",
     ),
-    Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space."),
-    Definition("kvorum_disk_hung", "1 if a read or write of the node's data does not finish."),
+    Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space.", "disk_full"),
+    Definition(
+        "kvorum_disk_hung", "1 if a read or write of the node's data does not finish.", "disk_hung"
+    ),
     Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
-    Definition("kvorum_disk_free_bytes", "Free space on the data file system."),
-    Definition("kvorum_disk_size_bytes", "Size of the data file system."),
+    Definition("kvorum_disk_free_bytes", "Free space on the data file system.", "disk_free_bytes"),
+    Definition("kvorum_disk_size_bytes", "Size of the data file system.", "disk_size_bytes"),
     Definition(
         "kvorum_backup_timestamp_seconds",
         "Start of the cluster's last successful backup as a Unix time, or 0 if there is none.",
@@ -143,7 +152,11 @@ GAUGES = (
         "Age of the cluster's last successful backup. Absent if there is none.",
         "backup_age_s",
     ),
-    Definition("kvorum_etcd_gateway_up", "1 if the etcd gateway serves. Absent if there is none."),
+    Definition(
+        "kvorum_etcd_gateway_up",
+        "1 if the etcd gateway serves. Absent if there is none.",
+        "etcd_gateway_up",
+    ),
     *CERTIFICATE_GAUGES,
     Definition("process_resident_memory_bytes", "Resident memory of the process.", "memory_bytes"),
     Definition("process_open_fds", "Open file descriptors.", "open_files"),
@@ -157,44 +170,68 @@ REGION_COUNTERS = (
         "leader_operations",
     ),
     Definition(
-        "kvorum_region_splits_total", "Splits completed while this node led the system region."
+        "kvorum_region_splits_total",
+        "Splits completed while this node led the system region.",
+        "region_splits",
     ),
     Definition(
-        "kvorum_region_merges_total", "Merges completed while this node led the system region."
+        "kvorum_region_merges_total",
+        "Merges completed while this node led the system region.",
+        "region_merges",
     ),
     Definition(
         "kvorum_region_peers_created_total",
         "Peers created on this node, for new spaces, splits, merges and moves.",
+        "region_peers_created",
     ),
-    Definition("kvorum_region_peers_deleted_total", "Peers deleted from this node."),
+    Definition(
+        "kvorum_region_peers_deleted_total", "Peers deleted from this node.", "region_peers_deleted"
+    ),
 )
 
 REGION_GAUGES = (
-    Definition("kvorum_regions", "Regions in the cluster, excluding sealed ones."),
+    Definition("kvorum_regions", "Regions in the cluster, excluding sealed ones.", "regions"),
     Definition(
         "kvorum_regions_without_leader",
         "Regions in the cluster that have no leader. Reported by the system region's leader only.",
+        "regions_without_leader",
     ),
     Definition(
         "kvorum_regions_short_of_replicas",
         "Regions with too few running voters. Reported by the system region's leader only.",
+        "regions_short_of_replicas",
     ),
     Definition(
         "kvorum_regions_indivisible",
         "Regions led by this node that exceed region_bytes_max, but hold only one shard key.",
+        "regions_indivisible",
     ),
-    Definition("kvorum_region_peers", "Peers on this node, including sealed and damaged ones."),
-    Definition("kvorum_region_leaders", "Regions led by this node."),
-    Definition("kvorum_region_peers_without_leader", "Peers on this node that know of no leader."),
+    Definition(
+        "kvorum_region_peers",
+        "Peers on this node, including sealed and damaged ones.",
+        "region_peers",
+    ),
+    Definition("kvorum_region_leaders", "Regions led by this node.", "region_leaders"),
+    Definition(
+        "kvorum_region_peers_without_leader",
+        "Peers on this node that know of no leader.",
+        "region_peers_without_leader",
+    ),
     Definition(
         "kvorum_region_peers_damaged",
         "Peers on this node that have damaged data and await replacement.",
+        "region_peers_damaged",
     ),
-    Definition("kvorum_region_bytes", "Size of the current keys and values in this node's peers."),
-    Definition("kvorum_region_keys", "Keys in this node's peers."),
+    Definition(
+        "kvorum_region_bytes",
+        "Size of the current keys and values in this node's peers.",
+        "region_bytes",
+    ),
+    Definition("kvorum_region_keys", "Keys in this node's peers.", "region_keys"),
     Definition(
         "kvorum_region_sessions",
         "Open sessions in the regions led by this node. A client has one per region it writes to.",
+        "region_sessions",
     ),
 )
 """The region gauges. Like `REGION_COUNTERS`, they are exported only if a sharded space exists."""
@@ -245,7 +282,7 @@ def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, by
 def certificate_metrics(counters: Counters) -> Iterator[Metric]:
     """Yield the metrics of an etcd gateway's certificate, if `counters` describe one."""
     for definition in CERTIFICATE_GAUGES:
-        value = counters.get(str(definition.counters))
+        value = counters.get(str(definition.source))
         if value is not None:
             yield GaugeMetricFamily(definition.name, definition.help, value)
 
@@ -277,16 +314,20 @@ class NodeMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric. A metric has no samples if the node did not report its counter."""
-        info = GaugeMetricFamily(*NODE[:2], labels=_labels(NODE))
+        info = GaugeMetricFamily(NODE.name, NODE.help, labels=_labels(NODE))
         info.add_metric(self._node, 1)
         yield info
         has_regions = "regions" in self._counters
-        for definition in COUNTERS + REGION_COUNTERS * has_regions:
+        counters = COUNTERS + REGION_COUNTERS if has_regions else COUNTERS
+        gauges = GAUGES + REGION_GAUGES if has_regions else GAUGES
+        for definition in counters:
             yield self._fill(CounterMetricFamily, definition)
-        for definition in GAUGES + REGION_GAUGES * has_regions:
+        for definition in gauges:
             yield self._fill(GaugeMetricFamily, definition)
         for definition in HISTOGRAMS:
-            histogram = HistogramMetricFamily(*definition[:2], labels=_labels(definition))
+            histogram = HistogramMetricFamily(
+                definition.name, definition.help, labels=_labels(definition)
+            )
             for labels, name in self._series(definition):
                 add_durations(histogram, labels, self._counters, name)
             yield histogram
@@ -294,7 +335,7 @@ class NodeMetrics(Collector):
     def _fill(
         self, kind: type[CounterMetricFamily | GaugeMetricFamily], definition: Definition
     ) -> Metric:
-        family = kind(*definition[:2], labels=_labels(definition))
+        family = kind(definition.name, definition.help, labels=_labels(definition))
         for labels, name in self._series(definition):
             unit = NS if name.endswith("_ns") else 1
             family.add_metric(labels, self._counters[name] / unit)
@@ -302,13 +343,16 @@ class NodeMetrics(Collector):
 
     def _series(self, definition: Definition) -> Iterator[tuple[list[str], str]]:
         """Yield `(label values, name of the node counter)` for each time series of a metric."""
-        source = definition.counters
+        source = definition.source
         if isinstance(source, Mapping):
-            yield from (([value], name) for value, name in source.items() if name in self._counters)
+            for label, name in source.items():
+                if name in self._counters:
+                    yield [label], name
         elif source.endswith(WILDCARD):
             prefix = source.removesuffix(WILDCARD)
             names = sorted(name for name in self._counters if name.startswith(prefix))
-            yield from (([name.removeprefix(prefix)], name) for name in names)
+            for name in names:
+                yield [name.removeprefix(prefix)], name
         elif source in self._counters:
             yield [], source
 

@@ -115,7 +115,7 @@ def test_a_bootstrapping_node_exports_its_status():
 @needs_promtool
 def test_metrics_follow_prometheus_conventions(exported):
     status, _ = status_and_counters(Node(), RaftCounters())
-    sources = {str(each.counters): 1 for kind in REGION_KINDS.values() for each in kind}
+    sources = {str(each.source): 1 for kind in REGION_KINDS.values() for each in kind}
 
     promtool("check", "metrics", stdin=exported)
     promtool("check", "metrics", stdin=exposition(status, sources, "")[1].decode())
