@@ -29,7 +29,7 @@ from .selection import cluster_options, require_etcd_extra
 if TYPE_CHECKING:
     from ...gateways.etcd.migration.importing import Import
     from ...gateways.etcd.migration.live import LiveEtcd
-    from ...gateways.etcd.migration.source import Snapshot
+    from ...gateways.etcd.migration.source import EtcdSnapshot
 
 TIMEOUT_S = 60.0
 
@@ -150,7 +150,7 @@ def _run(attempt: "Import") -> None:
         raise
 
 
-def _changes_since(snapshot: "Snapshot", live: "LiveEtcd") -> list[str]:
+def _changes_since(snapshot: "EtcdSnapshot", live: "LiveEtcd") -> list[str]:
     try:
         revision = live.revision()
     except MigrationError as error:
@@ -162,7 +162,7 @@ def _changes_since(snapshot: "Snapshot", live: "LiveEtcd") -> list[str]:
     return [warning] if revision != snapshot.revision else []
 
 
-def _report_import(outcome: str, snapshot: "Snapshot", warnings: list[str]) -> None:
+def _report_import(outcome: str, snapshot: "EtcdSnapshot", warnings: list[str]) -> None:
     from ...gateways.etcd.migration.users import has_password  # noqa: PLC0415 - needs the extra
 
     counts = {

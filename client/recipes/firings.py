@@ -103,7 +103,7 @@ class Firing(NamedTuple):
     is_manual: bool = False
 
 
-class Claim(Struct, frozen=True):
+class OpenAttempt(Struct, frozen=True):
     """An attempt that has no outcome yet."""
 
     attempt: Attempt
@@ -119,7 +119,7 @@ class JobState(Struct):
     planned_ms: int = 0  # when `next_ms` was chosen
     reached_ms: int = 0  # what `fired_ms` was before the clock last went back
     triggered_ms: int = 0
-    claims: dict[str, Claim] = field(default_factory=dict)  # by the name of their leased key
+    claims: dict[str, OpenAttempt] = field(default_factory=dict)  # by the name of their leased key
     retries: list[Firing] = field(default_factory=list)
     last: Attempt | None = None
 
@@ -167,7 +167,7 @@ class JobState(Struct):
         firing = self._take_firing(job, since_ms, now_ms)
         number = self.last.number + 1 if self.last else 1
         self.last = Attempt(number, *firing, holder, to_datetime(now_ms))
-        self.claims[claim] = Claim(
+        self.claims[claim] = OpenAttempt(
             self.last, firing.attempt < (job.options.max_attempts or math.inf)
         )
         return self.last

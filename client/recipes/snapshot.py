@@ -31,7 +31,7 @@ LOAD_ATTEMPTS = 10
 _START = itemgetter(0)
 
 
-class Snapshot(NamedTuple):
+class CacheSnapshot(NamedTuple):
     """The cached keys. It is never modified, so readers need no lock.
 
     A refresh runs concurrently with the watch, so each update skips what is already known.
@@ -46,7 +46,7 @@ class Snapshot(NamedTuple):
         (_, _, revision), *others = self.positions
         return 0 if others else revision
 
-    def with_events(self, positions: list[Position], events: list[Event]) -> "Snapshot":
+    def with_events(self, positions: list[Position], events: list[Event]) -> "CacheSnapshot":
         """Apply the changes that lead up to `positions`."""
         values = dict(self.values) if events else self.values
         for event in events:
@@ -56,9 +56,9 @@ class Snapshot(NamedTuple):
                 values.pop(event.key, None)
             else:
                 values[event.key] = event.value
-        return Snapshot(self._advanced(positions), values)
+        return CacheSnapshot(self._advanced(positions), values)
 
-    def with_scan(self, positions: list[Position], scanned: dict[bytes, bytes]) -> "Snapshot":
+    def with_scan(self, positions: list[Position], scanned: dict[bytes, bytes]) -> "CacheSnapshot":
         """Replace the keys with those that were read at `positions`."""
 
         def is_newer(key: bytes) -> bool:
@@ -66,7 +66,7 @@ class Snapshot(NamedTuple):
 
         values = {key: value for key, value in self.values.items() if not is_newer(key)}
         values |= {key: value for key, value in scanned.items() if is_newer(key)}
-        return Snapshot(self._advanced(positions), values)
+        return CacheSnapshot(self._advanced(positions), values)
 
     def _advanced(self, positions: list[Position]) -> list[Position]:
         _, last, _ = self.positions[-1]
@@ -84,7 +84,7 @@ class Contents:
     """Holds the latest snapshot of a prefix, and produces the reads that load and refresh it."""
 
     def __init__(self, prefix: Text) -> None:
-        self.snapshot = self._empty = Snapshot([(*key_range(prefix), 0)], {})
+        self.snapshot = self._empty = CacheSnapshot([(*key_range(prefix), 0)], {})
         self._prefix = prefix
         self._publishing = threading.Lock()
 

@@ -45,7 +45,7 @@ class ClaimedFirings(BaseTrigger):
         return self._description
 
 
-class Claim:
+class ClaimRequest:
     """An attempt to claim the firings of `job` up to `now`, which is in UTC.
 
     The request has no timeout, so that its outcome becomes known even after an outage.

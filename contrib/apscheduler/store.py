@@ -21,7 +21,7 @@ from msgspec import structs
 
 from ...client import KvorumError, Transaction, op
 from ..common import Database, connector, is_impossible
-from .claim import Claim, ClaimedFirings
+from .claim import ClaimedFirings, ClaimRequest
 from .record import TOMBSTONE_S_MAX, Record, StoredJob, digest, logger, schedule_digest
 from .timetable import RETRY_S, Entry, Timetable
 
@@ -53,7 +53,7 @@ class KvorumJobStore(BaseJobStore):
         self._connect = connector(database)
         self._prefix = prefix
         self._timetable: Timetable | None = None
-        self._claims: list[Claim] = []
+        self._claims: list[ClaimRequest] = []
         self._claims_lock = threading.Lock()  # the scheduler serializes every call but a pause
         self._finished: set[str] = set()  # the jobs whose last firing is being submitted
         self._conflicting: Job | None = None  # `replace_existing` passes it to update_job next
@@ -184,7 +184,7 @@ class KvorumJobStore(BaseJobStore):
             job = self._load(entry.record)
             # The scheduler would remove a job whose executor it lacks.
             self._scheduler._lookup_executor(job.executor)  # noqa: SLF001
-            claim = Claim(self._connect(), entry, job, now)
+            claim = ClaimRequest(self._connect(), entry, job, now)
         except Exception as error:  # noqa: BLE001 - unpickling can raise anything
             logger.warning("leaving %r to other processes: %r", entry.key, error)
             entry.postpone(now.timestamp() + self._scheduler.jobstore_retry_interval)

@@ -23,7 +23,7 @@ from kvorum.config import load
 from kvorum.gateways.etcd import bbolt
 from kvorum.gateways.etcd.migration import MigrationError
 from kvorum.gateways.etcd.migration.importing import Import
-from kvorum.gateways.etcd.migration.source import Snapshot, open_snapshot
+from kvorum.gateways.etcd.migration.source import EtcdSnapshot, open_snapshot
 from kvorum.gateways.etcd.migration.users import access_records
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.snapshotpb_pb2 import Lease
@@ -330,11 +330,11 @@ def test_a_source_that_cannot_be_read_completely_is_refused(source, imported, ca
 def test_an_incomplete_import_serves_nothing_and_can_be_repeated(
     source, tmp_path, monkeypatch, capsys
 ):
-    read_keys, begin, root = Snapshot.read_keys, Import.begin, log_in(source.endpoint).token
+    read_keys, begin, root = EtcdSnapshot.read_keys, Import.begin, log_in(source.endpoint).token
 
     def lose_keys(attempt):
         begin(attempt)
-        monkeypatch.setattr(Snapshot, "read_keys", lambda self: list(read_keys(self))[::2])
+        monkeypatch.setattr(EtcdSnapshot, "read_keys", lambda self: list(read_keys(self))[::2])
 
     def change_source(attempt):
         begin(attempt)
@@ -360,7 +360,7 @@ def test_an_incomplete_import_serves_nothing_and_can_be_repeated(
             assert new.kvorum(command) == 1
             assert "not finished" in capsys.readouterr().out
 
-        monkeypatch.setattr(Snapshot, "read_keys", read_keys)
+        monkeypatch.setattr(EtcdSnapshot, "read_keys", read_keys)
         monkeypatch.setattr(Import, "begin", change_source)
         assert new.kvorum("etcd", "import", *source.tls) == 0
         assert "were not imported" in capsys.readouterr().err

@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 import msgpack
 
-from kvorum.client.recipes.firings import Attempt, Claim, Firing, JobState
+from kvorum.client.recipes.firings import Attempt, Firing, JobState, OpenAttempt
 from kvorum.client.recipes.tickets import Ticket
 from kvorum.config import TESTING
 from kvorum.contrib.apscheduler.record import Record
@@ -45,7 +45,7 @@ def examples() -> dict[str, list[Any]]:
     audited = AuditedWrite(7, 2, 1, ((3, b"k", None),), b"ann", 5, "10.0.0.1")
     frame, *_ = envelope.pack_messages("cluster", 1, 2, (3, 4), test_codec.MESSAGES[:1])
     attempt = Attempt(1, TIME, 2, 3, is_manual=True, holder="host:4", started_at=TIME, error="no")
-    claims, retries = {"claim": Claim(attempt, may_retry=True)}, [Firing(TIME, 2, 3)]
+    claims, retries = {"claim": OpenAttempt(attempt, may_retry=True)}, [Firing(TIME, 2, 3)]
     return {
         "peer message": test_codec.MESSAGES,
         "hello": [test_hello.REQUEST, test_hello.RESPONSE],

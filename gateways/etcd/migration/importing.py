@@ -12,7 +12,7 @@ from ....messages.access import AUTH_ENABLED, USERS, digest_of
 from ....messages.client import LINEARIZABLE
 from ....messages.packing import pack
 from . import MigrationError
-from .source import OnProgress, Snapshot
+from .source import EtcdSnapshot, OnProgress
 from .users import access_records
 
 STATUS_TIMEOUT_S = 5.0
@@ -36,7 +36,7 @@ class Import:
         MigrationError: The cluster cannot take the snapshot.
     """
 
-    def __init__(self, clerk: Clerk, snapshot: Snapshot, on_progress: OnProgress) -> None:
+    def __init__(self, clerk: Clerk, snapshot: EtcdSnapshot, on_progress: OnProgress) -> None:
         self._clerk, self._snapshot, self._on_progress = clerk, snapshot, on_progress
         revision, record = clerk.call(op.with_revision(backup_record()))
         self._hash = self._check_and_hash()

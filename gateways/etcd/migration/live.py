@@ -20,7 +20,7 @@ from ..protobuf import etcdserverpb_pb2 as pb
 from ..services import errors
 from ..transport.grpc import PREFIX_BYTES, framed
 from . import MigrationError
-from .source import READ_BYTES, OnProgress, Snapshot, open_snapshot
+from .source import READ_BYTES, EtcdSnapshot, OnProgress, open_snapshot
 
 M = TypeVar("M", bound=Message)
 
@@ -101,7 +101,7 @@ class LiveEtcd:
         return self._call("KV/Range", request, pb.RangeResponse).header.revision
 
     @contextmanager
-    def snapshot(self, on_progress: OnProgress) -> Iterator[Snapshot]:
+    def snapshot(self, on_progress: OnProgress) -> Iterator[EtcdSnapshot]:
         """Download a snapshot into a temporary file, and yield its contents."""
         revision = self.revision()  # a member that lags would send an outdated snapshot
         with TemporaryFile() as file:

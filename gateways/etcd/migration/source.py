@@ -38,7 +38,7 @@ REVISION_BYTES = 17
 @contextmanager
 def open_snapshot(
     file: BinaryIO, name: str, on_progress: OnProgress, *, needs_hash: bool = True
-) -> Iterator["Snapshot"]:
+) -> Iterator["EtcdSnapshot"]:
     """Check a whole snapshot file, and yield its contents.
 
     Raises:
@@ -55,7 +55,7 @@ def open_snapshot(
                     f"{name} has no checksum, so it is truncated or was copied from etcd's data"
                     " directory. To import such a copy, pass --skip-hash-check"
                 )
-            snapshot = Snapshot(store, index, on_progress)
+            snapshot = EtcdSnapshot(store, index, on_progress)
         except (ValueError, struct.error, DecodeError) as error:
             raise MigrationError(f"{name} is damaged or not an etcd snapshot: {error}") from None
         except sqlite3.Error as error:
@@ -78,7 +78,7 @@ def _verify_hash(file: BinaryIO, on_progress: OnProgress) -> bool:
     return True
 
 
-class Snapshot:
+class EtcdSnapshot:
     """The state that etcd would serve after restoring a snapshot.
 
     etcd stores a row for each change, in order of revision. `index` gets the location of each key's

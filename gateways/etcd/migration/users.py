@@ -5,10 +5,10 @@ from ....messages.access import Permission
 from ..protobuf import snapshotpb_pb2 as pb
 from ..services.auth import ADDED_ROOT_PERMISSIONS, KINDS, ROOT, ROOT_PERMISSIONS, from_etcd
 from ..services.passwords import is_bcrypt
-from .source import Snapshot
+from .source import EtcdSnapshot
 
 
-def access_records(snapshot: Snapshot, seed: bytes) -> dict[bytes, bytes]:
+def access_records(snapshot: EtcdSnapshot, seed: bytes) -> dict[bytes, bytes]:
     """Return the records by key. Salts derive from `seed`, so that a second run repeats them."""
     roles = {role.name: _permissions(role) for role in snapshot.roles}
     # In etcd, the root role allows everything, and need not exist to be granted.

@@ -27,7 +27,7 @@ from ..calls import (
 from ..composite import Composite, is_large
 from ..wakeup import Wakeup
 from .call_metrics import CallMetrics
-from .fairness import BYTES_PER_CALL, PENALTY_S, MalformedCount, Scheduler
+from .fairness import BYTES_PER_CALL, PENALTY_S, FairShare, MalformedCount
 from .grpc import (
     CONTENT_TYPE,
     NOT_GRPC_HEADERS,
@@ -57,7 +57,7 @@ When one event goes to many streams, their clients then read while the others ar
 """
 
 SLICE_BYTES = 8_192
-"""How much input a connection processes at once. The rest waits for its turn in the scheduler."""
+"""How much input a connection processes at once. The rest waits for its turn in the fair_share."""
 
 DEADLINE_RESOLUTION_S = 0.01
 """The minimum interval between scans for expired calls."""
@@ -141,7 +141,7 @@ class GrpcConnection(asyncio.Protocol):
     Args:
         methods: The methods to serve, by path.
         tracker: Enforces the port's limits.
-        scheduler: Shares the gateway between the port's connections.
+        fair_share: Shares the gateway between the port's connections.
         message_bytes_max: Returns the current size limit for one request message.
         metrics: Counts the calls and the traffic.
         has_certificate_login: Whether a client's certificate identifies a user.
@@ -151,13 +151,13 @@ class GrpcConnection(asyncio.Protocol):
         self,
         methods: Mapping[str, Method],
         tracker: ConnectionTracker,
-        scheduler: Scheduler,
+        fair_share: FairShare,
         message_bytes_max: Callable[[], int],
         metrics: CallMetrics,
         *,
         has_certificate_login: bool,
     ) -> None:
-        self._methods, self._tracker, self._scheduler = methods, tracker, scheduler
+        self._methods, self._tracker, self._fair_share = methods, tracker, fair_share
         self._message_bytes_max = message_bytes_max
         self._metrics = metrics
         self._has_certificate_login = has_certificate_login
@@ -288,7 +288,7 @@ class GrpcConnection(asyncio.Protocol):
             self._process(bytes(self._unread[:SLICE_BYTES]))
             del self._unread[:SLICE_BYTES]
             if self._unread:
-                self._scheduler.add(self, self._process_slice)
+                self._fair_share.add(self, self._process_slice)
         self._pause_reading(is_paused=bool(self._unread))
 
     def _process(self, data: bytes) -> None:
@@ -296,7 +296,7 @@ class GrpcConnection(asyncio.Protocol):
             self._http2.receive(data, self)
         except Http2Error:
             self._penalize(expel=True)
-        except Exception as error:  # noqa: BLE001 - a bug must not stop the port's scheduler
+        except Exception as error:  # noqa: BLE001 - a bug must not stop the port's fair_share
             self._loop.call_exception_handler({"message": "gRPC input failed", "exception": error})
             self.abort()
         self._start_waiting_calls()
@@ -341,7 +341,7 @@ class GrpcConnection(asyncio.Protocol):
             self._waiting_bytes += call.size
 
     def _start_waiting_calls(self) -> None:
-        running_max = self._scheduler.on_call(self) if self._waiting else 0
+        running_max = self._fair_share.on_call(self) if self._waiting else 0
         while self._waiting and self._running_weight < running_max:
             call, request = self._waiting.popitem(last=False)
             self._waiting_bytes -= call.size

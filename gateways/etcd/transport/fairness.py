@@ -30,7 +30,7 @@ MALFORMED_MAX, MALFORMED_RESET_S = 8, 10.0
 MALFORMED_RESET_S without one."""
 
 
-class Scheduler:
+class FairShare:
     """Shares the gateway between the connections of a port."""
 
     def __init__(self) -> None:

@@ -16,7 +16,7 @@ from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
 from .call_metrics import CallMetrics
 from .connection import GrpcConnection
-from .fairness import PENALTY_S, MalformedCount, Scheduler
+from .fairness import PENALTY_S, FairShare, MalformedCount
 from .http2 import PREFACE
 from .json_api import JsonApi, MalformedRequestResponse
 from .metrics import GatewayMetrics
@@ -69,7 +69,7 @@ class Port:
         self._methods = {method.path: method for method in api.methods}
         self._metrics = CallMetrics(api.methods)
         self._json_api = JsonApi(api.methods, self._metrics)
-        self._scheduler = Scheduler()
+        self._fair_share = FairShare()
         self._servers: list[asyncio.Server] = []
 
     async def open(
@@ -112,7 +112,7 @@ class Port:
             others = [*await self._api.node_metrics(), *self._metrics.collect()]
             return GatewayMetrics(self.connections, others).respond(request)
         if request.method == "POST":  # health checks are no reason to limit other connections
-            self._scheduler.on_call(self._json_api)
+            self._fair_share.on_call(self._json_api)
         response = await self._json_api.handle(request)
         if isinstance(response, MalformedRequestResponse):
             await asyncio.sleep(PENALTY_S)  # the connection's next request waits for this response
@@ -126,7 +126,7 @@ class Port:
             return GrpcConnection(
                 self._methods,
                 self.connections,
-                self._scheduler,
+                self._fair_share,
                 self._message_bytes_max,
                 self._metrics,
                 has_certificate_login=access is Access.FULL,
