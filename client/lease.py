@@ -45,12 +45,58 @@ class Terms(NamedTuple):
     def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
         """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
         limit = math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
-        now, seconds = time.monotonic(), min(to_milliseconds(ttl) / 1000, limit)
-        return cls(seconds, now, now + (limit - seconds))
+        now = time.monotonic()
+        ttl_s = min(to_milliseconds(ttl) / 1000, limit)
+        return cls(ttl_s, requested_at=now, last_renewal_at=now + (limit - ttl_s))
+
+
+class LeaseState:
+    """Tracks for how long a client can rely on a lease.
+
+    The application reads it through its `Lease`, and the `RenewalSchedule` reports renewals to it.
+    """
+
+    def __init__(self, lease_id: int, terms: Terms) -> None:
+        self.id = lease_id
+        self.ttl = terms.ttl
+        self.process = current_process()
+        self.valid_until = terms.requested_at + terms.ttl
+        self.last_renewal_at = terms.last_renewal_at
+        self.was_reported_lost = False
+        self._is_invalidated = False
+
+    @property
+    def terms(self) -> Terms:
+        """The terms under which a keeper can hold this lease again, without a time limit."""
+        return Terms(self.ttl, requested_at=self.valid_until - self.ttl, last_renewal_at=math.inf)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the lease belongs to this process, which has not given it up."""
+        return not self._is_invalidated and self.process.is_current
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the lease is held, and was granted or renewed within its TTL."""
+        return self.is_held and time.monotonic() < self.valid_until
+
+    def report_if_lost(self) -> bool:
+        """Return whether the lease is lost. Once the application has been told, it stays lost."""
+        if not self.is_valid:
+            self.was_reported_lost = True
+        return self.was_reported_lost
+
+    def on_renewed(self, requested_at: float) -> None:
+        """Extend the lease by a TTL from when the renewal was sent, up to its time limit."""
+        self.valid_until = min(requested_at, self.last_renewal_at) + self.ttl
+
+    def invalidate(self) -> None:
+        """Give up the lease. This takes no lock, so a finalizer or any thread may call it."""
+        self._is_invalidated = True
 
 
 class BaseLease(AttributeHints, ProcessLocal):
-    """The state of a lease. Pass the lease itself wherever a lease ID is expected.
+    """An application's handle on a lease. Pass the lease itself wherever a lease ID is expected.
 
     Attributes:
         id: The lease ID.
@@ -63,12 +109,8 @@ class BaseLease(AttributeHints, ProcessLocal):
     def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
         self.ttl = terms.ttl
-        self._process = current_process()
-        self._is_invalidated = False
+        self._state = LeaseState(lease_id, terms)
         self._is_revoking = False  # stays set if the request fails, so that it can be retried
-        self._was_reported_lost = False
-        self._valid_until = terms.requested_at + terms.ttl
-        self._last_renewal_at = terms.last_renewal_at
 
     @property
     def is_lost(self) -> bool:
@@ -80,8 +122,7 @@ class BaseLease(AttributeHints, ProcessLocal):
 
         Once this has been True, the lease is no longer renewed and stays lost.
         """
-        self._was_reported_lost = self._was_reported_lost or not self._is_valid
-        return self._was_reported_lost
+        return self._state.report_if_lost()
 
     def check(self) -> None:
         """Check that the lease is still held. Call it before work that depends on the lease.
@@ -93,74 +134,61 @@ class BaseLease(AttributeHints, ProcessLocal):
             raise LeaseExpired(f"lease {self.id} has expired or could not be renewed in time")
 
     @property
-    def _terms(self) -> Terms:
-        """The terms under which a keeper can hold this lease again, without a time limit."""
-        return Terms(self.ttl, self._valid_until - self.ttl, math.inf)
-
-    @property
-    def _is_held(self) -> bool:
-        return not self._is_invalidated and self._process.is_current
-
-    @property
     def _is_revocable(self) -> bool:
-        return self._is_held or (self._is_revoking and self._process.is_current)
-
-    @property
-    def _is_valid(self) -> bool:
-        return self._is_held and time.monotonic() < self._valid_until
-
-    def _on_renewed(self, requested_at: float) -> None:
-        self._valid_until = min(requested_at, self._last_renewal_at) + self.ttl
-
-    def _invalidate(self) -> None:
-        self._is_invalidated = True
+        return self._state.is_held or (self._is_revoking and self._state.process.is_current)
 
     def __index__(self) -> int:
         return self.id
 
     def __repr__(self) -> str:
-        state = "held" if self._is_valid and not self._was_reported_lost else "lost"
+        state = "held" if self._state.is_valid and not self._state.was_reported_lost else "lost"
         return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {state}>"
+
+
+def state_of(lease: BaseLease) -> LeaseState:
+    """Return the state behind a lease, for the keepers and the recipes."""
+    return lease._state  # noqa: SLF001 - not for applications
 
 
 class RenewalSchedule:
     """Tracks when each of a client's leases is due for its next keep-alive request."""
 
     def __init__(self) -> None:
-        self._renew_at: dict[BaseLease, float] = {}
+        self._renew_at: dict[LeaseState, float] = {}
         self._busy_until = 0.0  # when the last request ended, or will time out
-        self._explained = WeakSet[BaseLease]()
+        self._explained = WeakSet[LeaseState]()
 
     def __bool__(self) -> bool:
         return bool(self._renew_at)
 
-    def add(self, lease: BaseLease, requested_at: float) -> None:
+    def add(self, lease: LeaseState, requested_at: float) -> None:
         """Schedule a lease's next renewal, counted from when its grant or renewal was sent."""
         self._plan(lease, requested_at, lease.ttl / RENEWALS_PER_TTL)
 
-    def remove(self, lease: BaseLease) -> None:
-        """Stop renewing a lease, and make its `is_lost` property return True."""
+    def remove(self, lease: LeaseState) -> None:
+        """Stop renewing a lease, and make it count as lost."""
         self._warn_if_blocked([lease])
-        lease._invalidate()  # noqa: SLF001
+        lease.invalidate()
         self._renew_at.pop(lease, None)
 
     def delay(self) -> float:
         """Return the seconds until the next lease is due for renewal."""
         return max(0.0, min(self._renew_at.values(), default=math.inf) - time.monotonic())
 
-    def due(self, now: float) -> tuple[list[BaseLease], op.Request[list[bool]]]:
+    def due(self, now: float) -> tuple[list[LeaseState], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
         self._warn_if_blocked(leases)
-        for lease in [each for each in leases if not each._is_held]:  # noqa: SLF001
+        for lease in [each for each in leases if not each.is_held]:
             leases.remove(lease)  # a finalizer has invalidated it, and could not take the lock
             del self._renew_at[lease]
         timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
         self._busy_until = now + timeout
-        return leases, op.keep_alive(*leases, timeout=timeout)
+        lease_ids = [lease.id for lease in leases]
+        return leases, op.keep_alive(*lease_ids, timeout=timeout)
 
     def on_renewed(
-        self, leases: Sequence[BaseLease], alive: Sequence[bool], requested_at: float
+        self, leases: Sequence[LeaseState], alive: Sequence[bool], requested_at: float
     ) -> None:
         """Handle a keep-alive response: extend the renewed leases, and stop renewing lost ones.
 
@@ -169,19 +197,19 @@ class RenewalSchedule:
         """
         self._on_request_ended(leases)
         for lease, is_alive in zip(leases, alive, strict=True):
-            if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
+            if lease not in self._renew_at or not lease.is_held:
                 continue  # revoked in the meantime
-            if is_alive and lease._was_reported_lost:  # noqa: SLF001
+            if is_alive and lease.was_reported_lost:
                 logger.warning("lease %d is lost: it was not renewed in time", lease.id)
                 del self._renew_at[lease]
             elif is_alive:
-                lease._on_renewed(requested_at)  # noqa: SLF001
+                lease.on_renewed(requested_at)
                 self.add(lease, requested_at)
             else:
                 logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
                 self.remove(lease)
 
-    def on_failed(self, leases: Sequence[BaseLease], error: KvorumError) -> None:
+    def on_failed(self, leases: Sequence[LeaseState], error: KvorumError) -> None:
         """Schedule another renewal attempt for each lease, after a keep-alive request failed.
 
         A lease whose `is_lost` has already returned True is not retried, because the application no
@@ -189,20 +217,20 @@ class RenewalSchedule:
         """
         self._on_request_ended(leases)
         for lease in leases:
-            if lease not in self._renew_at or not lease._is_held:  # noqa: SLF001
+            if lease not in self._renew_at or not lease.is_held:
                 continue
             # A new leader renews all leases, so keep trying unless the application has given up.
-            if lease._was_reported_lost:  # noqa: SLF001
+            if lease.was_reported_lost:
                 logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
                 del self._renew_at[lease]
             else:
                 self._plan(lease, time.monotonic(), lease.ttl / 10)
 
-    def _on_request_ended(self, leases: Sequence[BaseLease]) -> None:
+    def _on_request_ended(self, leases: Sequence[LeaseState]) -> None:
         self._warn_if_blocked(leases)
         self._busy_until = min(self._busy_until, time.monotonic())
 
-    def _warn_if_blocked(self, leases: Sequence[BaseLease]) -> None:
+    def _warn_if_blocked(self, leases: Sequence[LeaseState]) -> None:
         """Explain each lease that has run out because the renewals could not run when planned."""
         now = time.monotonic()
         for lease in leases:
@@ -210,12 +238,12 @@ class RenewalSchedule:
             blocked_s = now - planned_at
             if blocked_s < lease.ttl / RENEWALS_PER_TTL or lease in self._explained:
                 continue
-            if now >= lease._valid_until:  # noqa: SLF001
+            if now >= lease.valid_until:
                 self._explained.add(lease)
                 logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
 
-    def _plan(self, lease: BaseLease, now: float, delay: float) -> None:
-        last = lease._last_renewal_at  # noqa: SLF001
+    def _plan(self, lease: LeaseState, now: float, delay: float) -> None:
+        last = lease.last_renewal_at
         if now < last:
             self._renew_at[lease] = min(now + delay, last)
         else:
@@ -240,7 +268,7 @@ class Lease(BaseLease):
         if not self._is_revocable:
             return False
         self._is_revoking = True
-        was_alive = self._keeper.revoke(self)
+        was_alive = self._keeper.revoke(self._state)
         self._is_revoking = False
         return was_alive
 
@@ -249,8 +277,8 @@ class Lease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        if self._process.is_current:  # a forked child must not wait for its parent's lock
-            self._keeper.forget(self)
+        if self._state.process.is_current:  # a forked child must not wait for its parent's lock
+            self._keeper.forget(self._state)
 
     def __enter__(self) -> Self:
         return self
@@ -276,7 +304,7 @@ class LeaseKeeper:
         if (domain := current_domain()) not in self._renewers:
             self._renewers.setdefault(domain, _ThreadRenewer(self._transport))
         lease = Lease(self._renewers[domain], lease_id, terms)
-        self._renewers[domain].add(lease, terms.requested_at)
+        self._renewers[domain].add(state_of(lease), terms.requested_at)
         return lease
 
 
@@ -287,7 +315,7 @@ class _ThreadRenewer:
         self._changed = threading.Condition()
         self._is_running = False
 
-    def add(self, lease: Lease, requested_at: float) -> None:
+    def add(self, lease: LeaseState, requested_at: float) -> None:
         """Start renewing a lease. The thread exits when no leases remain."""
         with self._changed:
             self._schedule.add(lease, requested_at)
@@ -296,16 +324,16 @@ class _ThreadRenewer:
                 daemon(self._run, "kvorum-leases").start()
             self._changed.notify()
 
-    def forget(self, lease: Lease) -> None:
+    def forget(self, lease: LeaseState) -> None:
         """Stop renewing a lease without revoking it."""
         with self._changed:
             self._schedule.remove(lease)
             self._changed.notify()
 
-    def revoke(self, lease: Lease) -> bool:
+    def revoke(self, lease: LeaseState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
-        return self._transport.call(op.revoke(lease))
+        return self._transport.call(op.revoke(lease.id))
 
     def _run(self) -> None:
         while True:
@@ -348,7 +376,7 @@ class AsyncLease(BaseLease):
         if not self._is_revocable:
             return False
         self._is_revoking = True
-        was_alive = await self._keeper.revoke(self)
+        was_alive = await self._keeper.revoke(self._state)
         self._is_revoking = False
         return was_alive
 
@@ -357,7 +385,7 @@ class AsyncLease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        self._keeper.forget(self)
+        self._keeper.forget(self._state)
 
     async def __aenter__(self) -> Self:
         return self
@@ -390,7 +418,7 @@ class AsyncLeaseKeeper:
             renewers[owner] = _Renewer(self._transport)
         self._renewers = renewers
         lease = AsyncLease(renewers[owner], lease_id, terms)
-        renewers[owner].add(lease, terms.requested_at)
+        renewers[owner].add(state_of(lease), terms.requested_at)
         return lease
 
 
@@ -409,23 +437,23 @@ class _Renewer:
         """
         return not self._task.done()
 
-    def add(self, lease: AsyncLease, requested_at: float) -> None:
+    def add(self, lease: LeaseState, requested_at: float) -> None:
         """Start renewing a lease whose grant was sent at `requested_at`."""
         self._schedule.add(lease, requested_at)
         self._changed.set()
 
-    def forget(self, lease: AsyncLease) -> None:
+    def forget(self, lease: LeaseState) -> None:
         """Stop renewing a lease without revoking it. Any thread may call this."""
-        lease._invalidate()  # noqa: SLF001
+        lease.invalidate()
         with suppress(RuntimeError):  # the event loop is closed, and renews nothing
             self._task.get_loop().call_soon_threadsafe(self._remove, lease)
 
-    async def revoke(self, lease: AsyncLease) -> bool:
+    async def revoke(self, lease: LeaseState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
-        return await self._transport.call(op.revoke(lease))
+        return await self._transport.call(op.revoke(lease.id))
 
-    def _remove(self, lease: AsyncLease) -> None:
+    def _remove(self, lease: LeaseState) -> None:
         self._schedule.remove(lease)
         self._changed.set()
 

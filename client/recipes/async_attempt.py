@@ -12,6 +12,7 @@ from ...kv.clerk.op import Request
 from ...kv.clerk.op.compares import AllOf
 from ...kv.commands.transaction import Compare
 from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
+from ..lease import state_of
 from .async_base import AsyncClerkLike
 from .async_claimer import AsyncClaimer
 from .claims import ClaimedJob, Ending
@@ -103,7 +104,7 @@ class AsyncJobAttempt:
 
     def own_lease(self) -> None:
         """Let the claim expire if the application drops the job, and free the lease at its end."""
-        self._on_dropped = finalize(self, self._claim.lease._invalidate)  # noqa: SLF001
+        self._on_dropped = finalize(self, state_of(self._claim.lease).invalidate)
         self._on_dropped.atexit = False
 
     def conclude(self, error: str | None) -> Step | None:

@@ -20,7 +20,7 @@ from ...kv.clerk.op.values import key_range
 from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
-from ..lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms
+from ..lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms, state_of
 from .common import CLOCK_CHECK_S, process_name
 from .surveys import IDLE_SURVEY_S, Surveys
 from .tickets import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
@@ -199,7 +199,7 @@ class BaseClaimer:
         if seconds == math.inf:
             return claim
         last_renewal_at = time.monotonic() + seconds - self._ttl
-        terms = claim.lease._terms._replace(last_renewal_at=last_renewal_at)  # noqa: SLF001
+        terms = state_of(claim.lease).terms._replace(last_renewal_at=last_renewal_at)
         self._lease = self._keeper.hold(claim.lease.id, terms)
         claim.lease.forget()
         return claim._replace(lease=self._lease)
@@ -220,7 +220,7 @@ class BaseClaimer:
         for queue, spares in list(by_queue.items()):
             if not any(newest.is_usable for newest in spares[-1:]):
                 by_queue.pop(queue, None)
-        spare = _Spare(lease.id, lease._terms, self.look, self._surveys, self._noted)  # noqa: SLF001
+        spare = _Spare(lease.id, state_of(lease).terms, self.look, self._surveys, self._noted)
         by_queue.setdefault(self._spare_key, []).append(spare)
 
     # Claiming

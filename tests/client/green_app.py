@@ -38,8 +38,8 @@ def check(db) -> None:
 
     with db.lock(name, ttl=3) as lock:
         waiter = gevent.spawn(db.lock(name).acquire)
-        valid_until = lock.lease._valid_until
-        while lock.lease._valid_until == valid_until:
+        valid_until = lock.lease._state.valid_until
+        while lock.lease._state.valid_until == valid_until:
             gevent.sleep(0.01)
         with pytest.raises(gevent.Timeout), gevent.Timeout(0.05):
             db.lock(name).acquire()

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from kvorum import OutcomeUnknown
-from kvorum.client.lease import BaseLease, RenewalSchedule, Terms
+from kvorum.client.lease import BaseLease, RenewalSchedule, Terms, state_of
 
 TTL_S = 60
 
@@ -16,11 +16,11 @@ TTL_S = 60
 def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_checked):
     granted_at = time.monotonic() - 2 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, math.inf)), RenewalSchedule()
-    schedule.add(lease, granted_at)
+    schedule.add(state_of(lease), granted_at)
     assert not is_checked or lease.is_lost
 
-    schedule.on_failed([lease], OutcomeUnknown("a long command is being applied"))
-    schedule.on_renewed([lease], [True], time.monotonic())
+    schedule.on_failed([state_of(lease)], OutcomeUnknown("a long command is being applied"))
+    schedule.on_renewed([state_of(lease)], [True], time.monotonic())
 
     assert (lease.is_lost, bool(schedule)) == (is_checked, not is_checked)
 
@@ -30,10 +30,10 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
         BaseLease(1, Terms(TTL_S, time.monotonic() - 2 * TTL_S, math.inf)),
         RenewalSchedule(),
     )
-    schedule.add(lease, 0)
+    schedule.add(state_of(lease), 0)
     assert lease.is_lost
 
-    schedule.on_renewed([lease], [True], time.monotonic())
+    schedule.on_renewed([state_of(lease)], [True], time.monotonic())
 
     assert (lease.is_lost, bool(schedule)) == (True, False)
 
@@ -41,9 +41,9 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
 def test_a_late_renewal_does_not_extend_the_time_limit():
     granted_at = time.monotonic() - 1.5 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, granted_at + 1)), RenewalSchedule()
-    schedule.add(lease, granted_at)
+    schedule.add(state_of(lease), granted_at)
 
-    schedule.on_renewed([lease], [True], granted_at + TTL_S - 1)
+    schedule.on_renewed([state_of(lease)], [True], granted_at + TTL_S - 1)
 
     assert lease.is_lost
 
