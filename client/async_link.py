@@ -28,7 +28,8 @@ class AsyncLink(BaseLink[AsyncTransport]):
 
 async def perform(client: Linked[AsyncTransport], steps: Steps[T]) -> T:
     """Perform an operation's steps with a clerk or its `admin`, and return the result."""
-    return await drive(steps, partial(_take_step, client._transport))  # noqa: SLF001
+    transport = client._transport  # noqa: SLF001 - not for applications
+    return await drive(steps, partial(_take_step, transport))
 
 
 async def drive(steps: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:

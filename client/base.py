@@ -221,7 +221,8 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
 
     def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)
-        derived._chosen_space, derived._codec = space, codec  # noqa: SLF001
+        derived._chosen_space = space  # noqa: SLF001 - a copy of self
+        derived._codec = codec  # noqa: SLF001 - a copy of self
         return derived
 
 

@@ -29,7 +29,8 @@ class Link(BaseLink[Transport]):
 
 def perform(client: Linked[Transport], steps: Steps[T]) -> T:
     """Perform an operation's steps with a clerk or its `admin`, and return the result."""
-    return drive(steps, partial(_take_step, client._transport))  # noqa: SLF001
+    transport = client._transport  # noqa: SLF001 - not for applications
+    return drive(steps, partial(_take_step, transport))
 
 
 def drive(steps: Generator[S, Any, T], take: Callable[[S], object]) -> T:

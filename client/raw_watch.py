@@ -34,7 +34,8 @@ class RawWatch:
         self._on_update, self._on_error = on_update, on_error
         self._is_closed = False
         self._stream = Stream(request.command.after, 0, self._on_delivery)
-        self._ended, self._resume = clerk._transport.open(request, self._stream)  # noqa: SLF001
+        transport = clerk._transport  # noqa: SLF001 - not for applications
+        self._ended, self._resume = transport.open(request, self._stream)
         self._ended.add_done_callback(self._on_ended)
 
     def request_progress(self, revision: int) -> None:

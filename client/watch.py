@@ -429,7 +429,7 @@ _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
 
 def _after_fork() -> None:
     # `subprocess` runs fork hooks if it has a `preexec_fn`, which may need to be the only thread.
-    caller = sys._getframe().f_back  # noqa: SLF001
+    caller = sys._getframe().f_back  # noqa: SLF001 - documented, despite its name
     is_subprocess = caller is not None and caller.f_globals.get("__name__") == "subprocess"
     # If a callback forks a worker for each event, the workers must not fork their own.
     if is_subprocess or threading.current_thread().name == THREAD_NAME:

@@ -276,7 +276,7 @@ def _write_key(path: Path, name: str, register: Callable[[], bytes], admin: Admi
 
     `register` adds the key to the cluster and returns it.
     """
-    target = admin._transport.target  # noqa: SLF001
+    target = admin._transport.target  # noqa: SLF001 - not for applications
     public_key = target.encryption.key_for_clients(target.endpoints)
     # Create the file first, so that a secret is never registered and then lost.
     with _new_private_file(path) as write:

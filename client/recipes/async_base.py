@@ -64,7 +64,8 @@ def check_clerk(clerk: object, recipe: str) -> None:
 
 def is_sharded(clerk: AsyncClerkLike[Any]) -> bool:
     """Return whether a clerk's space is sharded. It must have completed a call in that space."""
-    return clerk._sharding_of(clerk.target.space) is not None  # noqa: SLF001
+    sharding = clerk._sharding_of(clerk.target.space)  # noqa: SLF001 - not for applications
+    return sharding is not None
 
 
 async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:

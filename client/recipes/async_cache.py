@@ -33,7 +33,7 @@ class _Mirror(BaseMirror):
     """Keeps a snapshot up to date with a watch."""
 
     def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
-        super().__init__(clerk._link, prefix)  # noqa: SLF001
+        super().__init__(clerk._link, prefix)  # noqa: SLF001 - not for applications
         self._clerk = clerk
 
     async def start(self) -> Self:
@@ -63,7 +63,8 @@ class _Mirror(BaseMirror):
         async with self._clerk.watch(self._prefix, cursor=cursor) as watch:
             self._watch = watch
             while not self.stop_reason and (events := await watch.poll_batch()):
-                self.contents.publish(watch._loop.positions, events)  # noqa: SLF001
+                positions = watch._loop.positions  # noqa: SLF001 - not for applications
+                self.contents.publish(positions, events)
 
 
 class AsyncCache(BaseCache[V]):

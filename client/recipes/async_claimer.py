@@ -33,7 +33,8 @@ class AsyncClaimer(BaseClaimer):
     """
 
     def __init__(self, clerk: AsyncClerkLike[bytes], tickets: Tickets, ttl: float) -> None:
-        super().__init__(clerk._link.lease_keeper, clerk.target.space, tickets, ttl)  # noqa: SLF001
+        keeper = clerk._link.lease_keeper  # noqa: SLF001 - not for applications
+        super().__init__(keeper, clerk.target.space, tickets, ttl)
         self._clerk = clerk
         self._watch: AsyncWatch | None = None
         self._is_interrupted = False

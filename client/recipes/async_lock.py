@@ -131,8 +131,10 @@ class AsyncLock(BaseLock[AsyncLease]):
 
         The lease is added to `leases` if it may have been granted, even if this call fails.
         """
-        link, space = self._clerk._link, self._clerk.target.space  # noqa: SLF001
-        if space and not ((router := link.transport.router) and router.shards.has_used(space)):
+        link = self._clerk._link  # noqa: SLF001 - not for applications
+        space = self._clerk.target.space
+        router = link.transport.router
+        if space and not (router and router.shards.has_used(space)):
             await self._clerk.call(op.contains(key))  # reveals whether the space is sharded
         if not is_sharded(self._clerk):
             lease_id = random_lease_id()

@@ -360,7 +360,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         if txn is None:
             await self._clerk.call(request)
         elif isinstance(txn, AsyncTransaction):
-            txn._include(request)  # noqa: SLF001
+            txn._include(request)  # noqa: SLF001 - not for applications
         else:
             raise TypeError(f"txn must be an AsyncTransaction, not {type(txn).__name__}")
 

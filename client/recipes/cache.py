@@ -34,7 +34,7 @@ class _Mirror(BaseMirror):
     """Keeps a snapshot up to date with a watch."""
 
     def __init__(self, clerk: ClerkLike[bytes], prefix: Text) -> None:
-        super().__init__(clerk._link, prefix)  # noqa: SLF001
+        super().__init__(clerk._link, prefix)  # noqa: SLF001 - not for applications
         self._clerk = clerk
 
     def start(self) -> Self:
@@ -64,7 +64,8 @@ class _Mirror(BaseMirror):
         with self._clerk.watch(self._prefix, cursor=cursor) as watch:
             self._watch = watch
             while not self.stop_reason and (events := watch.poll_batch()):
-                self.contents.publish(watch._loop.positions, events)  # noqa: SLF001
+                positions = watch._loop.positions  # noqa: SLF001 - not for applications
+                self.contents.publish(positions, events)
 
 
 class Cache(BaseCache[V]):

@@ -338,7 +338,7 @@ class Queue(AttributeHints, Generic[V]):
         if txn is None:
             self._clerk.call(request)
         elif isinstance(txn, Transaction):
-            txn._include(request)  # noqa: SLF001
+            txn._include(request)  # noqa: SLF001 - not for applications
         else:
             raise TypeError(f"txn must be an Transaction, not {type(txn).__name__}")
 

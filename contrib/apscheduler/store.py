@@ -183,7 +183,7 @@ class KvorumJobStore(BaseJobStore):
         try:
             job = self._load(entry.record)
             # The scheduler would remove a job whose executor it lacks.
-            self._scheduler._lookup_executor(job.executor)  # noqa: SLF001
+            self._scheduler._lookup_executor(job.executor)  # noqa: SLF001 - no public API
             claim = ClaimRequest(self._connect(), entry, job, now)
         except Exception as error:  # noqa: BLE001 - unpickling can raise anything
             logger.warning("leaving %r to other processes: %r", entry.key, error)

@@ -33,7 +33,7 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
     async with AsyncClerk(target) as clerk:
         await clerk.spaces(consistency="stale")  # needs a login, but no permission and no quorum
         config, cluster_id = await asyncio.to_thread(_discover, target)
-        login = clerk._credentials  # noqa: SLF001
+        login = clerk._credentials  # noqa: SLF001 - not for applications
         target = Target([node.client for node in config.nodes], login, target.encryption)
     host, port, *_ = listener.getsockname()
     token, stopped = secrets.token_urlsafe(), asyncio.Event()

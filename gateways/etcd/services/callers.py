@@ -201,7 +201,7 @@ class Callers:
 
     def request_bytes_max(self) -> int:
         """Return the size limit for a write request, which is the cluster's limit for values."""
-        return self._operator._value_bytes_max  # noqa: SLF001
+        return self._operator._value_bytes_max  # noqa: SLF001 - not for applications
 
     @contextmanager
     def watch_clerk(self) -> Iterator[AsyncClerk]:
@@ -325,7 +325,7 @@ class Callers:
                 await clerk.spaces()
             except PermissionDenied:
                 return None
-            credentials = clerk._credentials  # noqa: SLF001
+            credentials = clerk._credentials  # noqa: SLF001 - not for applications
             return credentials.secret if credentials else None
 
     def _connect(self, login: str, source: str = "") -> AsyncClerk:
