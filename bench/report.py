@@ -133,7 +133,8 @@ def summary_table(results: Results) -> str:
     """Format each headline that was measured on both Kvorum and etcd."""
     rows = [["summary", "kvorum", "etcd", "ratio", "etcd-plain", "ratio"]]
     for headline, actual, baseline in measured_headlines(results):
-        show = METRICS[headline.metric][1].format
+        _title, template = METRICS[headline.metric]
+        show = template.format
         plain = medians(results[headline.row].get("etcd-plain", [])).get(headline.metric)
         rows.append([headline.title, show(actual)])
         for each in baseline, plain:

@@ -53,7 +53,8 @@ class GetMany:
         results = yield [op.with_revision(self._get(key)) for key in self._keys]
         latest = max((result.revision for result in results), default=0)
         outdated = [index for index, one in enumerate(results) if one.revision < latest]
-        if (shard_keys := self._count_shard_keys()) > 1 or (shard_keys and outdated):
+        shard_keys = self._count_shard_keys()
+        if shard_keys > 1 or (shard_keys and outdated):
             return (yield from self._across_shards())
         repeated = yield [self._get(self._keys[index], revision=latest) for index in outdated]
         values = [result.result for result in results]
@@ -72,7 +73,8 @@ class GetMany:
                 return list(result.results)
         lookups = {key: op.with_revision(op.lookup(key, timeout=timeout)) for key in keys}
         for _ in range(ATTEMPTS_MAX):
-            found = dict(zip(lookups, (yield list(lookups.values())), strict=True))
+            responses = yield list(lookups.values())
+            found = dict(zip(lookups, responses, strict=True))
             items = {(self._space, key): (one.result, one.revision) for key, one in found.items()}
             with suppress(Compacted):  # a region has been split or merged
                 checks = yield confirmations(items, [], timeout)

@@ -203,7 +203,9 @@ class ClusterStatus(NamedTuple):
 
         Returns "" if no node has reported the member list.
         """
-        return self.listed[node].kind if node in self.listed else NON_MEMBER if self.listed else ""
+        if not self.listed:
+            return ""
+        return self.listed[node].kind if node in self.listed else NON_MEMBER
 
     def is_member(self, node: int) -> bool:
         """Return whether the node is a voter, a learner or joining."""

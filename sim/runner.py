@@ -134,7 +134,9 @@ def _failure(
     """Format a failure: recent events, server states, the violation and a replay command."""
     violation = str(error) if isinstance(error, AssertionError) and str(error) else repr(error)
     is_liveness = not isinstance(simulation, Simulation) and simulation.liveness
-    flag = FLAGS[type(simulation)] + "--liveness " * is_liveness
+    flag = FLAGS[type(simulation)]
+    if is_liveness:
+        flag += "--liveness "
     frame = traceback.extract_tb(error.__traceback__)[-1]
     lines = [
         *transcript.lines()[-60:],

@@ -144,7 +144,8 @@ async def _do_jobs(
     finally:
         await client.invoke(worker.stop, grace=0)
         while not handed.empty():
-            if not (finished := handed.get_nowait()[1]).done():
+            _job, finished = handed.get_nowait()
+            if not finished.done():
                 finished.set_exception(TimeoutError("the worker has stopped"))
 
 

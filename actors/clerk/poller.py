@@ -39,11 +39,14 @@ STALE_S = RECONNECT_S
 PATIENCE_S_MIN = 0.5
 """With adaptive timeouts, a node that is not known to be slow counts as down after this long."""
 
-SLOW_FACTOR, SLOW_S_MAX, SLOW_MEMORY_S = 3, 5.0, 30.0
-"""A slow node may be silent SLOW_FACTOR times as long as it was within the last SLOW_MEMORY_S.
+SLOW_FACTOR = 3
+"""A slow node may be silent for this many times its longest recent silence."""
 
-A silence above SLOW_S_MAX was an outage, and does not count.
-"""
+SLOW_MEMORY_S = 30.0
+"""For how long a silence counts as recent."""
+
+SLOW_S_MAX = 5.0
+"""A longer silence was an outage, and does not count as slowness."""
 
 COUNTERS_INTERVAL_S = 1.0
 """The interval between polls of a node's counters, which cost more to produce than its status."""
@@ -200,11 +203,13 @@ class StatusPoller:
 
     def incompatibilities(self) -> dict[str, str]:
         """Return a dict from node name to both versions, for nodes whose status is unreadable."""
-        return {
-            name: text
-            for name, node in self._nodes.items()
-            if not self.report(name) and (text := self._connections.incompatibility(node.endpoint))
-        }
+        found = {}
+        for name, node in self._nodes.items():
+            if self.report(name):
+                continue
+            if text := self._connections.incompatibility(node.endpoint):
+                found[name] = text
+        return found
 
     def has_majority(self, name: str) -> bool:
         """Return whether a node has served a linearizable read, which proves it has a quorum.

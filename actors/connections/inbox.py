@@ -51,11 +51,13 @@ BACKLOG_REQUESTS_MAX = 4
 INSPECTION_GROWTH_BYTES = 33_554_432
 """The connections' backlogs are measured each time the heap grows by this much."""
 
-STALLED_BYTES_MIN, STALLED_GROWTH_BYTES, AMPLIFICATION_MAX = 65_536, 67_108_864, 8
-"""Recognizes an unfinished message of tiny frames, each of which takes 64 bytes in libzmq.
+STALLED_BYTES_MIN = 65_536
+STALLED_GROWTH_BYTES = 67_108_864
+AMPLIFICATION_MAX = 8
+"""These recognize an unfinished message of tiny frames, each of which takes 64 bytes in libzmq.
 
-A client is disconnected if it has this backlog and completes no request while the heap grows by
-this much, and by this multiple of all clients' backlogs.
+A client is disconnected if it has a backlog of STALLED_BYTES_MIN and completes no request while the
+heap grows by STALLED_GROWTH_BYTES, and by AMPLIFICATION_MAX times the backlogs of all clients.
 """
 
 DISCARDED_PARTS_MAX = 2_000

@@ -99,7 +99,10 @@ class Listener:
     def has_name_of(self, connection: socket.socket) -> bool:
         """Return whether a socket is bound to this port. AF_UNIX has room for any name."""
         name = connection.getsockname()
-        return bool(name[1] == self.port if isinstance(name, tuple) else name == self.local_name)
+        if isinstance(name, tuple):
+            _host, port, *_ = name
+            return bool(port == self.port)
+        return bool(name == self.local_name)
 
     def enforce_limits(self) -> bool:
         """Drop all connections if the process is running out of memory or file descriptors.

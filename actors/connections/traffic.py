@@ -27,7 +27,8 @@ class PeerTraffic:
 
     def on_send_failed(self, messages: Iterable[PeerMessage]) -> None:
         # Notices also go to a removed node, which must not set off alerts.
-        self._send_failures += any(type(message) is not CommitNotice for message in messages)
+        if any(type(message) is not CommitNotice for message in messages):
+            self._send_failures += 1
 
     def on_sent(self, size: int, messages: Iterable[PeerMessage]) -> None:
         self._sent_bytes += size

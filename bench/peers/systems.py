@@ -72,8 +72,11 @@ class Peer(ABC):
         """Return what is missing, or an empty string if everything is installed."""
         programs = [name for name in cls.programs if not shutil.which(name, path=SEARCH_PATH)]
         libraries = [name for name in cls.libraries if not find_spec(name)]
-        steps = [f"put {' and '.join(programs)} on the PATH"] * bool(programs)
-        steps += [f"run `pip install {' '.join(libraries)}`"] * bool(libraries)
+        steps = []
+        if programs:
+            steps.append(f"put {' and '.join(programs)} on the PATH")
+        if libraries:
+            steps.append(f"run `pip install {' '.join(libraries)}`")
         return ", and ".join(steps)
 
     def versions(self) -> list[str]:

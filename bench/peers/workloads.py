@@ -77,7 +77,8 @@ def contended_lock(this: Round) -> Figures:
         while True:
             with locked():
                 acquisitions.value += 1
-                handoffs.value += holder.value != number
+                if holder.value != number:
+                    handoffs.value += 1
                 holder.value = number
 
     with _children(*(partial(contend, number) for number in range(CONTENDERS))):

@@ -151,7 +151,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     names_by_reason: dict[str, list[str]] = {}
     for node in view.nodes:
         if node.reason:
-            refusal = " refused to start" * (node.state is ChildState.REFUSED)
+            refusal = " refused to start" if node.state is ChildState.REFUSED else ""
             names_by_reason.setdefault(f"{refusal}: {node.reason}", []).append(node.name)
     reasons = [", ".join(names) + reason for reason, names in names_by_reason.items()]
     slow = [

@@ -231,7 +231,8 @@ class AsyncClaimer(BaseClaimer):
     async def _now_for(self, endings: Sequence[Ending]) -> int:
         """Return the time at which backoffs begin. An estimate could shorten them."""
         if any(step.wait_ms for _, step in endings):
-            return (await read_clock(self._clerk, self.tickets.timer))[1]
+            _revision, now_ms = await read_clock(self._clerk, self.tickets.timer)
+            return now_ms
         return 0
 
     async def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:

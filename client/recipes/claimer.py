@@ -231,7 +231,8 @@ class Claimer(BaseClaimer):
     def _now_for(self, endings: Sequence[Ending]) -> int:
         """Return the time at which backoffs begin. An estimate could shorten them."""
         if any(step.wait_ms for _, step in endings):
-            return (read_clock(self._clerk, self.tickets.timer))[1]
+            _revision, now_ms = read_clock(self._clerk, self.tickets.timer)
+            return now_ms
         return 0
 
     def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:

@@ -69,14 +69,19 @@ class CacheSnapshot(NamedTuple):
         return CacheSnapshot(self._advanced(positions), values)
 
     def _advanced(self, positions: list[Position]) -> list[Position]:
+        """Give each key the later of its two revisions, and join the neighbors that then agree."""
         _, last, _ = self.positions[-1]
         bounds = {start for start, _, _ in self.positions + positions}
         starts = sorted(bounds | {end for _, end, _ in positions if end != last})
         advanced: list[Position] = []
         for start, end in zip(starts, [*starts[1:], last], strict=True):
             revision = max(_revision_of(start, self.positions), _revision_of(start, positions))
-            is_continued = advanced and advanced[-1][-1] == revision
-            advanced.append((_START(advanced.pop()) if is_continued else start, end, revision))
+            if advanced:
+                previous_start, _, previous_revision = advanced[-1]
+                if previous_revision == revision:
+                    advanced[-1] = previous_start, end, revision
+                    continue
+            advanced.append((start, end, revision))
         return advanced
 
 
@@ -131,8 +136,9 @@ class Contents:
             page = yield request
             revisions[request.command.start] = page.revision
             values.update((item.key, item.value) for item in paginator.take(page))
-        _, *ends = *revisions, end
-        positions = list(zip(revisions, ends, revisions.values(), strict=True))
+        starts = list(revisions)
+        ends = [*starts[1:], end]
+        positions = list(zip(starts, ends, revisions.values(), strict=True))
         with self._publishing:
             # The scan is newer than `before`, even if a restore has lowered the space's revision.
             known = self._empty if self.snapshot is before else self.snapshot

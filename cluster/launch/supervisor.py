@@ -282,7 +282,9 @@ class Supervisor:
 
     def _permit_bootstrap(self) -> None:
         """Allow the nodes to form a new cluster, if all are local and this is their first start."""
-        for node in self._status.nodes if self._may_bootstrap() else ():
+        if not self._may_bootstrap():
+            return
+        for node in self._status.nodes:
             if node.report and node.report.status.role == MemberStage.WAITING:
                 self._monitor.poller.permit_bootstrap(node.endpoint)
 

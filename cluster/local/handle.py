@@ -59,8 +59,11 @@ class Selector(NamedTuple):
     def arguments(self) -> list[str]:
         """The command-line options that select the same cluster."""
         names = "--config", "--data", "--nodes", "--base-port", "--log-format", "--etcd"
-        options = (option for option in zip(names, self, strict=True) if option[1] is not None)
-        return [str(word) for option in options for word in option]
+        words = []
+        for name, value in zip(names, self, strict=True):
+            if value is not None:
+                words += [name, str(value)]
+        return words
 
     def command(self, *words: str) -> list[str]:
         """Return the command line that runs the `kvorum` subcommand `words` on this cluster."""

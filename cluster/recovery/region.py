@@ -23,8 +23,10 @@ def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
     silent = sorted({peer.node for each in discarded for peer in each.peers} - regions.reporting)
     if not silent:
         return ""
+    names = " and ".join(map(regions.name, silent))
+    verb = "are" if len(silent) > 1 else "is"
     return (
-        f"make sure that {' and '.join(map(regions.name, silent))} {'are' if silent[1:] else 'is'}"
+        f"make sure that {names} {verb}"
         " stopped, or unreachable for clients: a removed node that is only partitioned can accept"
         f" writes for region {region.id} until it reaches the cluster again, and they are lost"
     )
@@ -38,8 +40,10 @@ def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, 
             view = perform(admin, read_raft_view(regions.members.endpoint(node), region=region.id))
             state = dict(view.state)
             # A log that is compacted to its end shows no term, but all of it is committed.
-            term = max((row[0] for row in view.terms), default=state.get("term", 0))
-            ends[node] = term, state.get("last", ends[node][1])
+            terms = [term for term, *_ in view.terms]
+            last_term = max(terms, default=state.get("term", 0))
+            _, applied_index = ends[node]
+            ends[node] = last_term, state.get("last", applied_index)
     return {node: ends[node] for node in survivors(region)}
 
 

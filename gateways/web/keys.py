@@ -168,7 +168,8 @@ async def _list(
         items += [_item_json(item, PREVIEW_BYTES) for item in page.items]
         remaining = page.rest
         # A page also ends where its region does, and many regions in a row can be empty.
-        pages += bool(page.items) or not isinstance(page, ScopedPage)
+        if page.items or not isinstance(page, ScopedPage):
+            pages += 1
     return items, remaining
 
 

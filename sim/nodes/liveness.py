@@ -40,10 +40,12 @@ STALLED_TICKS = 10**9
 TIMEOUT_S = 5.0
 """The clerks' default timeout."""
 
-STEADY_TICKS, STEADY_DELAYS = 150, 6
+STEADY_TICKS = 150
+STEADY_DELAYS = 6
 """How long all calls must succeed under the same leaders: 1.5 s, and six syncs and round trips."""
 
-RECOVERY_TICKS, RECOVERY_DELAYS = 1_500, 30
+RECOVERY_TICKS = 1_500
+RECOVERY_DELAYS = 30
 """How soon that period must begin: within 15 s, and thirty syncs and round trips."""
 
 

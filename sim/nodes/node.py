@@ -122,7 +122,8 @@ class SimulatedNode(Process):
         env.timeline.note(number, "starts", [log.hard_state for log in disk.logs.values()])
 
     def __str__(self) -> str:
-        status = f"S{self.number}{' paused' * self.is_paused}: {backlog(self.server)}"
+        paused = " paused" if self.is_paused else ""
+        status = f"S{self.number}{paused}: {backlog(self.server)}"
         regions = [region for region in self.server.regions if region in self.raft_store.peers]
         return "\n".join([status, *map(self._describe_region, regions)])
 
@@ -232,7 +233,8 @@ class SimulatedNode(Process):
             self.timeline.after(self.tick_units, self._on_tick)
             self._ticks += 1
             is_due = self._ticks % self._env.plan.background_ticks == 0
-            for actor in self._actor if is_due else [self._actor.raft]:
+            actors = self._actor if is_due else [self._actor.raft]
+            for actor in actors:
                 actor.on_tick()
 
     def _led_regions(self) -> list[int]:
@@ -442,7 +444,9 @@ class SimulatedNode(Process):
         for region in self.server.regions.values():
             if region.replica.is_alone:
                 group = self._env.invariants.group(region.id)
-                index = region.machine.applied_index + region.applier.is_mid_entry
+                index = region.machine.applied_index
+                if region.applier.is_mid_entry:
+                    index += 1
                 group.on_reading_alone(self.number, index)
         if to_raft:
             self._send_local(self._actor.raft, self._on_local, list(to_raft))

@@ -140,11 +140,13 @@ class RegionHealing:
     def _has_leader(self, record: RegionRecord) -> bool:
         """Return whether a region has a leader with a quorum. CheckQuorum may be disabled."""
         peers = (node.raft_store.peers.get(record.id) for node in self._cluster.servers.values())
-        return any(
-            2 * len(peer.senders.silent() & set(voters)) < len(voters)
-            for peer in peers
-            if peer and peer.raft.role is LEADER and (voters := peer.raft.membership.voters)
-        )
+        for peer in peers:
+            if peer and peer.raft.role is LEADER:
+                voters = peer.raft.membership.voters
+                silent_voters = peer.senders.silent() & set(voters)
+                if 2 * len(silent_voters) < len(voters):
+                    return True
+        return False
 
     def _is_usable(self) -> bool:
         invariants = self._invariants

@@ -109,7 +109,8 @@ class RegionLiveness:
         if record is None:
             return True  # the system region, or one that has been dropped
         partners = self._invariants.catalog.regions.partners(record)
-        for each in partners if record.state is RegionState.SEALING else [record]:
+        needed = partners if record.state is RegionState.SEALING else [record]
+        for each in needed:
             outside = [peer.id for peer in each.peers if peer.node not in self._faults.core]
             if each.id == self._lost or not self._operator.has_quorum(each, outside):
                 return False

@@ -46,5 +46,7 @@ def _waited(calls: list[Operation], since: float, outages: list[Fault]) -> float
         since = max(since, call.end)
         total += since - start
         for fault in outages:
-            total -= max(0, min(since, fault.start + fault.outage) - max(start, fault.start))
+            overlap_start = max(start, fault.start)
+            overlap_end = min(since, fault.start + fault.outage)
+            total -= max(0, overlap_end - overlap_start)
     return total

@@ -164,9 +164,9 @@ class MaintenanceService:
         async for _request in requests:
             try:
                 with TemporaryFile(dir=self._directory) as file:
-                    clerk = self._callers.clerk
-                    directory = self._directory
-                    warnings = (await save_snapshot(clerk, file, directory, CLUSTER_VERSION))[1]
+                    _revision, warnings = await save_snapshot(
+                        self._callers.clerk, file, self._directory, CLUSTER_VERSION
+                    )
                     if warnings:
                         self._log("etcd_snapshot_differs", "warning", warnings=warnings)
                     remaining, digest = os.fstat(file.fileno()).st_size, sha256()

@@ -297,7 +297,8 @@ class ClusterModel:
                 self.events.on_member(when, self.names[node], kind)
 
     def _announce_states(self, nodes: list[NodeStatus], now: int) -> None:
-        statuses = {node: status for node in self.names if (status := self._group_status(node))}
+        reported = {node: self._group_status(node) for node in self.names}
+        statuses = {node: status for node, status in reported.items() if status}
         committed = max((status.commit_index for status in statuses.values()), default=0)
         for node in nodes:
             state = self._shown_state(node, now)
