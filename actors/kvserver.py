@@ -47,8 +47,11 @@ count, because fair queueing already keeps them from delaying other clients.
 LARGE_RESPONSE_POLL_MS = 10
 """How often to check whether ZeroMQ has sent large responses, to release their reserved memory."""
 
-SMALL_BYTES, UNCHARGED_CLIENTS_MAX = 1_024, 65_536
+SMALL_BYTES = 1_024
 """Smaller responses are limited only by the length of ZeroMQ's queue."""
+
+UNCHARGED_CLIENTS_MAX = 65_536
+"""For how many connections the uncharged bytes are counted. With more, all counts start over."""
 
 TICK_MS = 50
 

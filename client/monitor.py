@@ -286,7 +286,8 @@ class ClusterMonitor:
             node = self._identify(address, reports.get(address.client))
             node.incompatibility = versions.get(address.client, "")
             if process := (processes or {}).get(address.name):
-                node.report = node.report if node.pid == process["pid"] else None  # it restarted
+                if node.pid != process["pid"]:
+                    node.report = None  # it is from before a restart
                 node.state = ChildState(process["state"])
                 node.pid = process["pid"]
                 node.since_ms = process.get("since_ms", 0)
@@ -373,9 +374,12 @@ class ClusterMonitor:
         """Follow the member list, and return whether the addresses of the nodes have changed."""
         reports = [node.report for node in status.nodes if node.report and node.report.members]
         index, members = latest_members(reports)
-        if not reports or index < self._newest.get(reports[0].status.cluster_id, 0):
+        if not reports:
+            return False
+        cluster_id = reports[0].status.cluster_id
+        if index < self._newest.get(cluster_id, 0):
             return False  # only lagging nodes responded, and their list may be outdated
-        self._newest[reports[0].status.cluster_id] = index
+        self._newest[cluster_id] = index
         before = self.known, self._nodes
         self.known = self.known.merge(members, tuple(status.addresses.values()))
         # The member list has an initial member's client address, but not its peer address. Each
@@ -411,8 +415,10 @@ def identify(
     nodes = []
     for index, endpoint in enumerate(unique):
         report = reports.get(endpoint)
-        name, node_id = (report.status.name, report.status.node) if report else (endpoint, -index)
-        address = _client_address(name, node_id, endpoint)
+        if report:
+            address = _client_address(report.status.name, report.status.node, endpoint)
+        else:
+            address = _client_address(endpoint, -index, endpoint)
         nodes.append(NodeStatus(address, report, incompatibility=versions.get(endpoint, "")))
     return nodes
 

@@ -16,7 +16,8 @@ from .steps import POLL_S, Sleep, Steps, call, current_transport
 def create_space(request: Request[bool]) -> Steps[bool]:
     is_created = yield from call(request)
     if not is_created:
-        check_same_options(request, (yield from call(op.spaces(timeout=request.timeout))))
+        spaces = yield from call(op.spaces(timeout=request.timeout))
+        check_same_options(request, spaces)
     return is_created
 
 
@@ -25,11 +26,13 @@ def drop_space(name: Text, timeout: float | None) -> Steps[bool]:
     listing = list_regions(name, timeout=timeout)
     transport = yield from current_transport()
     deadline = time.monotonic() + (transport.timeout if timeout is None else timeout)
-    while any(space.is_dropping for space in (yield from call(listing)).spaces):
+    while True:
+        listed = yield from call(listing)
+        if not any(space.is_dropping for space in listed.spaces):
+            return existed
         if time.monotonic() >= deadline:
             raise OutcomeUnknown("the space is still being dropped; see `kvorum region list`")
         yield Sleep(POLL_S)
-    return existed
 
 
 def check_same_options(request: Request[bool], spaces: Iterable[SpaceInfo]) -> None:

@@ -456,7 +456,8 @@ class Connections:
             connection = self._by_endpoint.get(endpoint)
             local = self._encryption.socket_of(endpoint)
             if self._lacks_key(endpoint):
-                code, state = ErrorCode.UNREACHABLE, "skipped: it requires public_key"
+                code = ErrorCode.UNREACHABLE
+                state = "skipped: it requires public_key"
             elif not (connection and connection.is_up) and (local or endpoint == NO_ADDRESS):
                 code = ErrorCode.UNREACHABLE
                 state = "not running" if local else _NO_DIRECTORY
@@ -470,9 +471,11 @@ class Connections:
                 code = ErrorCode.UNAVAILABLE
                 state = "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:
-                code, state = ErrorCode.UNAVAILABLE, "reachable"
+                code = ErrorCode.UNAVAILABLE
+                state = "reachable"
             else:
-                code, state = ErrorCode.NOT_RESPONDING, "connected but silent"
+                code = ErrorCode.NOT_RESPONDING
+                state = "connected but silent"
             codes.append(code)
             states.append(f"{local or endpoint} ({state})")
         return min(codes, key=_MOST_SPECIFIC_FIRST.index), f"tried {', '.join(states)}"

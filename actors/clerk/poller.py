@@ -93,12 +93,17 @@ class NodeReport(NamedTuple):
     rates: Rates = NO_RATES  # between the last two readings of `counters`
 
 
+class _Silence(NamedTuple):
+    ended_at: float
+    length_s: float
+
+
 class Patience:
     """Tells a slow node from one that is down, by how long it has recently been silent."""
 
     def __init__(self) -> None:
         self._silent_since = NEVER
-        self._silences: deque[tuple[float, float]] = deque()  # (end, length) of the long ones
+        self._silences: deque[_Silence] = deque()  # only the long ones
 
     def on_request(self, silent_since: float) -> None:
         """Start timing a silence, unless an earlier request is still unanswered."""
@@ -109,13 +114,13 @@ class Patience:
         silence = now - self._silent_since
         self._silent_since = NEVER
         if PATIENCE_S_MIN / SLOW_FACTOR < silence <= SLOW_S_MAX:
-            self._silences.append((now, silence))
-        while self._silences and self._silences[0][0] < now - SLOW_MEMORY_S:
+            self._silences.append(_Silence(ended_at=now, length_s=silence))
+        while self._silences and self._silences[0].ended_at < now - SLOW_MEMORY_S:
             self._silences.popleft()
 
     def has_run_out(self, now: float) -> bool:
         """Return whether the node has been silent for much longer than is usual for it."""
-        allowed = (SLOW_FACTOR * silence for _, silence in self._silences)
+        allowed = (SLOW_FACTOR * silence.length_s for silence in self._silences)
         return now - self._silent_since >= max(allowed, default=PATIENCE_S_MIN)
 
 

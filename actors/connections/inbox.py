@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import zmq
 
@@ -93,6 +94,15 @@ class _Connection:
     is_expelled: bool = False
 
 
+class _Backlog(NamedTuple):
+    """How much a client has sent, and how much of that the node has not handled yet."""
+
+    descriptor: int
+    connection: _Connection | None
+    received_bytes: int
+    waiting_bytes: int
+
+
 class Inbox:
     """The receiving side of a node's client port.
 
@@ -109,7 +119,8 @@ class Inbox:
         self._closed: deque[bytes] = deque()
         self._held: deque[tuple[float, tcp.socket]] = deque()  # each with the time to close it
         self._inspected_bytes = allocated_bytes()
-        self._stalls: dict[tuple[int, int], int] = {}  # the heap's size, by descriptor and frames
+        # The heap's size when each stall began, by the client's descriptor and count of frames.
+        self._stalls: dict[tuple[int, int], int] = {}
         self._turn = 0
         self._next_client = b""  # whose routing ID has been received, but not yet its frame
 
@@ -255,30 +266,40 @@ class Inbox:
         unfinished multipart message without reporting it. Where there are no such statistics, the
         listener's memory limit ends a flood by disconnecting all clients.
         """
-        listener = self._listener
-        local = self._listener.local_name
-        framing = CURVE_FRAMING_BYTES if listener.is_encrypted else FRAMING_BYTES
-        allowed = BACKLOG_REQUESTS_MAX * listener.message_bytes_max
-        backlogs: list[tuple[int, _Connection | None, int, int]] = []
-        for descriptor in open_descriptors():
-            connection = self._connections.get(self._latest.get(descriptor, b""))
-            received = bytes_received(descriptor)
-            if received is None and local and start_counting(descriptor, local) and connection:
-                connection.payload_bytes = connection.frames = 0
-            handled = connection.payload_bytes + framing * connection.frames if connection else 0
-            backlog = (received or 0) - handled
-            if backlog > min(STALLED_BYTES_MIN, allowed) and self._is_client(descriptor):
-                backlogs.append((descriptor, connection, handled, backlog))
-        amplified = AMPLIFICATION_MAX * sum(backlog for *_, backlog in backlogs)
+        allowed = BACKLOG_REQUESTS_MAX * self._listener.message_bytes_max
+        backlogs = self._backlogs_above(min(STALLED_BYTES_MIN, allowed))
+        total_bytes = sum(backlog.waiting_bytes for backlog in backlogs)
+        growth_max = max(STALLED_GROWTH_BYTES, AMPLIFICATION_MAX * total_bytes)
         earlier, self._stalls = self._stalls, {}
-        for descriptor, connection, handled, backlog in backlogs:
-            stall = descriptor, connection.frames if connection else 0
-            since_bytes = self._stalls[stall] = earlier.get(stall, heap_bytes)
-            is_amplified = heap_bytes - since_bytes >= max(STALLED_GROWTH_BYTES, amplified)
-            if (is_amplified or backlog > allowed) and self._cut_off(descriptor, handled + backlog):
+        for backlog in backlogs:
+            connection = backlog.connection
+            # A stall lasts for as long as the connection's count of frames stays the same.
+            frames = connection.frames if connection else 0
+            stall = backlog.descriptor, frames
+            self._stalls[stall] = earlier.get(stall, heap_bytes)
+            growth = heap_bytes - self._stalls[stall]
+            is_abusive = growth >= growth_max or backlog.waiting_bytes > allowed
+            if is_abusive and self._cut_off(backlog.descriptor, backlog.received_bytes):
                 del self._stalls[stall]
                 if connection:
                     connection.is_expelled = True
+
+    def _backlogs_above(self, limit_bytes: int) -> list[_Backlog]:
+        local = self._listener.local_name
+        framing = CURVE_FRAMING_BYTES if self._listener.is_encrypted else FRAMING_BYTES
+        backlogs = []
+        for descriptor in open_descriptors():
+            connection = self._connections.get(self._latest.get(descriptor, b""))
+            received = bytes_received(descriptor)
+            if received is None:
+                received = 0
+                if local and start_counting(descriptor, local) and connection:
+                    connection.payload_bytes = connection.frames = 0
+            handled = connection.payload_bytes + framing * connection.frames if connection else 0
+            waiting = received - handled
+            if waiting > limit_bytes and self._is_client(descriptor):
+                backlogs.append(_Backlog(descriptor, connection, received, waiting))
+        return backlogs
 
     def _is_client(self, descriptor: int) -> bool:
         """Return whether a descriptor is a connection to this port that is still being read."""

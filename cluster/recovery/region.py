@@ -35,14 +35,13 @@ def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
 def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
     """Return the `(term, index)` of the last log entry on each surviving replica, by node ID."""
     ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
-    for node in ends:
+    for node, (_, applied_index) in ends.items():
         with suppress(NotApplied):
             view = perform(admin, read_raft_view(regions.members.endpoint(node), region=region.id))
             state = dict(view.state)
             # A log that is compacted to its end shows no term, but all of it is committed.
             terms = [term for term, *_ in view.terms]
             last_term = max(terms, default=state.get("term", 0))
-            _, applied_index = ends[node]
             ends[node] = last_term, state.get("last", applied_index)
     return {node: ends[node] for node in survivors(region)}
 

@@ -90,7 +90,8 @@ class LocalMonitor(ClusterMonitor):
                 return True
             before = (applied, received)
             status = snapshot.statuses.get(node.node_id)
-            applied = status.applied_index if status else applied
+            if status:
+                applied = status.applied_index
             if now - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = now
                 self._check_started(node)
@@ -130,7 +131,8 @@ class LocalMonitor(ClusterMonitor):
         """Return a message if the node's or the leader's disk is full, or else ""."""
         data = self._cluster.data
         reserve = self._cluster.config.storage.disk_reserve_bytes
-        if (counters := snapshot.counters(node.node_id)).get("disk_full"):
+        counters = snapshot.counters(node.node_id)
+        if counters.get("disk_full"):
             return f"the disk of {node.name} is full: free space on {node.host}"
         if not counters and is_local(node.host):  # it may lack the space even to start
             with suppress(OSError):

@@ -41,7 +41,9 @@ async def save_snapshot(
     The keys are sorted in temporary files in `directory`. With a storage `version`, an older etcd
     may refuse the data.
     """
-    while True:  # the permissions of another moment could expose keys that they never covered
+    # Repeat until the keys and the permissions are from the same moment. Otherwise, a permission
+    # could expose keys that it never covered.
+    while True:
         users_revision = await _users_revision(clerk)
         revision, now_ms = await clerk.call(op.with_revision(op.clock()))
         if users_revision == await _users_revision(clerk):

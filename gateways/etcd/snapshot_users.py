@@ -1,6 +1,6 @@
 """Converts users and roles for an etcd snapshot, leaving out whatever etcd cannot express."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import TypeVar
 
@@ -33,7 +33,7 @@ def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], 
         # Without a hash, no password matches. The option `no_password` would forbid setting one.
         hashed = next(filter(is_bcrypt, (user.etcd_hash, *user.digests)), b"")
         users[name] = pb.User(name=name, password_hash=hashed, roles=sorted(granted))
-    # Adding that user would make any client certificate named root an administrator's.
+    # A missing root user is not added, or any client certificate named root would get all rights.
     if is_enabled and ROOT not in users.get(ROOT, pb.User()).roles:
         warnings.append("etcd needs an administrator named root to pass /health and expire leases")
     if is_enabled and not any(one.password_hash for one in users.values() if ROOT in one.roles):
@@ -42,11 +42,15 @@ def etcd_access(records: Mapping[bytes, bytes]) -> tuple[Mapping[bytes, Pairs], 
         warnings.append(f"these users need a new password in etcd: {', '.join(names)}")
     etcd_roles = [pb.Role(name=name, permissions=to_etcd(roles[name])) for name in listed(roles)]
     buckets = {
-        bucket: sorted((each.name.encode(), each.SerializeToString()) for each in messages)
-        for bucket, messages in ((b"authUsers", [*users.values()]), (b"authRoles", etcd_roles))
+        b"authUsers": _by_name(users.values()),
+        b"authRoles": _by_name(etcd_roles),
+        b"auth": [(b"authEnabled", bytes([is_enabled]))],
     }
-    buckets[b"auth"] = [(b"authEnabled", bytes([is_enabled]))]
     return buckets, warnings
+
+
+def _by_name(messages: Iterable[pb.User | pb.Role]) -> list[tuple[bytes, bytes]]:
+    return sorted((each.name.encode(), each.SerializeToString()) for each in messages)
 
 
 def _decode(

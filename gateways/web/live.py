@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
 from ...client.async_link import perform
@@ -45,6 +45,13 @@ class _Viewer:
     last_event: int = 0
 
 
+class _PolledView(NamedTuple):
+    node: int
+    view: RaftView
+    requested_at: int
+    received_at: int
+
+
 class LiveCluster:
     """Polls the nodes for the web page. Polling stops when the last viewer disconnects.
 
@@ -78,8 +85,7 @@ class LiveCluster:
         self._map_number = 0
         self._tasks: list[Task[None]] = []
         self._requests: dict[tuple[object, int], Task[None]] = {}  # the last of each kind and node
-        # Each item is a node's ID, its response, and the times of the request and the response.
-        self._views: list[tuple[int, RaftView, int, int]] = []
+        self._views: list[_PolledView] = []
 
     @property
     def has_viewers(self) -> bool:
@@ -240,7 +246,7 @@ class LiveCluster:
         with suppress(NotApplied):
             requested_at = _now_us()
             view = await perform(self._clerk, request)
-            self._views.append((node.id, view, requested_at, _now_us()))
+            self._views.append(_PolledView(node.id, view, requested_at, received_at=_now_us()))
 
     async def _poll_peers(self, node: NodeStatus) -> None:
         with suppress(NotApplied):

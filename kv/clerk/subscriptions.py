@@ -105,7 +105,8 @@ class Subscriptions:
                 self.check_at = min(self.check_at, now + self._check_interval_s)
                 credit = max(0, CREDIT_BYTES - (stream.received_bytes - consumed))
                 requests.append(OpenWatch(each.id, credit, (encode(_resumed(each)),), self._region))
-            credit, each.granted_bytes = consumed - each.granted_bytes, consumed
+            credit = consumed - each.granted_bytes
+            each.granted_bytes = consumed
             if credit or stream.wanted_revision:
                 requests.append(
                     ContinueWatch(each.id, credit, stream.wanted_revision, self._region)

@@ -147,7 +147,7 @@ class Courier:
                 ):
                     self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
             elif is_lost and transactions.is_barrier(notice.transaction) and is_leader:
-                # It protects no key. Its backup gets no result, and starts again.
+                # A barrier protects no key, so it is safe to abort. Its backup then starts again.
                 self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
             elif is_due and self._carries(region, notice):
                 self._send(region.id, notice)

@@ -82,7 +82,9 @@ class Tokens:
             return None
         if len(self._cache) >= TOKENS_MAX:
             del self._cache[next(iter(self._cache))]
-        self._cache[ciphertext] = login, since_s if self._lifetime.is_fixed else now_s, secret
+        if not self._lifetime.is_fixed:
+            since_s = now_s  # each use extends the lifetime
+        self._cache[ciphertext] = login, since_s, secret
         return login
 
     def _decrypt(self, ciphertext: bytes) -> tuple[str, float, bytes]:
