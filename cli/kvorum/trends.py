@@ -81,9 +81,9 @@ def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]
     for node, (status, _, _, counters, rates) in responses.items():
         if rates.writes_per_s is not None:
             samples[node]["writes/s"] = rates.writes_per_s
-        for metric in ("memory", "disk"):
-            if f"{metric}_bytes" in counters:
-                samples[node][metric] = counters[f"{metric}_bytes"]
+        for metric, counter in (("memory", "memory_bytes"), ("disk", "disk_bytes")):
+            if counter in counters:
+                samples[node][metric] = counters[counter]
         if status.role == "leader":
             samples[node]["lag"] = 0
             behind = {name: count for name, count in counters.items() if name.startswith("behind_")}

@@ -60,7 +60,10 @@ class RegionMap:
         """
         if version != self._version or now - self._read_at >= CATALOG_MS:
             return True
-        records = {record.id: record for record in self._catalog[1]} if self._catalog else {}
+        if self._catalog is None:
+            return False
+        _spaces, listed = self._catalog
+        records = {record.id: record for record in listed}
         return any(
             report.generation > records[report.region].generation
             for reports in self._reports.values()
