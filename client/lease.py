@@ -50,7 +50,7 @@ class Terms(NamedTuple):
         return cls(ttl_s, requested_at=now, last_renewal_at=now + (limit - ttl_s))
 
 
-class LeaseState:
+class RenewalState:
     """Tracks for how long a client can rely on a lease.
 
     The application reads it through its `Lease`, and the `RenewalSchedule` reports renewals to it.
@@ -109,7 +109,7 @@ class BaseLease(AttributeHints, ProcessLocal):
     def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
         self.ttl = terms.ttl
-        self._state = LeaseState(lease_id, terms)
+        self._state = RenewalState(lease_id, terms)
         self._is_revoking = False  # stays set if the request fails, so that it can be retried
 
     @property
@@ -145,7 +145,7 @@ class BaseLease(AttributeHints, ProcessLocal):
         return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {state}>"
 
 
-def state_of(lease: BaseLease) -> LeaseState:
+def state_of(lease: BaseLease) -> RenewalState:
     """Return the state behind a lease, for the keepers and the recipes."""
     return lease._state  # noqa: SLF001 - not for applications
 
@@ -154,18 +154,18 @@ class RenewalSchedule:
     """Tracks when each of a client's leases is due for its next keep-alive request."""
 
     def __init__(self) -> None:
-        self._renew_at: dict[LeaseState, float] = {}
+        self._renew_at: dict[RenewalState, float] = {}
         self._busy_until = 0.0  # when the last request ended, or will time out
-        self._explained = WeakSet[LeaseState]()
+        self._explained = WeakSet[RenewalState]()
 
     def __bool__(self) -> bool:
         return bool(self._renew_at)
 
-    def add(self, lease: LeaseState, requested_at: float) -> None:
+    def add(self, lease: RenewalState, requested_at: float) -> None:
         """Schedule a lease's next renewal, counted from when its grant or renewal was sent."""
         self._plan(lease, requested_at, lease.ttl / RENEWALS_PER_TTL)
 
-    def remove(self, lease: LeaseState) -> None:
+    def remove(self, lease: RenewalState) -> None:
         """Stop renewing a lease, and make it count as lost."""
         self._warn_if_blocked([lease])
         lease.invalidate()
@@ -175,7 +175,7 @@ class RenewalSchedule:
         """Return the seconds until the next lease is due for renewal."""
         return max(0.0, min(self._renew_at.values(), default=math.inf) - time.monotonic())
 
-    def due(self, now: float) -> tuple[list[LeaseState], op.Request[list[bool]]]:
+    def due(self, now: float) -> tuple[list[RenewalState], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
         leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
         self._warn_if_blocked(leases)
@@ -188,7 +188,7 @@ class RenewalSchedule:
         return leases, op.keep_alive(*lease_ids, timeout=timeout)
 
     def on_renewed(
-        self, leases: Sequence[LeaseState], alive: Sequence[bool], requested_at: float
+        self, leases: Sequence[RenewalState], alive: Sequence[bool], requested_at: float
     ) -> None:
         """Handle a keep-alive response: extend the renewed leases, and stop renewing lost ones.
 
@@ -209,7 +209,7 @@ class RenewalSchedule:
                 logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
                 self.remove(lease)
 
-    def on_failed(self, leases: Sequence[LeaseState], error: KvorumError) -> None:
+    def on_failed(self, leases: Sequence[RenewalState], error: KvorumError) -> None:
         """Schedule another renewal attempt for each lease, after a keep-alive request failed.
 
         A lease whose `is_lost` has already returned True is not retried, because the application no
@@ -226,11 +226,11 @@ class RenewalSchedule:
             else:
                 self._plan(lease, time.monotonic(), lease.ttl / 10)
 
-    def _on_request_ended(self, leases: Sequence[LeaseState]) -> None:
+    def _on_request_ended(self, leases: Sequence[RenewalState]) -> None:
         self._warn_if_blocked(leases)
         self._busy_until = min(self._busy_until, time.monotonic())
 
-    def _warn_if_blocked(self, leases: Sequence[LeaseState]) -> None:
+    def _warn_if_blocked(self, leases: Sequence[RenewalState]) -> None:
         """Explain each lease that has run out because the renewals could not run when planned."""
         now = time.monotonic()
         for lease in leases:
@@ -242,7 +242,7 @@ class RenewalSchedule:
                 self._explained.add(lease)
                 logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
 
-    def _plan(self, lease: LeaseState, now: float, delay: float) -> None:
+    def _plan(self, lease: RenewalState, now: float, delay: float) -> None:
         last = lease.last_renewal_at
         if now < last:
             self._renew_at[lease] = min(now + delay, last)
@@ -315,7 +315,7 @@ class _ThreadRenewer:
         self._changed = threading.Condition()
         self._is_running = False
 
-    def add(self, lease: LeaseState, requested_at: float) -> None:
+    def add(self, lease: RenewalState, requested_at: float) -> None:
         """Start renewing a lease. The thread exits when no leases remain."""
         with self._changed:
             self._schedule.add(lease, requested_at)
@@ -324,13 +324,13 @@ class _ThreadRenewer:
                 daemon(self._run, "kvorum-leases").start()
             self._changed.notify()
 
-    def forget(self, lease: LeaseState) -> None:
+    def forget(self, lease: RenewalState) -> None:
         """Stop renewing a lease without revoking it."""
         with self._changed:
             self._schedule.remove(lease)
             self._changed.notify()
 
-    def revoke(self, lease: LeaseState) -> bool:
+    def revoke(self, lease: RenewalState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return self._transport.call(op.revoke(lease.id))
@@ -437,23 +437,23 @@ class _Renewer:
         """
         return not self._task.done()
 
-    def add(self, lease: LeaseState, requested_at: float) -> None:
+    def add(self, lease: RenewalState, requested_at: float) -> None:
         """Start renewing a lease whose grant was sent at `requested_at`."""
         self._schedule.add(lease, requested_at)
         self._changed.set()
 
-    def forget(self, lease: LeaseState) -> None:
+    def forget(self, lease: RenewalState) -> None:
         """Stop renewing a lease without revoking it. Any thread may call this."""
         lease.invalidate()
         with suppress(RuntimeError):  # the event loop is closed, and renews nothing
             self._task.get_loop().call_soon_threadsafe(self._remove, lease)
 
-    async def revoke(self, lease: LeaseState) -> bool:
+    async def revoke(self, lease: RenewalState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return await self._transport.call(op.revoke(lease.id))
 
-    def _remove(self, lease: LeaseState) -> None:
+    def _remove(self, lease: RenewalState) -> None:
         self._schedule.remove(lease)
         self._changed.set()
 
