@@ -73,6 +73,11 @@ _NO_CUT_MESSAGE = (
     " a region lacks a quorum. See `kvorum status`, or exclude their spaces with --without"
 )
 
+_FULL_STORE_ADVICE = (
+    "If a disk or the storage quota is full, pause the workers and repeat the backup, because a"
+    " full store keeps little history"
+)
+
 OnProgress = Callable[[int], object]
 """Called with the number of keys in each completed block."""
 
@@ -134,7 +139,6 @@ class Backup:
         self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
-        self._nodes = list(nodes)
         self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
         self._lease_ttls_ms: dict[int, int] = {}
 
@@ -145,7 +149,6 @@ class Backup:
         names: list[bytes] = []
         timeout = CUT_S
         while True:
-            retain_unsharded(clerk, 0)  # a full disk could discard the revision within moments
             requests = [*reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
             try:
                 result = clerk.txn(then=requests, timeout=timeout if names else None)
@@ -156,7 +159,8 @@ class Backup:
                 if not names:
                     raise
                 _check_regions(clerk, names)
-                if (timeout := 2 * timeout) > CUT_S_MAX:
+                timeout *= 2
+                if timeout > CUT_S_MAX:
                     raise BackupError(_NO_CUT_MESSAGE) from error
                 continue
             page, spaces, self._clock_ms, catalog, *cuts = result.results
@@ -210,7 +214,7 @@ class Backup:
             items = pages.take(self._read_page(clerk, space, request))
             yield from self._to_entries(clerk, items, self._clock_ms)
             if clerk.revision > revision:
-                self._throttle(clerk, started)
+                self._throttle(started)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
         """Yield the keys of a sharded space, and save its layout for the backup's summary.
@@ -243,7 +247,7 @@ class Backup:
             latest, page = space.call(op.with_revision(request))
             yield from self._to_entries(space, pages.take(page), region.clock_ms)
             if latest > previous:
-                self._throttle(space, started)
+                self._throttle(started)
 
     def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
         ttls_ms = self._lease_ttls_ms
@@ -261,15 +265,10 @@ class Backup:
             remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
 
-    def _throttle(self, clerk: Clerk, started: float) -> None:
+    def _throttle(self, started: float) -> None:
         delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
         self._throttle_budget_s -= delay
-        # On a full disk, writes wait for the backup, so a pause would only delay them.
-        try:
-            if delay and not any(clerk.admin.counters(each)["disk_full"] for each in self._nodes):
-                time.sleep(delay)
-        except Unavailable:  # asking again would make every page wait for the timeout
-            self._nodes = []
+        time.sleep(delay)
 
     def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
         deadline = time.monotonic() + CATCH_UP_S
@@ -302,7 +301,7 @@ def _compacted_region_message(space: bytes) -> str:
     name = space.decode(errors="replace")
     return (
         f"a region of space {name} discarded its history before it was read: use --fast,"
-        f" or exclude the space with --without {name}"
+        f" or exclude the space with --without {name}. {_FULL_STORE_ADVICE}"
     )
 
 
@@ -327,9 +326,9 @@ def _compacted_message(space: bytes, revision: int) -> str:
         name = space.decode(errors="replace")
         return (
             f"space {name} can no longer be read at revision {revision}: its history is too"
-            f" short, or it was recreated; exclude it with --without {name}"
+            f" short, or it was recreated; exclude it with --without {name}. {_FULL_STORE_ADVICE}"
         )
     return (
         f"revision {revision} was compacted during the backup: use --fast, or raise"
-        " storage.history_ms and storage.history_bytes in the config"
+        f" storage.history_ms and storage.history_bytes in the config. {_FULL_STORE_ADVICE}"
     )

@@ -32,7 +32,8 @@ class Cut(NamedTuple):
         view.authorize(self)
         # This checks that the revision is still readable.
         keys.scan((self.start, self.end), self.revision, self.offset, values=False, limit=1)
-        keys.retain(revision := self.revision or keys.revision, is_backup=True)
+        revision = self.revision or keys.revision
+        keys.retain(revision)
         return ((self.start, self.end, revision, view.now_ms),)
 
 

@@ -121,7 +121,7 @@ class KeyReader(Protocol):
         unread.
         """
 
-    def retain(self, revision: int, *, is_backup: bool = False) -> None:
+    def retain(self, revision: int) -> None:
         """Ask to delay compacting `revision`, because a paginated scan or a backup needs it."""
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:

@@ -17,14 +17,11 @@ SCAN_BYTES_FACTOR times `history_bytes`.
 FULL_HISTORY_MS = 2_000
 """How long a full region keeps its history, so that watches and paginated reads go on."""
 
-FULL_RESERVE_SHARE, FULL_SCAN_FACTOR = 32, 8
-"""The fraction of the disk's reserve that a full region spends on history, and more for a scan."""
+FULL_RESERVE_SHARE = 32
+"""A full region also discards a revision once it has stored 1/32 of the disk's reserve after it."""
 
-BACKUP_PACE_MS = 10_000
-"""A backup may keep as much history as a scan, and up to half as much again as time passes.
-
-After this long, half of that addition is available. It keeps growing, so writes keep going.
-"""
+FULL_SCAN_FACTOR = 8
+"""A scan or a backup may keep this many times as much. Beyond that, it fails and writes go on."""
 
 LARGE_DELETION_BYTES = 16_777_216
 """A compaction at a revision that deleted this much also discards that revision's events.
@@ -44,6 +41,13 @@ class Checkpoint(NamedTuple):
     revision: int
     applied_bytes: int
     full_bytes: int  # stored while the region was full
+
+
+class _Hold(NamedTuple):
+    """A revision that a scan or a backup still needs."""
+
+    until_ms: int
+    revision: int
 
 
 class AutoCompaction:
@@ -71,8 +75,7 @@ class AutoCompaction:
         self._applied_bytes = self._full_bytes = 0
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
         self._is_full = False
-        self._scans: deque[tuple[int, int]] = deque()  # (expiry, revision), ascending in both
-        self._backups: deque[tuple[int, int]] = deque()  # likewise
+        self._scans: deque[_Hold] = deque()  # ascending in both fields
 
     @property
     def is_scanned(self) -> bool:
@@ -87,37 +90,29 @@ class AutoCompaction:
         if size >= LARGE_DELETION_BYTES:
             self.large_deletion = revision
         self._applied_bytes += size
-        self._full_bytes += stored * self._is_full
+        if self._is_full:
+            self._full_bytes += stored
 
     def on_compacted(self, revision: int) -> None:
         """Record the revision up to which the history is compacted, possibly by a client."""
         if revision == self.large_deletion:
             self.revision = max(self.revision, revision)
 
-    def on_scan(self, now_ms: int, revision: int, *, is_backup: bool = False) -> None:
+    def on_scan(self, now_ms: int, revision: int) -> None:
         """Keep `revision` readable for a client that is in the middle of a scan or a backup."""
-        scans = self._backups if is_backup else self._scans
-        while scans and scans[-1][1] >= revision:
-            scans.pop()
-        scans.append((now_ms + SCAN_IDLE_MS, revision))
-
-    def backup_load(self, now_ms: int) -> float:
-        """Return the history that a full region keeps for a backup, relative to what it may."""
-        if not (self._checkpoints and self._is_backed_up(oldest := self._checkpoints[0], now_ms)):
-            return 0
-        age_ms, scan_bytes = now_ms - oldest.at_ms, self._full_bytes_max * FULL_SCAN_FACTOR
-        allowed_bytes = scan_bytes * (1 + age_ms / (age_ms + BACKUP_PACE_MS) / 2)
-        return (self._full_bytes - oldest.full_bytes) / allowed_bytes
+        while self._scans and self._scans[-1].revision >= revision:
+            self._scans.pop()
+        self._scans.append(_Hold(now_ms + SCAN_IDLE_MS, revision))
 
     def update(self, now_ms: int, revision: int, *, is_full: bool = False) -> None:
         """Recompute `self.revision`, the revision up to which the history can be compacted.
 
         The `revision` argument is the store's current revision.
         """
-        checkpoints, self._is_full = self._checkpoints, is_full
-        for scans in self._scans, self._backups:
-            while scans and scans[0][0] <= now_ms:
-                scans.popleft()
+        self._is_full = is_full
+        while self._scans and self._scans[0].until_ms <= now_ms:
+            self._scans.popleft()
+        checkpoints = self._checkpoints
         while checkpoints and self._is_due(checkpoints[0], now_ms):
             # A watch may start with that revision's events, which need the state before it.
             # A full region cannot keep that, because it holds the values that were deleted last.
@@ -133,17 +128,16 @@ class AutoCompaction:
         ):
             checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes, self._full_bytes))
 
-    def _is_backed_up(self, checkpoint: Checkpoint, now_ms: int) -> bool:
-        is_needed = bool(self._backups) and self._backups[0][1] < checkpoint.revision
-        return is_needed and now_ms - checkpoint.at_ms <= self._history_ms
-
     def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
-        is_scanned = self._scans and self._scans[0][1] < checkpoint.revision
-        bytes_max = self._history_bytes * (SCAN_BYTES_FACTOR if is_scanned else 1)
+        """Return whether the history before a checkpoint may be discarded."""
+        history_bytes = self._applied_bytes - checkpoint.applied_bytes
+        full_bytes = self._full_bytes - checkpoint.full_bytes if self._is_full else 0
+        is_scanned = self._scans and self._scans[0].revision < checkpoint.revision
+        if is_scanned:
+            return (
+                history_bytes > SCAN_BYTES_FACTOR * self._history_bytes
+                or full_bytes > FULL_SCAN_FACTOR * self._full_bytes_max
+            )
         age_ms_max = min(self._history_ms, FULL_HISTORY_MS) if self._is_full else self._history_ms
-        is_old = not is_scanned and now_ms - checkpoint.at_ms > age_ms_max
-        full_bytes_max = self._full_bytes_max * (FULL_SCAN_FACTOR if is_scanned else 1)
-        is_over = self._is_full and self._full_bytes - checkpoint.full_bytes > full_bytes_max
-        if is_over and not self._is_backed_up(checkpoint, now_ms):
-            return True
-        return is_old or self._applied_bytes - checkpoint.applied_bytes > bytes_max
+        is_old = now_ms - checkpoint.at_ms > age_ms_max
+        return is_old or history_bytes > self._history_bytes or full_bytes > self._full_bytes_max

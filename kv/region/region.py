@@ -173,7 +173,6 @@ class Region:
     def _propose(self, now_ms: int) -> None:
         # While an entry is being applied, more entries would only lengthen the wait behind it.
         is_blocked = self.flushes.blocks_writes() or self.applier.has_work
-        is_blocked |= self.fullness.is_disk_full and self.writes.yield_to_backup(now_ms)
         wait_ms = self.writes.propose(now_ms, is_blocked=is_blocked)
         self._may_propose = is_blocked or self.writes.proposals.is_delayed
         if wait_ms < IDLE_TIMER_MS:
@@ -191,8 +190,8 @@ class Region:
 
     def _do_periodic_work(self, now_ms: int) -> None:
         replica, machine, writes = self.replica, self.replica.machine, self.writes
-        for is_backup, revision in machine.take_unfinished_scans().items():
-            writes.compaction.on_scan(now_ms, revision, is_backup=is_backup)
+        if scanned_revision := machine.take_unfinished_scan():
+            writes.compaction.on_scan(now_ms, scanned_revision)
         self.fullness.update()
         writes.compaction.on_compacted(machine.compacted)
         writes.compaction.update(now_ms, machine.revision, is_full=self.fullness.is_reclaiming)

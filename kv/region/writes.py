@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
+from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
@@ -34,9 +34,6 @@ IDLE_COMPACTION_MS = 10_000
 
 PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
 """After a long command has made others wait, its account's next one waits about as long."""
-
-BACKUP_LOAD_MAX = 9 / 8
-"""At a `backup_load` of 1 the writes that fill a batch wait, and at this load all writes do."""
 
 RECOVERED_SHARE = 15 / 16
 """The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
@@ -108,14 +105,6 @@ class Writes:
         if self._fullness.lifts_alarm and self._replica.state.data_bytes <= recovered_bytes:
             kind, member = QUOTA_ALARM
             self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
-
-    def yield_to_backup(self, now_ms: int) -> bool:
-        """Delay writes so that a full disk can keep a backup's history. Return whether all wait."""
-        if (load := self.compaction.backup_load(now_ms)) > 1:
-            large = self.proposals.drop_queued(lambda each: each.cost >= BATCH_COST_MAX)
-            self._host.outbox.replies += [(one.client, Busy(0, self._replica.id)) for one in large]
-            self._refuse(large, ErrorCode.OVERLOADED)
-        return load > BACKUP_LOAD_MAX
 
     def propose(self, now_ms: int, *, is_blocked: bool) -> int:
         """Propose the entries that are due, and return in how many ms another may become due."""

@@ -176,7 +176,7 @@ class StateMachine:
         self.trail = AuditTrail()
         self._committing: SessionWrite | None = None  # whose transaction is being published
         self._transfer_to: int | None = None
-        self._scanned: dict[bool, int] = {}
+        self._scanned: int | None = None
         self._queued_puts: list[KeyWrite] = []
         self._queued_space = DEFAULT_SPACE
         if meta:
@@ -389,17 +389,14 @@ class StateMachine:
         target, self._transfer_to = self._transfer_to, None
         return target
 
-    def take_unfinished_scans(self) -> dict[bool, int]:
-        """Return the oldest revisions that were reported since the last call, by `is_backup`.
-
-        The leader uses this to delay compaction.
-        """
-        scanned, self._scanned = self._scanned, {}
+    def take_unfinished_scan(self) -> int | None:
+        """Return the oldest revision that a scan has needed since the last call, if any."""
+        scanned, self._scanned = self._scanned, None
         return scanned
 
-    def on_unfinished_scan(self, revision: int, *, is_backup: bool = False) -> None:
+    def on_unfinished_scan(self, revision: int) -> None:
         """Record that a paginated scan still needs `revision`, so that compaction is delayed."""
-        self._scanned[is_backup] = min(revision, self._scanned.get(is_backup, revision))
+        self._scanned = min(revision, self._scanned or revision)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
         """Apply the next log entry without pausing, and return one response per request in it."""

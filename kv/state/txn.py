@@ -541,12 +541,9 @@ class SpaceReader:
         before = self._position(revision, offset)
         return self._keyspace.scan(*keys, before, reverse=reverse, values=values, limit=limit)
 
-    def retain(self, revision: int, *, is_backup: bool = False) -> None:
-        machine, name = self._view.machine, self._space.name
-        if name != USERS:  # it has its own revisions
-            machine.on_unfinished_scan(revision)
-        if is_backup and (machine.shard or not name):  # a tenant must not delay the other spaces
-            machine.on_unfinished_scan(revision, is_backup=True)
+    def retain(self, revision: int) -> None:
+        if self._space.name != USERS:  # it has its own revisions
+            self._view.machine.on_unfinished_scan(revision)
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)

@@ -498,7 +498,7 @@ class ModelKeys:
         ]
         return Chunk(rows, None, 1)
 
-    def retain(self, revision: int, *, is_backup: bool = False) -> None:
+    def retain(self, revision: int) -> None:
         pass
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, None, int]:

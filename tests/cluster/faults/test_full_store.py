@@ -16,7 +16,7 @@ import kvorum
 from kvorum import Clerk, DiskFull, OutcomeUnknown, op
 from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
-from kvorum.backup.file import BackupReader
+from kvorum.backup.file import BackupError, BackupReader
 from kvorum.cluster.local.data_directory import has_supervisor
 from kvorum.cluster.local.handle import LAUNCHER
 from tests.cluster.harness.cluster import until
@@ -28,7 +28,6 @@ MIB = 2**20
 RESERVE_BYTES = 16 * MIB
 JOB = bytes(200_000)
 PATIENT = {"election_timeout_ms_min": 1_000, "election_timeout_ms_max": 2_000}
-REFUSED = "refused_overloaded"
 
 Connect = Callable[[], Clerk]
 
@@ -87,7 +86,7 @@ def fill_and_empty(connect: Connect) -> None:
             # The store stays full while every job fails until it is a dead letter.
             for attempt in range(2 * backlog):
                 queue.take(timeout=30).fail("boom " * 100)
-                if attempt == 10:
+                if attempt == 4:  # each rewrites JOB twice, and a backup outlasts 4 MiB of that
                     backup.write(io.BytesIO(), lambda _: None)
                     running.close()
                     backup.record(worker)
@@ -131,7 +130,7 @@ def test_a_full_disk_can_be_emptied(make_cluster, nodes, is_sharded):
     [(MIB, 64 * MIB, False), (8_000, RESERVE_BYTES, True)],
     ids=["large", "small"],
 )
-def test_a_slow_backup_command_and_workers_share_a_full_disk(
+def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
     make_cluster, caplog, job_bytes, reserve_bytes, is_sharded
 ):
     cluster = make_cluster(1, start=False, disk_reserve_bytes=reserve_bytes, **PATIENT)
@@ -143,10 +142,6 @@ def test_a_slow_backup_command_and_workers_share_a_full_disk(
         attempts.append(job.id)
         job.requeue(delay=0.001)
 
-    def wait_for_attempts() -> None:
-        before = len(attempts)
-        until(lambda: len(attempts) > before)
-
     with ExitStack() as stack:
         stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 4 * reserve_bytes))
         stack.callback(cluster.kill)
@@ -156,16 +151,15 @@ def test_a_slow_backup_command_and_workers_share_a_full_disk(
         with suppress(DiskFull):
             while True:
                 backlog += len(queue.put_many(jobs))
-        stack.enter_context(queue.work(try_again, concurrency=4, background=True))
-        wait_for_attempts()
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as backup:
-            assert backup.stdout is not None
-            start, refused = backup.stdout.read(1), clerk.admin.counters(1)[REFUSED]
-            # The pipe holds up the backup until the workers have used up the spare history.
-            until(lambda: clerk.admin.counters(1)[REFUSED] > refused, 60)
-            wait_for_attempts()
-            data = io.BytesIO(start + backup.stdout.read())
-        assert backup.returncode == 0
+        backup = Backup(clerk, fast=True)
+        with (
+            retaining(clerk, backup.header.revision, backup._unread),
+            queue.work(try_again, concurrency=4, background=True),
+        ):
+            until(lambda: len(attempts) * job_bytes > reserve_bytes / 4, 120)
+        with pytest.raises(BackupError, match="pause the workers and repeat"):
+            backup.write(io.BytesIO(), lambda _: None)
+        data = io.BytesIO(subprocess.check_output(command))
         assert not caplog.records, "the workers have had no error"
     entries = (entry for block in BackupReader(data).blocks() for entry in block.items)
     assert sum(entry.value == jobs[0] for entry in entries) == backlog

@@ -1,4 +1,4 @@
-"""Small requests that make every node store a large value again (decision 0107)."""
+"""Small requests that make every node store a large value again (decision 0094)."""
 
 from typing import Any
 
@@ -9,7 +9,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound, Key, Name
 from kvorum.kv.commands.sequences import MoveFirst
-from kvorum.messages.client import STALE, ReadRequest, WriteRequest
+from kvorum.messages.client import STALE, WriteRequest
 from kvorum.messages.client_codec import encode as encode_frame
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DiskSpace
@@ -19,12 +19,9 @@ from tests.kv.direct import DirectCluster
 from tests.kv.server.test_tenants import Tenants
 
 MIB = 2**20
-RESERVE_BYTES, HISTORY_S = 64 * MIB, 50
+HISTORY_S = 50
 MOVE = op.Request[Any](MoveFirst(Bound(b"a"), Bound(b"b"), Key(b"a"), 1))
-
-
-def cut(space=b""):
-    return op.Request[Any](Cut(Bound(b""), Bound(b""), space=Name(space)), consistency=STALE)
+CUT = op.Request[Any](Cut(Bound(b""), Bound(b""), space=Name(b"")), consistency=STALE)
 
 
 @pytest.fixture
@@ -112,77 +109,16 @@ def test_a_full_disk_takes_little_from_one_request(store):
     assert len(store.log) - first >= len(calls), "each entry has executed only one"
 
 
-class Traffic:
-    """Clients that repeat their writes on a full disk, while one repeats a read."""
-
-    def __init__(self, store, read, **writes: op.Request[Any]) -> None:
-        self.store, self.read, self.writes = store, read, writes
-        self.calls = {name: store.submit(write, name, 1) for name, write in writes.items()}
-
-    def run(self, seconds):
-        """Return how many writes each client has completed."""
-        store, counts = self.store, dict.fromkeys(self.writes, 0)
-        for turn in range(seconds * 1_000 // store.turn_ms):
-            if self.read and turn % 20 == 0:
-                store.submit(self.read, "backup")
-            store.turn()
-            store.flush()
-            for name, call in self.calls.items():
-                if call.outcome:
-                    assert call.result is not None
-                    counts[name] += 1
-                    self.calls[name] = store.submit(self.writes[name], name, 1)
-        return counts
-
-
-def hold(store):
-    """Begin a backup on a full disk. Return its revision, and the request that keeps it."""
+def test_writes_on_a_full_disk_go_on_at_the_expense_of_a_backups_history(store):
     fill_disk(store)
-    ((_, _, revision, _),) = store.call(cut())
-    return revision, cut()._replace(command=cut().command._replace(revision=revision))
+    ((_, _, revision, _),) = store.call(CUT)
 
+    def move(times):
+        for _ in range(times):
+            store.call(MOVE)
+            store.flush()
 
-def test_rewrites_slow_down_for_a_backup_and_other_writes_go_on(store):
-    revision, reminder = hold(store)
-    traffic = Traffic(store, reminder, mover=MOVE, other=op.delete("none"))
-    first, later = traffic.run(5), traffic.run(25)
-
+    move(8)
     assert store.node.machine.compacted <= revision
-    assert later["mover"] > 0
-    assert (first["mover"] + later["mover"]) * MIB < RESERVE_BYTES / 2
-    assert later["other"] > 100
-    traffic.read = None
-    assert traffic.run(15)["mover"] > 20
-
-
-def test_small_writes_cannot_use_up_a_backups_history_either(store):
-    store.call(op.put("b", bytes(500_000)))
-    revision, reminder = hold(store)
-    traffic = Traffic(
-        store, reminder, one=op.txn(then=[op.delete("b"), op.put("b", bytes(500_000))])
-    )
-    first, later = traffic.run(10), traffic.run(20)
-
-    assert store.node.machine.compacted <= revision
-    assert later["one"] > 0
-    assert (first["one"] + later["one"]) * 500_000 < RESERVE_BYTES / 2
-
-
-def test_a_backup_that_never_ends_loses_its_history(store):
-    revision, reminder = hold(store)
-    Traffic(store, reminder, mover=MOVE).run(HISTORY_S + 1)
+    move(16)
     assert store.node.machine.compacted > revision
-
-
-@pytest.mark.parametrize(
-    ("client", "space", "start", "is_held"),
-    [(b"operator", b"", b"", True), (b"ann", b"", b"a", False), (b"operator", b"s", b"", False)],
-)
-def test_only_a_reader_of_the_whole_default_space_can_make_writes_wait(
-    client, space, start, is_held
-):
-    node = Tenants()
-    node.write(b"operator", op.create_space("s"))
-    command = Cut(Bound(start), Bound(start and b"b"), space=Name(space))
-    node.send(client, ReadRequest(1, STALE, (encode(command),)))
-    assert (True in node.machine.take_unfinished_scans()) is is_held
