@@ -12,6 +12,7 @@ from ..kv.commands.leases import Renew
 from ..kv.commands.members import SetLearner, SetMember
 from ..kv.commands.transaction import RESULT_BYTES_MAX, Transaction
 from ..kv.commands.validate import LIST_LENGTH_MAX, SizeLimits
+from ..kv.commands.work import LARGEST_COMMAND_FACTOR, WRITE_STEPS_MAX
 from ..messages.client_codec import request_bytes_max
 from ..messages.codec import INTEGER_MAX
 from ..messages.errors import ErrorCode as ErrorCode  # noqa: PLC0414
@@ -287,6 +288,11 @@ def _exceeded_limit(command: Iterable[Any], limit: int, limits: SizeLimits) -> t
     An example result is `("key", "1024 bytes")`. The argument `limit` is the number that the server
     reported. If it is 0, the command is compared with `limits` instead.
     """
+    if limit == WRITE_STEPS_MAX and isinstance(command, Transaction):
+        return "work of the transaction", (
+            f"about {limit} visits of a key, plus {LARGEST_COMMAND_FACTOR} times those of its"
+            " largest compare or operation; split it, or read fewer ranges in it"
+        )
     if limit == REWRITTEN_BYTES_MAX and isinstance(command, Transaction):
         subject = "total size of the stored values that the transaction rewrites"
         return subject, f"twice the largest plus {limit} bytes, or less in a full store; split it"

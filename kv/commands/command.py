@@ -124,6 +124,9 @@ class KeyReader(Protocol):
     def retain(self, revision: int) -> None:
         """Ask to delay compacting `revision`, because a paginated scan or a backup needs it."""
 
+    def charge_history(self, after: int) -> None:
+        """Like `View.charge_work`, for checking all changes after a readable revision."""
+
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         """Count the keys in a range as of `revision`, stopping early if that takes too much work.
 
@@ -292,6 +295,9 @@ class View(Protocol):
     @property
     def regions(self) -> RegionCatalog:
         """The catalog of regions."""
+
+    def charge_work(self, steps: int) -> None:
+        """Count one compare or command towards the bound of a write (work.py), or reject it."""
 
     def wall_ms(self) -> int:
         """Return the Unix time: of this node for a read, and of its log entry for a write."""

@@ -91,6 +91,8 @@ class Scan(NamedTuple):
         limit, matches = min(self.limit, PAGE_KEYS), self._filter()
         page: list[Row] = []
         size = 0
+        skipped_bytes = 0  # of the values that were read, but do not match the filter
+        next_key = b""
         rest: KeyRange | None = self.start, self.end
         while rest is not None:
             is_full = len(page) == limit or size >= PAGE_BYTES
@@ -108,19 +110,29 @@ class Scan(NamedTuple):
                 page, size, rows = page + rows, size + chunk_size, []
             for row in rows:
                 if len(page) == limit or size >= PAGE_BYTES:
-                    return row[KEY], page, size
+                    next_key = row[KEY]
+                    break
                 view.steps += 1
                 if matches is None or matches(row):
                     page.append(row)
                     size += len(row[KEY]) + len(row[VALUE])
+                else:
+                    skipped_bytes += len(row[VALUE])
+            if next_key:
+                break
             yield work
-        return b"", page, size
+        view.charge_work(skipped_bytes // STEP_BYTES)
+        return next_key, page, size
 
     def _sorted_page(self, view: View, keys: KeyReader) -> Sliced[_Page]:
         if self.options & SORT_BITS == SORT_OPTIONS["key"]:
             next_key, page, size = yield from self._page(view, keys)
-            return (next_key, [], 0) if next_key and len(page) < self.limit else (b"", page, size)
-        rows = yield from self._select(view, keys)
+            if next_key and len(page) < self.limit:
+                view.charge_work(size // STEP_BYTES)
+                return next_key, [], 0
+            return b"", page, size
+        rows, value_bytes = yield from self._select(view, keys)
+        view.charge_work(value_bytes // STEP_BYTES)
         if rows is None:
             return b"\0", [], 0
         if self.options & KEYS_ONLY:
@@ -137,18 +149,21 @@ class Scan(NamedTuple):
             yield 5 + len(record.value) // STEP_BYTES
         return b"", rows, size
 
-    def _select(self, view: View, keys: KeyReader) -> Sliced[list[Row] | None]:
+    def _select(self, view: View, keys: KeyReader) -> Sliced[tuple[list[Row] | None, int]]:
         """Scan the range and return its first `limit` rows in the requested sort order.
 
-        Return None if sorting needs too much memory. Values are loaded only when sorting by value.
+        The rows are None if sorting needs too much memory. The second result is the size of the
+        values that were loaded, which happens only when sorting by value.
         """
         by_value, matches = bool(self.options & SORT_OPTIONS["value"]), self._filter()
         selected: list[Row] = []
+        value_bytes = 0
         size = 0
         rest: KeyRange | None = self.start, self.end
         while rest is not None:
             rows, rest, work = keys.scan(rest, self.revision, self.offset, values=by_value)
             for row in rows:  # one by one, so that the outcome does not depend on the chunks
+                value_bytes += len(row[VALUE])
                 view.steps += 1
                 if matches is None or matches(row):
                     selected.append(row)
@@ -157,11 +172,11 @@ class Scan(NamedTuple):
                     selected = self.first_in_order(selected)
                     size = rows_bytes(selected)
                     if size > SORTED_BYTES_MAX // 2:
-                        return None
+                        return None, value_bytes
                 if len(selected) > SORTED_KEYS_MAX:
-                    return None
+                    return None, value_bytes
             yield work + len(rows)
-        return self.first_in_order(selected)
+        return self.first_in_order(selected), value_bytes
 
     def _filter(self) -> Callable[[Row], bool] | None:
         """Return a row predicate for the revision filters, or None if no filter is set."""

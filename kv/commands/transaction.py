@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from ...messages import history
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record, Row, split_position
+from .backups import Cut
 from .command import (
     STEP_BYTES,
     Command,
@@ -17,11 +18,14 @@ from .command import (
     approximate_size,
     execute,
 )
+from .delete import DeleteRange
 from .get import Get, Lookup
+from .leases import Revoke
 from .pins import PutPinned
 from .put import Append, Put, PutWithOptions
-from .scan import Scan
-from .sequences import first_rows
+from .scan import Count, Scan
+from .sequences import DeleteFirst, MoveFirst, PutStamped, first_rows
+from .work import range_steps
 
 RESULT_BYTES_MAX = 262_144
 """Once a transaction's results reach this size, it omits the results of further large reads.
@@ -58,6 +62,11 @@ _OPERANDS: dict[int, Callable[[Row], Any]] = {
 }
 _MISSING = (b"", 0, 0, 0, b"", 0)
 _RETURN_REVISION = (Put, PutWithOptions, PutPinned, Append)
+_RANGE_READS = frozenset({Scan, Count, Cut})
+_RANGE_WRITES = frozenset({DeleteRange, DeleteFirst, MoveFirst})
+
+_UNREPEATABLE = frozenset({DeleteRange, DeleteFirst, Revoke, PutStamped})
+"""Their keys are free: a key can be deleted only once, and the request carries each new key."""
 
 
 class Compare(NamedTuple):
@@ -89,17 +98,25 @@ class Compare(NamedTuple):
         if target == UNCHANGED:
             assert isinstance(operand, int)
             txn.steps += max(0, keys.revision - operand) // REVISIONS_PER_STEP
-            return (yield from _is_unchanged(keys, (start, end), operand))
+            is_unchanged = yield from _is_unchanged(keys, (start, end), operand)
+            keys.charge_history(operand)
+            return is_unchanged
         if target == COUNT:
             assert isinstance(operand, int)
             count = len((yield from first_rows(keys, (start, end), operand + 1)))
             txn.steps += count
+            txn.charge_work(range_steps((start, end)) + count)
             return RELATIONS[self.relation](count, operand)
         if end != start + b"\0":
-            return (yield from self._holds_for_range(txn, keys))
+            steps_before = txn.steps
+            holds = yield from self._holds_for_range(txn, keys)
+            txn.charge_work(range_steps((start, end)) + txn.steps - steps_before)
+            return holds
         record = keys.record(start, value=target == VALUE)
         if record is not None and len(record.value) >= STEP_BYTES:
-            yield len(record.value) // STEP_BYTES
+            value_steps = len(record.value) // STEP_BYTES
+            txn.charge_work(value_steps)
+            yield value_steps
         return self.holds_for(record)
 
     def holds_for(self, record: Record | None) -> bool:
@@ -153,11 +170,12 @@ class Transaction(NamedTuple):
 
     def apply(self, txn: View) -> Sliced[tuple[Any, ...]]:
         txn.authorize(self)
-        branch = yield from self._choose_branch(txn)
+        branch = yield from self.choose_branch(txn)
         result, _ = yield from branch.run(txn, 0)
         return result
 
-    def _choose_branch(self, txn: View) -> Sliced["_Branch"]:
+    def choose_branch(self, txn: View) -> Sliced["_Branch"]:
+        """Evaluate the compares, including those of the nested transactions that will run."""
         succeeded = True
         for compare in self.compares:
             succeeded = yield from compare.holds(txn)
@@ -166,7 +184,7 @@ class Transaction(NamedTuple):
         commands: list[Any] = list(self.then if succeeded else self.otherwise)
         for index, command in enumerate(commands):
             if type(command) is Transaction:
-                commands[index] = yield from command._choose_branch(txn)  # noqa: SLF001
+                commands[index] = yield from command.choose_branch(txn)
                 yield 1 + len(command.compares)
         return _Branch(succeeded, commands)
 
@@ -187,13 +205,16 @@ class _Branch(NamedTuple):
         results: list[Any] = []
         deferred: list[tuple[int, int, int]] = []
         for command in self.commands:
-            steps_before = txn.steps
             txn.steps += 1
+            steps_before = txn.steps
             if type(command) is _Branch:
                 nested_result, size = yield from command.run(txn, size)
                 results.append(nested_result)
                 continue
             result = yield from execute(command, txn)
+            steps = txn.steps - steps_before
+            if work := _work_of(command, steps):
+                txn.charge_work(work)
             if type(command) in _RETURN_REVISION:
                 result = txn.keys(command.space).revision + 1
             result_size = approximate_size(result)
@@ -205,10 +226,22 @@ class _Branch(NamedTuple):
             size += result_size
             if size > 2 * RESULT_BYTES_MAX:
                 raise Rejected(ErrorCode.TOO_LARGE, 2 * RESULT_BYTES_MAX)
-            yield txn.steps - steps_before
+            yield 1 + steps
         if deferred:
             return (self.succeeded, tuple(results), tuple(deferred)), size
         return (self.succeeded, tuple(results)), size
+
+
+def _work_of(command: Any, steps: int) -> int:  # noqa: ANN401 - any command
+    """Return what a command that took `steps` counts towards the bound of its write."""
+    kind = type(command)
+    if kind in _UNREPEATABLE:
+        steps = 0
+    if kind in _RANGE_READS:
+        steps += range_steps((command.start, command.end), command.revision)
+    if kind in _RANGE_WRITES:
+        steps += range_steps((command.start, command.end))
+    return steps
 
 
 def _position_of_read(command: Command, txn: View) -> tuple[int, int] | None:

@@ -3,7 +3,10 @@
 from collections import deque
 from collections.abc import Callable, Iterable
 
+from msgspec import Struct, field
+
 from ...messages.local import Applied
+from ...messages.payload import SessionWrite
 from ...messages.peer import Entry
 from ..commands.command import Sliced
 from ..state.machine import Response
@@ -21,6 +24,23 @@ OPERATION_STEPS = 3
 """The cost of applying a plain put, in steps. One step is the cost of visiting one key."""
 
 
+class EntryCost(Struct):
+    """What applying one log entry has taken on this node. It differs between replicas."""
+
+    duration_ms: int = 0
+    steps: int = 0
+    steps_by_session: dict[int, int] = field(default_factory=dict)
+    history_bytes: int = 0  # of the old key versions that it left behind
+    stored_bytes: int = 0  # of the new ones
+
+    def add_steps(self, steps: int, request: SessionWrite | None) -> None:
+        """Record a slice of work, and the client's request that caused it, if any."""
+        self.steps += steps
+        if request is not None:
+            earlier = self.steps_by_session.get(request.session, 0)
+            self.steps_by_session[request.session] = earlier + steps
+
+
 class Applier:
     """Queues the committed entries of one region, and applies a limited amount at a time.
 
@@ -28,7 +48,7 @@ class Applier:
         replica: Holds the state machine.
         host: The node's shared services.
         on_applied: Called after each entry with its index, the entry, the responses to its
-            requests, the bytes by which it grew the MVCC history, and the bytes that it stored.
+            requests, and its cost.
 
     Attributes:
         has_work: Whether any committed entry is not fully applied.
@@ -38,7 +58,7 @@ class Applier:
         self,
         replica: Replica,
         host: Host,
-        on_applied: Callable[[int, Entry, list[Response], int, int], None],
+        on_applied: Callable[[int, Entry, list[Response], EntryCost], None],
     ) -> None:
         self._replica = replica
         self._host = host
@@ -56,6 +76,8 @@ class Applier:
         self._entries: deque[tuple[int, Entry]] = deque()
         self._slices: Sliced[list[Response]] | None = None  # of the first entry, once it has begun
         self._sizes_before = (0, 0)  # `Keyspaces.sizes()` before that entry
+        self._started_ms = 0
+        self._cost = EntryCost()
         self._unreported_bytes: int | None = None  # None if Raft knows the applied index
 
     @property
@@ -91,10 +113,14 @@ class Applier:
             if self._slices is None:
                 self._slices = machine.apply_in_slices(index, entry)
                 self._sizes_before = machine.keyspaces.sizes()
+                self._started_ms = self._host.timers.now_ms
+                self._cost = EntryCost()
             executed_before = machine.operations_executed
             try:
                 while self._steps_left > 0:
-                    self._steps_left -= next(self._slices)
+                    steps = next(self._slices)
+                    self._steps_left -= steps
+                    self._cost.add_steps(steps, machine.current_request)
             except StopIteration as stop:
                 self._slices = None
                 self._entries.popleft()
@@ -102,11 +128,14 @@ class Applier:
                     machine.operations_executed - executed_before
                 )
                 self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
-                self._on_applied(index, entry, stop.value, *self._growth())
+                self._on_applied(index, entry, stop.value, self._final_cost())
         self.has_work = bool(self._entries)
 
-    def _growth(self) -> tuple[int, int]:
-        """Estimate the bytes of old key versions that an entry left behind, and of new ones."""
+    def _final_cost(self) -> EntryCost:
         stored_before, history_before = self._sizes_before
         stored, history = self._replica.machine.keyspaces.sizes()
-        return max(0, history - history_before), max(0, stored - stored_before)
+        cost = self._cost
+        cost.history_bytes = max(0, history - history_before)
+        cost.stored_bytes = max(0, stored - stored_before)
+        cost.duration_ms = self._host.timers.now_ms - self._started_ms
+        return cost

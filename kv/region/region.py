@@ -23,11 +23,12 @@ from ...messages.peer import (
 )
 from ..audit.records import CLUSTER, AuditRecord
 from ..state.machine import Response, StateMachine
-from .applier import Applier
+from .applier import Applier, EntryCost
 from .flushes import Flushes
 from .fullness import Fullness
 from .hash_check import HashCheck
 from .host import Host
+from .pauses import is_long
 from .proposals import Pending
 from .reads import Reads
 from .replica import RegionSetup, Replica
@@ -221,28 +222,23 @@ class Region:
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _on_applied(
-        self,
-        index: int,
-        entry: Entry,
-        responses: list[Response],
-        history_bytes: int,
-        stored_bytes: int,
+        self, index: int, entry: Entry, responses: list[Response], cost: EntryCost
     ) -> None:
         trail = self.replica.machine.trail
         if trail.changes or trail.attempts:
             self._audit(index, entry)
         target = self.replica.machine.take_leader_transfer()
         if self.replica.is_leader:
-            if self.replica.machine.long_writes:
+            if is_long(cost):
                 readers = [job.account for job in self._scheduler.awaiting_entries()]
-                self.writes.on_long_writes(readers)
+                self.writes.on_long_entry(cost, readers)
             self.writes.on_applied(index, entry.term, responses)
             self._may_propose = True
             if target is not None:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self._host.outbox.to_raft.append(transfer)
         self.writes.compaction.on_applied(
-            history_bytes, stored_bytes, self.replica.machine.revision
+            cost.history_bytes, cost.stored_bytes, self.replica.machine.revision
         )
         self.flushes.on_applied(index, len(entry.payload))
 

@@ -2,22 +2,24 @@
 
 from collections.abc import Sequence
 
-from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
+from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
 from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION
-from ..commands import Cost, cost_of, encode, specs_in
+from ..commands import encode, specs_in
 from ..commands.alarms import SetAlarm
 from ..commands.command import Signed
 from ..commands.when_full import may_rewrite
 from ..state.machine import Response
 from ..timers import NEVER_MS
+from .applier import EntryCost
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
 from .fullness import Fullness
 from .host import Host
+from .pauses import Pauses
 from .proposals import BATCH_COST_MAX, Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
@@ -31,9 +33,6 @@ fixed interval would keep every region with a long TTL from being suspended.
 
 IDLE_COMPACTION_MS = 10_000
 """How long a compaction waits for a client's write to carry it, before it gets its own entry."""
-
-PAUSE_STEPS_PER_MS, PAUSE_MS_MAX = 200, 1_000
-"""After a long command has made others wait, its account's next one waits about as long."""
 
 RECOVERED_SHARE = 15 / 16
 """The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
@@ -61,7 +60,7 @@ class Writes:
         self._host = host
         self._fullness = fullness
         self._internal: tuple[Operation, ...] = ()  # queued for the next entry
-        self._paused_until_ms: dict[bytes, int] = {}  # by account
+        self._pauses = Pauses()
         self._refused_bytes = 0  # of the batch that raised the NOSPACE alarm
         self._internal_proposal = 0  # the last one that carried internal operations
 
@@ -88,9 +87,9 @@ class Writes:
             self._replica.redirect(pending.client, pending.session, pending.number)
         elif not self._fullness.accepts(pending.request):
             self._refuse([pending], ErrorCode.DISK_FULL)
-        elif (self._paused_until_ms and self._is_paused(pending)) or not self.proposals.add(
-            pending
-        ):
+        elif self._pauses.delays(pending, self._host.timers.now_ms):
+            self._postpone([pending])
+        elif not self.proposals.add(pending):
             self._refuse([pending], ErrorCode.OVERLOADED)
 
     def submit_internal(self, operations: Sequence[Operation]) -> None:
@@ -146,28 +145,21 @@ class Writes:
             self._refuse(batch, ErrorCode.NOT_LEADER)
         self.renewals.on_applied()
 
-    def on_long_writes(self, readers: list[bytes]) -> None:
-        """Give others a turn after the long commands of an entry. Call this before `on_applied`.
+    def on_long_entry(self, cost: EntryCost, readers: list[bytes]) -> None:
+        """Give others a turn after an entry with long commands. Call this before `on_applied`.
 
-        A batch cannot share the log fairly, because a command's cost is known only afterwards.
         `readers` are the accounts whose reads have waited for the entry.
         """
-        steps, now_ms = self._replica.machine.long_writes, self._host.timers.now_ms
-        unanswered = self.proposals.unanswered()
-        if len({*readers, *[each.account for each in unanswered]}) > 1:
-            for each in unanswered:
-                if pause_ms := min(steps.get(each.session, 0) // PAUSE_STEPS_PER_MS, PAUSE_MS_MAX):
-                    self._paused_until_ms[each.account] = now_ms + pause_ms
-            self._refuse(self.proposals.drop_queued(self._is_paused), ErrorCode.OVERLOADED)
+        now_ms = self._host.timers.now_ms
+        self._pauses.on_long_entry(cost, self.proposals.unanswered(), readers, now_ms)
+        paused = self.proposals.drop_queued(lambda pending: self._pauses.delays(pending, now_ms))
+        self._postpone(paused)
 
-    def _is_paused(self, pending: Pending) -> bool:
-        now_ms, request = self._host.timers.now_ms, pending.request
-        if self._paused_until_ms and now_ms >= max(self._paused_until_ms.values()):
-            self._paused_until_ms.clear()
-        if now_ms >= self._paused_until_ms.get(pending.account, 0):
-            return False
-        operations = request.operations if isinstance(request, SessionWrite) else ()
-        return Cost.HEAVY in map(cost_of, operations) or _may_rewrite(request)
+    def _postpone(self, batch: Batch) -> None:
+        """Make clients repeat their requests later. `Busy` restarts a clerk's default timeout."""
+        for pending in batch:
+            self._host.outbox.replies.append((pending.client, Busy(0, self._replica.id)))
+        self._refuse(batch, ErrorCode.OVERLOADED)
 
     def on_deposed(self) -> None:
         """Refuse all pending requests.

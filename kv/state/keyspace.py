@@ -77,6 +77,9 @@ class Keyspace(Protocol):
         `since` (inclusive) and `before` (exclusive) select the part of the history.
         """
 
+    def count_changes(self, since: Position) -> int:
+        """Return the number of changes from a position on, which must not have been compacted."""
+
     def changed_keys(self, since: Position) -> list[bytes] | None:
         """Return the keys that changed at or after the history position `since`.
 

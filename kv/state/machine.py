@@ -133,7 +133,7 @@ class StateMachine:
         shard: Which part of a sharded space the region holds. It is None in the system region, and
             in a new replica that has yet to receive a snapshot.
         is_sealed: Whether the region has been split or dropped, so that its state is final.
-        long_writes: The steps of each session that exceeded its budget in the last entry.
+        current_request: The client's request that is being executed, if any.
         appended: The space IDs and keys whose values an append has copied in this entry. Further
             appends share that copy.
         trail: The audit records that the owner has yet to take. They are not part of the state.
@@ -171,10 +171,9 @@ class StateMachine:
         self.pinned = PinnedKeys()
         self.hashes = HashChain(scrub_interval_ms, self.applied_index)
         self.operations_executed = self.puts_executed = self.deletes_executed = 0
-        self.long_writes: dict[int, int] = {}
         self.appended: set[tuple[int, bytes]] = set()
         self.trail = AuditTrail()
-        self._committing: SessionWrite | None = None  # whose transaction is being published
+        self.current_request: SessionWrite | None = None
         self._transfer_to: int | None = None
         self._scanned: int | None = None
         self._queued_puts: list[KeyWrite] = []
@@ -456,7 +455,6 @@ class StateMachine:
             else:
                 responses.append(self._open(request))
         self._store_puts()
-        self.long_writes = budget.overdrafts() if budget.total else {}
         # Expire one extra key for each TTL that this entry set, so that expiry keeps up.
         if added := self.deadlines.added - deadlines_before:
             yield from self._expire_keys(added)
@@ -557,7 +555,7 @@ class StateMachine:
             self._on_users_changed()
 
     def _on_users_changed(self) -> None:
-        request, was_enabled = self._committing, self.auth.is_enabled
+        request, was_enabled = self.current_request, self.auth.is_enabled
         self.auth.invalidate()
         if space := self.catalog.spaces.get(USERS):
             users = self.keyspaces[space.database]
@@ -640,7 +638,9 @@ class StateMachine:
                 self.sessions.clock_ms,
             ):
                 return ErrorResponse(session_id, expected, ErrorCode.LOCKED, "")
+            self.current_request = request
             yield from self._execute(session, new_operations, request, budget)
+            self.current_request = None
             resume_at = session.last_sequence + 1
             if resume_at < expected + len(new_operations):
                 # OVERLOADED would wrongly promise that no part of the request was executed.
@@ -705,15 +705,13 @@ class StateMachine:
             yield from txn.rollback()
             if type(request) is AuditedWrite or rejected.code == ErrorCode.PERMISSION_DENIED:
                 self.trail.on_rejected(request, operation, rejected.code)
-            return rejected.code, rejected.limit, txn.steps
+            return rejected.code, rejected.limit, txn.cost
         if type(request) is AuditedWrite:
             self.trail.on_executed(request, operation, value, is_admin=txn.guard is None)
-        self._committing = request
         txn.commit()
-        self._committing = None
         if value is None and _USERS in txn.written.values():
             value = self.users_revision
-        return _OK, value, txn.steps
+        return _OK, value, txn.cost
 
     def _queue_conditional_put(self, transaction: Operation, user: bytes | None) -> bool:
         """Queue the put that a transaction amounts to. Return False if it needs a `WriteTxn`.
@@ -819,10 +817,6 @@ class EntryBudget(Struct):
             self._beyond_limit += steps
         self.total += steps
         self._by_session[session_id] = self._by_session.get(session_id, 0) + steps
-
-    def overdrafts(self) -> dict[int, int]:
-        """Return the steps of the sessions that have used up their budget."""
-        return {key: steps for key, steps in self._by_session.items() if steps >= SESSION_STEPS_MAX}
 
     def is_exhausted(self, session_id: int, operation: Operation) -> bool:
         """Return whether `operation` must be skipped because a work budget is used up.

@@ -489,5 +489,5 @@ def _rehearse(writes: Transaction, txn: WriteTxn) -> Sliced[tuple[int, int] | No
     except Rejected as rejected:
         rejection = rejected.code, rejected.limit
     yield from trial.rollback()
-    txn.steps += trial.steps
+    txn.steps += trial.cost
     return rejection

@@ -45,6 +45,7 @@ from ..commands.command import (
 )
 from ..commands.compact import REVISION_MAX
 from ..commands.when_full import deletes_keys, may_run_when_full
+from ..commands.work import BOUNDED_WORK_LEVEL, WorkBound, history_steps
 from . import index
 from .headroom import BRIEF_TTL_MS, Loan
 from .imports import Importer, hash_import
@@ -137,6 +138,9 @@ class ReadView:
             for space in self.regions.spaces.values()
             if name in (b"", space.name) and (guard is None or guard.has_access_to(space.name))
         }
+
+    def charge_work(self, steps: int) -> None:
+        """Do nothing. A read needs no bound, because other requests run between its slices."""
 
     def reset_steps(self) -> None:
         """Reset the work counter, `steps`, so that the next request can reuse this view."""
@@ -313,6 +317,7 @@ class WriteTxn(ReadView):
     _deferred: tuple[Callable[[], None], ...] = ()
     _leases: "LeaseWriter | None" = None
     _loans: Mapping[bytes, Loan] = {}
+    _work: WorkBound | None = None
     _may_run_when_full: bool | None = None
 
     def __init__(
@@ -402,6 +407,24 @@ class WriteTxn(ReadView):
                 yield UNDO_STEPS
         self.machine.appended.clear()  # the next append may have to copy its key's value again
 
+    @property
+    def is_work_bounded(self) -> bool:
+        """Whether the bound of kv/commands/work.py applies to this write."""
+        return self.has_limits and self.machine.feature_level >= BOUNDED_WORK_LEVEL
+
+    @property
+    def cost(self) -> int:
+        """What the write takes from the budget of its log entry, in steps.
+
+        The bound also counts work that `steps` must leave out, so that old logs replay as before.
+        """
+        return self.steps if self._work is None else max(self.steps, self._work.spent)
+
+    def charge_work(self, steps: int) -> None:
+        if self.is_work_bounded:
+            self._work = self._work or WorkBound()
+            self._work.charge(steps)
+
     def charge_rewrite(self, size: int) -> None:
         self.steps += size // REWRITTEN_BYTES_PER_STEP
         self._rewritten_bytes += size
@@ -411,7 +434,7 @@ class WriteTxn(ReadView):
             raise Rejected(ErrorCode.TOO_LARGE, REWRITTEN_BYTES_MAX)
 
     def lift_limits(self) -> None:
-        """Ignore the leader's settings, which may have changed since the writes were prepared."""
+        """Let a prepared part finish, although the limits may have changed since it was checked."""
         self.has_limits = False
 
     def check_quota(self) -> None:
@@ -545,6 +568,9 @@ class SpaceReader:
         if self._space.name != USERS:  # it has its own revisions
             self._view.machine.on_unfinished_scan(revision)
 
+    def charge_history(self, after: int) -> None:
+        """Do nothing, because only writes are bounded."""
+
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)
         return self._keyspace.count(*keys, self._position(revision, offset))
@@ -611,6 +637,12 @@ class SpaceWriter(SpaceReader):
         if not self._view.has_limits:
             return self._space.value_bytes_max
         return min(self._space.value_bytes_max, self._view.machine.settings.value_bytes_max)
+
+    def charge_history(self, after: int) -> None:
+        if self._view.is_work_bounded:
+            after = max(after, self._space.create_revision)  # a merged region accepts earlier ones
+            changes = self._keyspace.count_changes(position_of(after + 1, 0))
+            self._view.charge_work(history_steps(changes))
 
     def record_to_replace(self, key: bytes) -> Record | None:
         self._check_writable(key)

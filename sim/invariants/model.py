@@ -106,6 +106,9 @@ class Model:
         """Execute a read and return its result."""
         return complete(execute(decode(operation), self))
 
+    def charge_work(self, steps: int) -> None:
+        pass  # simulated transactions are too small to reach the bound
+
     def charge_rewrite(self, size: int) -> None:
         pass  # simulated values are too small to reach the limit
 
@@ -497,6 +500,9 @@ class ModelKeys:
             if _in_range(key, *keys)
         ]
         return Chunk(rows, None, 1)
+
+    def charge_history(self, after: int) -> None:
+        pass
 
     def retain(self, revision: int) -> None:
         pass

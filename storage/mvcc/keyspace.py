@@ -616,6 +616,13 @@ class Keyspace:
             work + count + 3 * self._loads + size // BYTES_PER_WORK,
         )
 
+    def count_changes(self, since: Position) -> int:
+        """Return the number of changes from a position on, which must not have been compacted."""
+        count = sum(len(each.versions) - each.index_of(since) for each in self._memtables)
+        if since <= self._disk.status.last:
+            count += self._disk.count_all_versions_from(since)
+        return count
+
     def changed_keys(self, since: Position) -> list[bytes] | None:
         """Return the keys that changed at or after the history position `since`.
 

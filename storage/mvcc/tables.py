@@ -161,6 +161,14 @@ class Tables:
         count, _ = self._versions.count(position, b"", limit)
         return count
 
+    def count_all_versions_from(self, position: Position) -> int:
+        """Like `count_versions_from`, but never stop early."""
+        total = 0
+        while position:
+            count, position = self._versions.count(position, b"")
+            total += count
+        return total
+
     def blob(self, position: Position) -> bytes:
         """Return the large value that is stored separately for the version at `position`."""
         return self._blobs.get_many([position])[0]

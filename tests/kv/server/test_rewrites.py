@@ -5,18 +5,14 @@ from typing import Any
 import pytest
 
 from kvorum import TooLarge, op
-from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound, Key, Name
 from kvorum.kv.commands.sequences import MoveFirst
-from kvorum.messages.client import STALE, WriteRequest
-from kvorum.messages.client_codec import encode as encode_frame
-from kvorum.messages.errors import ErrorCode
+from kvorum.messages.client import STALE
 from kvorum.messages.local import DiskSpace
 from kvorum.messages.payload import decode_payload
 from tests.kv import direct
 from tests.kv.direct import DirectCluster
-from tests.kv.server.test_tenants import Tenants
 
 MIB = 2**20
 HISTORY_S = 50
@@ -60,19 +56,6 @@ def test_one_write_rewrites_a_bounded_amount(store, writes):
 
 def test_appends_to_one_key_copy_it_only_once(store):
     assert store.call(op.txn(then=[op.append("a0", "+")] * 50)).succeeded
-
-
-def test_after_many_light_rewrites_others_get_a_turn():
-    node = Tenants(value_bytes_max=MIB, history_bytes=256 * MIB)
-    node.write(b"ann", op.put("a", bytes(MIB)))
-    node.now_ms += 100
-    rewrites = WriteRequest(node.ids[b"ann"], 2, 2, (encode(op.expire("a", 60).command),) * 5)
-    node.server.on_frame(b"ann", encode_frame(rewrites))
-    node.run(b"bob", node.request(b"bob", op.put("b", "")))
-    node.sequences[b"ann"] += 5
-
-    assert node.write(b"ann", op.expire("a", 60)) == ErrorCode.OVERLOADED
-    assert node.write(b"ann", op.put("a", "", ttl=60)) == ErrorCode.OK
 
 
 def fill_disk(store):

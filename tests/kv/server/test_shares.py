@@ -499,23 +499,6 @@ def test_a_users_renewals_leave_room_for_others(monkeypatch):
     assert [(to, reply.code) for to, reply in replies] == [(b"ann", OVERLOADED)] * 2
 
 
-def test_after_a_long_command_others_get_a_turn_before_the_next(monkeypatch):
-    monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 200)
-    node = Tenants()
-    long = op.txn([op.version("a") == 0] * 1_000)
-    assert node.write(b"ann", long) == node.write(b"ann", long) == OK, "nobody has waited"
-    node.now_ms += 100
-    for client, write in (b"ann", long), (b"bob", op.put("b", "")):
-        node.server.on_frame(client, encode_frame(node.request(client, write)))
-    node.run(b"bob")
-
-    assert node.write(b"ann", long) == OVERLOADED
-    assert node.write(b"ann", op.put("a2", "")) == OK
-    node.now_ms += 1_000
-    node.turn()
-    assert node.write(b"ann", long) == OK
-
-
 # Leases and sessions
 
 

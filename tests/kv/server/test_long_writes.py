@@ -1,0 +1,153 @@
+"""One write does a bounded amount of work, and its account then lets others have their turn."""
+
+import pytest
+
+from kvorum import TooLarge, op
+from kvorum.kv.commands import work
+from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds
+from kvorum.kv.region import pauses
+from kvorum.messages.errors import ErrorCode
+from tests.kv import direct
+from tests.kv.direct import DirectCluster
+from tests.kv.server.test_regions import SPACE
+from tests.kv.server.test_shares import REGION, SYSTEM, Sharded, part
+
+KEYS = 100
+EXIST = op.version(prefix="k") > 0
+
+
+@pytest.fixture
+def store(monkeypatch):
+    """A store in which one pass over the keys already exceeds the fixed part of the bound."""
+    monkeypatch.setattr(work, "WRITE_STEPS_MAX", KEYS // 2)
+    monkeypatch.setattr(work, "RANGE_STEPS", 0)
+    limits = direct.SLICED_LIMITS._replace(slice_steps=200, value_bytes_max=2**20)
+    monkeypatch.setattr(direct, "SLICED_LIMITS", limits._replace(history_bytes=2**28))
+    cluster = DirectCluster()
+    cluster.node.machine.feature_level = work.BOUNDED_WORK_LEVEL
+    cluster.fill(KEYS)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "visit",
+    [
+        op.txn([EXIST]),
+        op.txn([op.value("large") != ""]),
+        op.txn([op.unchanged(1, prefix="quiet")]),
+        op.get("large"),
+        op.page("k"),
+        op.page("quiet", revision=1),
+        op.page("large", min_mod_revision=99),
+    ],
+    ids=["range", "value", "history", "get", "scan", "past scan", "filtered scan"],
+)
+def test_a_write_cannot_repeat_its_work_over_and_over(store, visit):
+    store.call(op.put("large", bytes(200_000)))
+
+    with pytest.raises(TooLarge):
+        store.call(op.txn(then=[op.put("written", ""), *[visit] * 40]))
+
+    assert store.call(op.lookup("written")) is None
+    assert store.call(op.txn(then=[visit] * 3)).succeeded
+
+
+def test_the_error_says_what_to_do(store, monkeypatch):
+    monkeypatch.undo()
+    with pytest.raises(TooLarge, match=r"work of the transaction.*split it"):
+        store.call(op.txn(then=[op.page("quiet", revision=1)] * 40))
+
+
+def test_any_number_of_keys_can_be_compared_read_and_deleted(store):
+    deletes = [op.delete_prefix(f"k0{digit}") for digit in range(10)]
+
+    result = store.call(op.txn([EXIST] * 3, [op.count("k"), op.page("k"), *deletes]))
+
+    assert sum(result.results[2:]) == KEYS
+
+
+def test_reads_and_the_writes_of_older_logs_are_not_bounded(store):
+    assert store.call(op.txn([EXIST] * 10, consistency="linearizable")).succeeded
+    store.node.machine.feature_level = 1
+    assert store.call(op.txn([EXIST] * 10)).succeeded
+
+
+def test_the_charges_do_not_depend_on_what_has_been_flushed(store, monkeypatch):
+    charges: list[int] = []
+    monkeypatch.setattr(work, "CHANGES_PER_STEP", 1)
+    monkeypatch.setattr(work.WorkBound, "charge", lambda _, steps: charges.append(steps))
+    store.call(op.txn(then=[op.put("k000", bytes(50_000))] * 2 + [op.delete_prefix("k05")]))
+    reads = [op.page("k", min_mod_revision=99), op.count("k", revision=2)]
+    write = op.txn([EXIST, op.unchanged(1, prefix="quiet")], reads)
+
+    def charged():
+        charges.clear()
+        store.call(write)
+        return charges.copy()
+
+    in_memory = charged()
+    store.flush()
+
+    assert charged() == in_memory
+    assert KEYS + 2 + 10 in in_memory, "every change since revision 1"
+
+
+def test_both_phases_are_bounded_but_a_prepared_part_always_finishes(monkeypatch):
+    monkeypatch.setattr(work, "WRITE_STEPS_MAX", 100)
+    node = Sharded()
+    machine = node.server.regions[REGION].machine
+    counts = [op.count("k")] * 20
+    assert node.prepare(b"writer", *counts, op.put("k1", ""), transaction=77) == ErrorCode.OK
+    machine.feature_level = work.BOUNDED_WORK_LEVEL
+    revision = machine.revision
+
+    assert node.write(b"writer", Finish(77, 1)) == ErrorCode.OK
+    assert machine.revision == revision + 1
+
+    compares = part()._replace(compares=(op.in_space(SPACE, EXIST),) * 20)
+    for command in Prepare(78, SYSTEM, 1, (), compares), Decide(78, RegionIds(()), 0, (), compares):
+        assert node.write(b"writer", command) == ErrorCode.TOO_LARGE
+    node.prepare(b"writer", *counts, op.put("k2", ""), transaction=79)
+    node.write(b"writer", Finish(79, 1))
+    assert machine.revision == revision + 1, "the rehearsal has rejected the part"
+
+
+@pytest.mark.parametrize(
+    "long",
+    [op.txn([EXIST] * 4), op.txn([EXIST] * 50), op.expire("large", 60)],
+    ids=["accepted", "rejected", "rewrite"],
+)
+def test_others_keep_half_of_the_time_beside_long_writes(store, monkeypatch, long):
+    monkeypatch.setattr(pauses, "LONG_STEPS", KEYS)
+    store.call(op.put("large", bytes(200_000)))
+    store.turn_ms = 100
+    writes = {"greedy": long, "modest": op.put("other", "")}
+    calls = {name: store.submit(write, name) for name, write in writes.items()}
+    turns, blocked_turns = 200, 0
+
+    for _ in range(turns):
+        store.turn()
+        blocked_turns += store.node.region.applier.has_work
+        for name, call in calls.items():
+            if call.outcome:
+                calls[name] = store.submit(writes[name], name)
+
+    assert store.node.region._host.outbox.refusals[ErrorCode.OVERLOADED] > 0
+    assert turns / 10 < blocked_turns < turns / 2
+
+
+def test_a_pause_needs_a_victim_and_spares_plain_puts_and_default_timeouts(store, monkeypatch):
+    monkeypatch.setattr(pauses, "LONG_STEPS", KEYS)
+    monkeypatch.setattr(pauses, "PAUSE_FACTOR", 10)
+    refusals = store.node.region._host.outbox.refusals
+    long = op.txn([EXIST] * 4)
+    store.turn_ms = 50
+    store.call(long)
+    store.call(long)
+    store.submit(op.put("other", ""), "victim")
+    store.call(long)
+    store.call(op.put("own", ""))
+    assert refusals[ErrorCode.OVERLOADED] == 0
+
+    assert store.wait(store.submit(long, idle_timeout_s=1)).succeeded
+    assert refusals[ErrorCode.OVERLOADED] > 5
