@@ -35,8 +35,8 @@ class PinnedKeys(Protocol):
     def on_attached(self, lease: tuple[int, int]) -> None: ...
 
 
-class Lease(Protocol):
-    """The state of one lease (kv/state/leases.py)."""
+class LeaseRanges(Protocol):
+    """Where one lease may have sharded keys (kv/state/leases.py)."""
 
     @property
     def ranges(self) -> tuple[tuple[bytes, bytes, bytes], ...]: ...
@@ -45,7 +45,7 @@ class Lease(Protocol):
 class LeaseTable(Protocol):
     """The committed leases, by ID (kv/state/leases.py)."""
 
-    def items(self) -> Iterable[tuple[int, Lease]]: ...
+    def items(self) -> Iterable[tuple[int, LeaseRanges]]: ...
 
 
 class MachineParts(Protocol):

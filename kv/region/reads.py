@@ -14,7 +14,7 @@ from ..state.machine import StateMachine
 from .host import LARGE_BYTES, Host
 from .renewals import Renewals
 from .replica import Replica
-from .scheduler import Job, Lane, Scheduler
+from .scheduler import Job, Lane, ReadScheduler
 
 RESPONSE_BYTES_MAX = 16_777_216
 """The size limit for the results of one request. On TOO_LARGE, the client splits the request."""
@@ -56,7 +56,7 @@ class Reads:
     """Executes the read requests of one region when the scheduler gives them their turn."""
 
     def __init__(
-        self, replica: Replica, host: Host, scheduler: Scheduler, renewals: Renewals
+        self, replica: Replica, host: Host, scheduler: ReadScheduler, renewals: Renewals
     ) -> None:
         self.operations_served = self.operations_refused = 0  # served includes refused
         self._replica = replica

@@ -32,7 +32,7 @@ from .pauses import is_long
 from .proposals import Pending
 from .reads import Reads
 from .replica import RegionSetup, Replica
-from .scheduler import Lane, Scheduler
+from .scheduler import Lane, ReadScheduler
 from .sweeper import Sweeper
 from .watches import Watches
 from .writes import Writes
@@ -65,7 +65,7 @@ class Region:
         self.flushes = Flushes(replica, host, self.applier, self.fullness)
         self.writes = Writes(replica, host, self.fullness)
         self._sweeper = Sweeper(replica, host, self.writes)
-        self._scheduler = Scheduler(replica, host, setup.commit_index)
+        self._scheduler = ReadScheduler(replica, host, setup.commit_index)
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
         self.watches = Watches(replica, host, self._scheduler)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)

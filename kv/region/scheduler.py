@@ -49,7 +49,7 @@ class Job(Struct):
     size: int = 0  # the memory that it holds
 
 
-class Scheduler:
+class ReadScheduler:
     """Holds a region's jobs until it is safe to run them, and until it is their turn.
 
     Args:

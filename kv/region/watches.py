@@ -36,7 +36,7 @@ from ..state.txn import LAG_REVISIONS_MAX, ReadView
 from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
-from .scheduler import JOB_STEPS, Job, Lane, Scheduler
+from .scheduler import JOB_STEPS, Job, Lane, ReadScheduler
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 LISTED_PER_MS = 20
@@ -129,7 +129,7 @@ class Watches:
     Call `wake` between a change of the state and the scheduler's turn, and `send` after that turn.
     """
 
-    def __init__(self, replica: Replica, host: Host, scheduler: Scheduler) -> None:
+    def __init__(self, replica: Replica, host: Host, scheduler: ReadScheduler) -> None:
         self.count = 0
         self.connections: dict[bytes, Watcher] = {}  # least recently checked first
         self._replica = replica

@@ -12,7 +12,7 @@ from ..commands.imports import ImportHash
 from ..commands.internal import InternalTxn
 from . import index
 from .interface import Machine
-from .leases import Lease, encode_lease
+from .leases import LeaseState, encode_lease
 from .system import Catalog
 
 
@@ -22,7 +22,7 @@ class ImportTxn(InternalTxn, Protocol):
     catalog: Catalog
     machine: Machine
 
-    def lease(self, lease: int) -> Lease | None: ...
+    def lease(self, lease: int) -> LeaseState | None: ...
     def check_quota(self) -> None: ...
     def update_catalog(self, catalog: Catalog) -> None: ...
     def write_index(self, key: bytes, value: bytes | None) -> None: ...
@@ -65,7 +65,7 @@ class Importer:
         if leases.get(lease):
             return False
         txn.check_quota()
-        state = Lease(ttl_ms, txn.now_ms, None)
+        state = LeaseState(ttl_ms, txn.now_ms, None)
         txn.write_index(index.lease_key(lease), encode_lease(state))
         leases.commit({lease: state}, leases.last_id)
         return True

@@ -36,7 +36,7 @@ PinnedLease = tuple[int, int]
 """A lease ID and its pin; see kv/commands/pins.py."""
 
 
-class Lease(Struct, array_like=True, frozen=True, gc=False):
+class LeaseState(Struct, array_like=True, frozen=True, gc=False):
     """The state of one lease."""
 
     ttl_ms: int
@@ -52,12 +52,12 @@ class Lease(Struct, array_like=True, frozen=True, gc=False):
         return LEASE_BYTES + sum([LEASE_BYTES + len(a) + len(b) for _, a, b in self.ranges])
 
 
-def encode_lease(lease: Lease) -> bytes:
+def encode_lease(lease: LeaseState) -> bytes:
     """Serialize a lease for storage in the internal index of leases and TTLs."""
     return msgpack.encode(lease if lease.pin else (lease.ttl_ms, lease.renewed_ms, lease.owner))
 
 
-_decode_lease = msgpack.Decoder(Lease).decode
+_decode_lease = msgpack.Decoder(LeaseState).decode
 
 NO_LEASES = ()
 """The serialized form of a new, empty lease table."""
@@ -83,7 +83,7 @@ class LeaseTable:
         self.last_id: int
         self._unsaved: dict[int, int]  # from lease ID to the time of renewal, oldest first
         self._all_renewed_ms, self.last_id, self._unsaved = dump or (0, 0, {})
-        self._leases: dict[int, Lease] = {}
+        self._leases: dict[int, LeaseState] = {}
         rest: KeyRange | None = LEASES
         while rest is not None:
             rows, rest, _ = index.scan(*rest)
@@ -111,12 +111,12 @@ class LeaseTable:
         """The earliest time at which a lease may expire, or None if none is scheduled."""
         return self._heap[0][0] if self._heap else None
 
-    def deadline(self, state: Lease) -> int:
+    def deadline(self, state: LeaseState) -> int:
         """Return the time at which a lease expires unless it is renewed."""
         deadline: int = max(state.renewed_ms, self._all_renewed_ms) + state.ttl_ms
         return deadline
 
-    def commit(self, changes: Mapping[int, Lease | None], last_id: int) -> None:
+    def commit(self, changes: Mapping[int, LeaseState | None], last_id: int) -> None:
         """Apply a transaction's lease grants, renewals and revocations to the table.
 
         `changes` maps each lease ID to its new state, or to None if the lease was revoked.
@@ -149,7 +149,7 @@ class LeaseTable:
         if len(self._heap) > 2 * len(self._scheduled) + 1_000:  # mostly revoked leases
             self._heap = sorted((due, lease) for lease, due in self._scheduled.items())
 
-    def _recharge(self, old: Lease | None, new: Lease | None) -> None:
+    def _recharge(self, old: LeaseState | None, new: LeaseState | None) -> None:
         if old and new and old.ranges == new.ranges and old.owner == new.owner:
             return  # a renewal
         if old:
@@ -168,7 +168,7 @@ class LeaseTable:
         ended, self._ended = self._ended, []
         return ended
 
-    def take_unsaved(self, limit: int) -> dict[int, Lease]:
+    def take_unsaved(self, limit: int) -> dict[int, LeaseState]:
         """Return up to `limit` renewed leases for the caller to store, and mark them as stored.
 
         Renewals are normally saved as part of the state machine's metadata. This method handles the

@@ -51,7 +51,7 @@ from .headroom import BRIEF_TTL_MS, Loan
 from .imports import Importer, hash_import
 from .interface import Machine
 from .keyspace import Keyspace
-from .leases import LEASE_BYTES, Lease, encode_lease
+from .leases import LEASE_BYTES, LeaseState, encode_lease
 from .members import MemberEditor
 from .regions import CatalogEditor
 from .system import Catalog, Revisions
@@ -151,7 +151,7 @@ class ReadView:
             self._readers[space] = SpaceReader(self, self._space(space))
         return self._readers[space]
 
-    def lease(self, lease: int) -> Lease | None:
+    def lease(self, lease: int) -> LeaseState | None:
         """Return a lease's state, or None if it does not exist."""
         return self.machine.leases.get(lease)
 
@@ -187,7 +187,7 @@ class ReadView:
             self.check_readable(name, last)
         return tuple((name, first, last + b"\0", state.pin) for name, first, last in ranges)
 
-    def sharded_keys(self, state: Lease) -> list[tuple[bytes, bytes, bytes]]:
+    def sharded_keys(self, state: LeaseState) -> list[tuple[bytes, bytes, bytes]]:
         """Return a lease's `ranges`, without those of dropped spaces."""
         spaces = self.regions.spaces
         return [
@@ -201,7 +201,7 @@ class ReadView:
         if self.guard is not None:
             self.guard.check_key(READ, space, key)
 
-    def check_sharded_keys(self, state: Lease) -> None:
+    def check_sharded_keys(self, state: LeaseState) -> None:
         """Reject the command unless the user may write every sharded key that a lease may have."""
         if self.guard is not None:
             for name, first, last in self.sharded_keys(state):
@@ -359,7 +359,7 @@ class WriteTxn(ReadView):
             self.guard.check(READ, DEFAULT_SPACE.name, b"", b"")
         self.catalog = self.catalog._replace(backups=self.backups._replace(backup_time_ms=time_ms))
 
-    def lease(self, lease: int) -> Lease | None:
+    def lease(self, lease: int) -> LeaseState | None:
         if self._leases is not None and lease in self._leases.changes:
             return self._leases.changes[lease]
         return self.machine.leases.get(lease)
@@ -755,7 +755,7 @@ class LeaseWriter:
     """
 
     def __init__(self, txn: WriteTxn) -> None:
-        self.changes: dict[int, Lease | None] = {}
+        self.changes: dict[int, LeaseState | None] = {}
         self._txn = txn
         self._last_id = txn.machine.leases.last_id
         self._gained = 0  # the user's leases that were granted, minus those revoked
@@ -776,12 +776,12 @@ class LeaseWriter:
             self._check_share(LEASE_BYTES * (self._gained + 1), txn.user)
         self._gained += 1
         lease = lease or self._allocate()
-        self._store(lease, Lease(max(1, ttl_ms), txn.now_ms, txn.user))
+        self._store(lease, LeaseState(max(1, ttl_ms), txn.now_ms, txn.user))
         txn.on_granted()
         return lease
 
     def restore(self, lease: int, ttl_ms: int) -> None:
-        state = self._txn.lease(lease) or Lease(0, 0, None)
+        state = self._txn.lease(lease) or LeaseState(0, 0, None)
         self._store(lease, replace(state, ttl_ms=max(1, ttl_ms), renewed_ms=self._txn.now_ms))
 
     def reissue(self, lease: int, *, recreate_keys: bool = False) -> Sliced[None]:
@@ -892,7 +892,7 @@ class LeaseWriter:
             self._txn.steps += 1
         return self._last_id
 
-    def _store(self, lease: int, state: Lease) -> None:
+    def _store(self, lease: int, state: LeaseState) -> None:
         self.changes[lease], key, row = state, index.lease_key(lease), encode_lease(state)
         self._txn.write_index(key, row)
         self._txn.leased[key] = len(row)
@@ -901,7 +901,7 @@ class LeaseWriter:
         if self._txn.user != OPERATOR and not self._txn.machine.leases.shares.allows(owner, size):
             raise Rejected(ErrorCode.SHARE_EXCEEDED)
 
-    def _controls(self, state: Lease) -> bool:
+    def _controls(self, state: LeaseState) -> bool:
         """Return whether the user owns a lease or is an administrator."""
         return self._txn.guard is None or state.owner == self._txn.user
 

@@ -20,7 +20,7 @@ from kvorum.contrib.apscheduler.record import Record
 from kvorum.contrib.celery import _EntryState
 from kvorum.kv.commands import FEATURE_LEVEL, decode
 from kvorum.kv.state.headroom import Loan
-from kvorum.kv.state.leases import Lease
+from kvorum.kv.state.leases import LeaseState
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages import envelope
 from kvorum.messages.access import READ, WRITE, Permission, User
@@ -58,7 +58,10 @@ def examples() -> dict[str, list[Any]]:
         "command": [decode(operation) for _, operation in test_command.GOLDEN],
         "log payload": [*(each for each, _ in test_payload.GOLDEN), Payload(1, 2, 3, (audited,))],
         "state": list(simulated_states()),
-        "lease": [Lease(1, 2, None), Lease(1, 2, b"ann", 3, ((b"s", b"a", b"z"),), ((4, 5),))],
+        "lease": [
+            LeaseState(1, 2, None),
+            LeaseState(1, 2, b"ann", 3, ((b"s", b"a", b"z"),), ((4, 5),)),
+        ],
         "user": [User("ab" * 16, (bytes(32),), (b"reader",), b"hash")],
         "role": [(Permission(READ, b"s", b"a", b"z"), Permission(WRITE, None))],
         "queued job": [Ticket(1, 2, 3, 4, 5, was_lost=True, asked_ms=6, id=b"own")],

@@ -75,7 +75,7 @@ CODECS = {
     "apscheduler job": Codec(partial(Record.decode, b""), Record.encode),
 }
 
-SAMPLE_NAMES = {"OpenAttempt": "Claim"}
+SAMPLE_NAMES = {"OpenAttempt": "Claim", "LeaseState": "Lease"}
 """The names that renamed classes have in the samples. No format stores the name of a class."""
 
 

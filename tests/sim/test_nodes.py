@@ -13,7 +13,7 @@ from kvorum.kv.clerk.subscriptions import Subscriptions
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.scheduler import Scheduler
+from kvorum.kv.region.scheduler import ReadScheduler
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.txn import SpaceReader
@@ -138,8 +138,8 @@ def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     def serve_at_once(scheduler, context, _, may_overtake):
         on_read_index(scheduler, context, 0, may_overtake)
 
-    on_read_index = Scheduler.on_read_index
-    monkeypatch.setattr(Scheduler, "on_read_index", serve_at_once)
+    on_read_index = ReadScheduler.on_read_index
+    monkeypatch.setattr(ReadScheduler, "on_read_index", serve_at_once)
     override(
         monkeypatch,
         {"voters": 3},
