@@ -59,10 +59,10 @@ REWRITTEN_BYTES_PER_STEP = 256
 """To *rewrite* a value is to store it again, which costs one work step per this many bytes."""
 
 REWRITTEN_BYTES_MAX = 2_000_000
-"""How much one write may rewrite besides twice its largest value: about as much as it can carry.
+"""How much one write may rewrite besides twice its largest value."""
 
-A full store allows a quarter of it.
-"""
+FULL_REWRITTEN_BYTES_MAX = 500_000
+"""The same in a full store, whose reserve has to hold the copies."""
 
 DEADLINE_MS_MAX = 2**62
 

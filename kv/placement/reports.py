@@ -92,7 +92,7 @@ class PeerMeter:
 
     def _measure_load(self, now_ms: int) -> None:
         region, shard = self._region, self._region.machine.shard
-        operations = region.machine.operations_executed + region.reads.operations_served
+        operations = region.machine.executed.operations + region.reads.operations_served
         operations -= region.reads.operations_refused  # or a user without access could cause splits
         elapsed_ms, self._measured_at_ms = now_ms - self._measured_at_ms, now_ms
         self._load = max(0, operations - self._operations) * 1000 // elapsed_ms

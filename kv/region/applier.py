@@ -115,17 +115,17 @@ class Applier:
                 self._sizes_before = machine.keyspaces.sizes()
                 self._started_ms = self._host.timers.now_ms
                 self._cost = EntryCost()
-            executed_before = machine.operations_executed
+            executed_before = machine.executed.operations
             try:
                 while self._steps_left > 0:
                     steps = next(self._slices)
                     self._steps_left -= steps
-                    self._cost.add_steps(steps, machine.current_request)
+                    self._cost.add_steps(steps, machine.executor.current_request)
             except StopIteration as stop:
                 self._slices = None
                 self._entries.popleft()
                 self._steps_left -= OPERATION_STEPS * (
-                    machine.operations_executed - executed_before
+                    machine.executed.operations - executed_before
                 )
                 self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
                 self._on_applied(index, entry, stop.value, self._final_cost())

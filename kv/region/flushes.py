@@ -70,8 +70,8 @@ class Flushes:
         is_busy = state.is_flushing or self._is_requested
         if is_needed and not is_busy and not self._is_wanted:
             self.unflushed_log_bytes, self._is_requested = 0, True
-            state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
-            machine.on_flush_started()
+            state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
+            machine.retention.on_flush_started()
             self._host.outbox.to_state_writer.append(FlushState(self._replica.id))
 
     def on_flushed(self) -> None:

@@ -191,7 +191,7 @@ class Region:
 
     def _do_periodic_work(self, now_ms: int) -> None:
         replica, machine, writes = self.replica, self.replica.machine, self.writes
-        if scanned_revision := machine.take_unfinished_scan():
+        if scanned_revision := machine.retention.take_unfinished_scan():
             writes.compaction.on_scan(now_ms, scanned_revision)
         self.fullness.update()
         writes.compaction.on_compacted(machine.compacted)

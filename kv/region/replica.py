@@ -11,7 +11,7 @@ from ...messages.local import RoleChanged
 from ...messages.peer import SYSTEM_REGION, Snapshot
 from ..state.keyspace import Keyspaces
 from ..state.machine import StateMachine
-from ..state.txn import ReadView
+from ..state.view import ReadView
 from .hash_check import CHECK_INTERVAL_MS
 from .host import Host
 

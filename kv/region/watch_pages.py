@@ -11,7 +11,7 @@ from ...messages.client import Change, WatchEvents, WatchUpdate
 from ...messages.history import rows_bytes
 from ..commands.command import STEP_BYTES, Bound, Rejected
 from ..commands.watch import PAGE_BYTES, Changes
-from ..state.txn import ReadView
+from ..state.view import ReadView
 
 CHANGE_OVERHEAD_BYTES = 64
 """The credit that a change uses in addition to its keys and values."""

@@ -32,7 +32,7 @@ from ..commands.command import Rejected
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
 from ..shares import watch_bytes
-from ..state.txn import LAG_REVISIONS_MAX, ReadView
+from ..state.view import LAG_REVISIONS_MAX, ReadView
 from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
@@ -303,7 +303,7 @@ class Watches:
     def _affected(self, name: bytes, idle: IdleWatches) -> list[WatchGroup]:
         machine = self._replica.machine
         space = machine.catalog.spaces.get(name)
-        if space is None or not machine.has_events(space, idle.revision):
+        if space is None or not machine.retention.has_events(space, idle.revision):
             return idle.index.all()
         keys = machine.keyspaces[space.database].changed_keys(position_of(idle.revision + 1, 0))
         return idle.index.all() if keys is None else idle.index.matching([b"", *keys])
@@ -419,7 +419,7 @@ class Watches:
                 raise
             if is_new and options & (ESTABLISHED | PINNED) and self._is_in_named_space(group):
                 # This node is not lagging, so the revision is from a dropped sharded space.
-                oldest = replica.machine.oldest_retained(view.catalog.spaces[group.space])
+                oldest = replica.machine.retention.oldest_retained(view.catalog.spaces[group.space])
                 raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None
             return EventPage(after, offset, (), 0)
 

@@ -192,7 +192,7 @@ class Writes:
 
     def _until_compaction_ms(self) -> int:
         revision = self.compaction.revision
-        if not self._replica.machine.has_history_before(revision):
+        if not self._replica.machine.retention.has_history_before(revision):
             return NEVER_MS
         if self._fullness.is_reclaiming or revision == self.compaction.large_deletion:
             return 0

@@ -188,7 +188,7 @@ class OperationTotals:
     def update(self, regions: Iterable[Region]) -> None:
         """Add the regions' reads and writes since the last call to the totals."""
         for region in regions:
-            writes, reads = region.machine.operations_executed, region.reads.operations_served
+            writes, reads = region.machine.executed.operations, region.reads.operations_served
             counted_writes, counted_reads = self._counted.get(region.id, (0, 0))
             self._counted[region.id] = writes, reads
             new_writes = writes - counted_writes if writes >= counted_writes else writes

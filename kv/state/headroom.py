@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from ...messages.access import OPERATOR
+from . import index
 
 HEADROOM_BYTES = 2 * 2**20
 
@@ -26,7 +27,12 @@ BRIEF_TTL_MS = 60_000
 """Leases with a longer TTL get only half of the headroom, unless the write also deletes a key."""
 
 CLAIM_BYTES_MAX = 1_024
-"""So do leases that borrow more than a lock or a claim needs."""
+"""A lock or a claim needs at most this much. Leases that borrow more also get only half."""
+
+LeasedRows = Mapping[bytes, int | None]
+"""The size of each lease and leased key that a write stored, by index row, or None if deleted."""
+
+_EVERYONE = "all"
 
 
 class Loan(NamedTuple):
@@ -40,7 +46,14 @@ class Loan(NamedTuple):
     @property
     def accounts(self) -> tuple[object, ...]:
         """Everything that the loan counts against."""
-        return "all", ("lease", self.lease), ("session", self.session), ("user", self.user)
+        return _EVERYONE, ("lease", self.lease), ("session", self.session), ("user", self.user)
+
+
+class Need(NamedTuple):
+    """What a write has to borrow."""
+
+    loans: dict[bytes, Loan]  # by index row
+    covers_growth: bool  # False if the write also adds data that no loan can cover
 
 
 class Headroom:
@@ -70,26 +83,52 @@ class Headroom:
         """Record that no NOSPACE alarm is active."""
         self.is_used = False
 
+    def need_of(self, growth: int, rows: LeasedRows, session: int, user: bytes | None) -> Need:
+        """Return the loans for a write that has added `growth` bytes of keys and values.
+
+        A lease always needs a loan. Its keys need one only if the write has not deleted as much.
+        """
+        lease_loans: dict[bytes, Loan] = {}
+        key_loans: dict[bytes, Loan] = {}
+        for row, size in rows.items():
+            is_key = index.space_in(row) is not None
+            if is_key and row in self.loans:
+                # Deleting or replacing borrowed bytes must not make room for permanent ones.
+                growth += self.loans[row].size
+            if size is not None:
+                loans = key_loans if is_key else lease_loans
+                loans[row] = Loan(size, index.number_in(row), session, user)
+        if growth <= 0:
+            return Need(lease_loans, covers_growth=True)
+        leased_bytes = sum(loan.size for loan in key_loans.values())
+        return Need(lease_loans | key_loans, covers_growth=growth <= leased_bytes)
+
     def allows(self, ended: Iterable[bytes], new: Mapping[bytes, Loan], *, is_brief: bool) -> bool:
         """Return whether a write may end the loans of the rows `ended`, and take `new` ones."""
+        repaid = [self.loans[row] for row in ended if row in self.loans]
         added = _costs(new.values())
-        added.subtract(_costs(self.loans[row] for row in ended if row in self.loans))
+        added.subtract(_costs(repaid))
+
+        def owed_afterwards(account: object) -> int:
+            return self._owed[account] + added[account]
+
         for loan in new.values():
-            _, lease, session, user = loan.accounts
-            is_claim = is_brief and self._owed[lease] + added[lease] <= CLAIM_BYTES_MAX
-            left = HEADROOM_BYTES // (1 if is_claim else 2) - self._owed["all"] - added["all"]
+            everyone, lease, session, user = loan.accounts
+            is_claim = is_brief and owed_afterwards(lease) <= CLAIM_BYTES_MAX
+            capacity = HEADROOM_BYTES if is_claim else HEADROOM_BYTES // 2
+            left = capacity - owed_afterwards(everyone)
             limits = {lease: LEASE_BYTES_MAX, session: left // SESSION_SHARE}
             if loan.user not in (None, OPERATOR):
                 limits[user] = left
-            if any(
-                added[each] > max(0, limit - self._owed[each]) for each, limit in limits.items()
-            ):
-                return False
+            for account, limit in limits.items():
+                if added[account] > 0 and owed_afterwards(account) > limit:
+                    return False
         return True
 
     def update(self, ended: Iterable[bytes], new: Mapping[bytes, Loan]) -> None:
         """End the loans of the rows `ended`, if they have any, and record `new` ones."""
-        for account, cost in _costs(self.loans.pop(r) for r in ended if r in self.loans).items():
+        repaid = [self.loans.pop(row) for row in ended if row in self.loans]
+        for account, cost in _costs(repaid).items():
             self._owed[account] -= cost
             if not self._owed[account]:
                 del self._owed[account]

@@ -82,6 +82,15 @@ def number_in(row_key: bytes) -> int:
     return int(number)
 
 
+def space_in(key: bytes) -> int | None:
+    """Return the space ID of the key that a row attaches, or None if the row lists a lease."""
+    lease_prefix, _ = LEASES
+    if key.startswith(lease_prefix):
+        return None
+    space_id, _ = attachment_in(key)
+    return space_id
+
+
 def attachment_in(row_key: bytes) -> Attachment:
     """Return the (space ID, key) that an index row attaches to a lease or a TTL deadline."""
     _, _, space_id = EXPIRY_KEY.unpack_from(row_key)

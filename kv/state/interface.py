@@ -6,15 +6,17 @@ from typing import Protocol
 from msgspec import Struct
 
 from ...messages.client import VALUE_BYTES_LIMIT
-from ...messages.meta import Space
 from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas, Voters
 from ...messages.peer import Membership
+from ..audit.trail import AuditTrail
+from ..auth import Authorizer
 from ..commands.internal import MachineParts
 from .hash import HashChain
 from .headroom import Headroom
 from .index import DeadlineBounds
 from .keyspace import Keyspaces
 from .leases import LeaseTable
+from .retention import Retention
 from .sessions import Sessions
 from .system import Catalog, Revisions
 
@@ -33,6 +35,14 @@ class LeaderSettings(Struct, frozen=True):
     wall_ms: int = 0
 
 
+class ExecutedCounts(Struct):
+    """What a replica has executed since it was loaded, for metrics. It is not replicated."""
+
+    operations: int = 0
+    puts: int = 0
+    deletes: int = 0
+
+
 class Machine(MachineParts, Protocol):
     """`StateMachine` (kv/state/machine.py) implements and documents these members."""
 
@@ -41,7 +51,7 @@ class Machine(MachineParts, Protocol):
     revision: int
     users_revision: int
     index_revision: int
-    compacted: int
+    retention: Retention
     settings: LeaderSettings
     catalog: Catalog
     leases: LeaseTable
@@ -50,18 +60,15 @@ class Machine(MachineParts, Protocol):
     headroom: Headroom
     hashes: HashChain
     appended: set[tuple[int, bytes]]
-    puts_executed: int
-    deletes_executed: int
+    executed: ExecutedCounts
+    auth: Authorizer
+    trail: AuditTrail
 
     @property
     def membership(self) -> Membership: ...
-    def oldest_retained(self, space: Space) -> int: ...
-    def oldest_readable(self, space: Space, offset: int = 0) -> int: ...
-    def has_events(self, space: Space, after: int) -> bool: ...
     def last_revision(self, counter: Revisions) -> int: ...
-    def on_unfinished_scan(self, revision: int) -> None: ...
     def publish(self, counters: Collection[Revisions], catalog: Catalog) -> None: ...
-    def compact(self, revision: int, *, keep_events: bool) -> None: ...
+    def advance_revision(self, count: int) -> None: ...
     def raise_revision(self, revision: int, *, keep_events: bool = False) -> None: ...
     def skip_ids(self, count: int) -> None: ...
     def seal(self) -> None: ...

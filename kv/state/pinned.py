@@ -14,7 +14,8 @@ from ..commands.leases import PAGE_BYTES, PAGE_KEYS
 from ..commands.pins import DeletePinned, ListPinned
 from . import index
 from .leases import LeaseTable, PinnedLease
-from .txn import ReadView, WriteTxn
+from .txn import WriteTxn
+from .view import ReadView
 
 CHECKS_MAX = 500
 """The most leases that one call of `find_ended` looks at."""

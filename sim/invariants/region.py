@@ -6,13 +6,15 @@ checks what the clients observe.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
 from ...kv.commands.command import Sliced
 from ...kv.region.replica import MachineFactory
+from ...kv.state.budget import EntryBudget
+from ...kv.state.executor import WriteExecutor
 from ...kv.state.keyspace import Keyspaces
-from ...kv.state.machine import EntryBudget, Response, StateMachine
+from ...kv.state.machine import Response, StateMachine
 from ...kv.state.sessions import Session
 from ...messages.client import ClientReply, Operation, ReadResponse, Result, WatchEvents
 from ...messages.errors import ErrorCode
@@ -160,6 +162,7 @@ class ReferenceMachine(StateMachine):
         super().__init__(keyspaces, start, b"", session_idle_ms, scrub_interval_ms)
         self._invariants = invariants
         self._session_idle_ms = session_idle_ms
+        self.executor = _ReferenceExecutor(self, invariants.calls.on_executed)
 
     def apply(self, log_index: int, entry: Entry) -> list[Response]:
         """Apply a log entry to this replica and to the reference model."""
@@ -185,21 +188,6 @@ class ReferenceMachine(StateMachine):
         self._check_sessions()
         return responses
 
-    def _queue_puts(self, *_: object) -> int:
-        return 0  # every put runs in a transaction, which checks the nodes' shortcut
-
-    def _execute(
-        self,
-        session: Session,
-        operations: tuple[Operation, ...],
-        request: SessionWrite,
-        budget: EntryBudget,
-    ) -> Sliced[None]:
-        first_sequence, revision_before = session.last_sequence + 1, self.revision
-        yield from super()._execute(session, operations, request, budget)
-        for write in executed_writes(session, first_sequence, operations, revision_before):
-            self._invariants.calls.on_executed(session.id, *write)
-
     def _check_voters(self) -> None:
         """Check the list of voters that the leader put in the log entry of a membership change.
 
@@ -218,7 +206,35 @@ class ReferenceMachine(StateMachine):
         assert clock_ms - oldest <= self._session_idle_ms, "bounds: an idle session has not expired"
 
 
-def executed_writes(
+class ReportingExecutor(WriteExecutor):
+    """Passes the session, sequence number, operation and result of each write to a checker."""
+
+    def __init__(
+        self, machine: StateMachine, on_executed: Callable[[int, int, Operation, Result], None]
+    ) -> None:
+        super().__init__(machine)
+        self._on_executed = on_executed
+
+    def _execute(
+        self,
+        session: Session,
+        operations: tuple[Operation, ...],
+        request: SessionWrite,
+        budget: EntryBudget,
+    ) -> Sliced[None]:
+        first_sequence = session.last_sequence + 1
+        revision_before = self._machine.revision
+        yield from super()._execute(session, operations, request, budget)
+        for write in _executed_writes(session, first_sequence, operations, revision_before):
+            self._on_executed(session.id, *write)
+
+
+class _ReferenceExecutor(ReportingExecutor):
+    def _queue_puts(self, *_: object) -> int:
+        return 0  # every put runs in a transaction, which checks the nodes' shortcut
+
+
+def _executed_writes(
     session: Session, first_sequence: int, operations: tuple[Operation, ...], revision_before: int
 ) -> Iterator[tuple[int, Operation, Result]]:
     """Yield the sequence number, operation and result of each write in a session's last batch."""

@@ -18,15 +18,14 @@ from ...kv.commands.pins import DeletePinned
 from ...kv.commands.two_phase import HandleNotice
 from ...kv.region.replica import MachineFactory
 from ...kv.state.keyspace import Keyspaces
-from ...kv.state.machine import EntryBudget, Response, StateMachine
+from ...kv.state.machine import Response, StateMachine
 from ...kv.state.regions import DRIFT_MS_MAX
-from ...kv.state.sessions import Session
 from ...kv.state.system import Catalog
 from ...messages.client import Operation, Result
 from ...messages.history import KeyRange
 from ...messages.local import StartPeer
 from ...messages.meta import Alarm, Members
-from ...messages.payload import SessionWrite, decode_payload
+from ...messages.payload import decode_payload
 from ...messages.peer import (
     COMMAND,
     SYSTEM_REGION,
@@ -52,7 +51,7 @@ from .group import GroupInvariants, MachineOptions, SystemInvariants
 from .keys import SPACE, Execution, KeyHistory, ShardCalls
 from .leases import LeaseInvariants
 from .model import Model, State
-from .region import executed_writes
+from .region import ReportingExecutor
 from .transactions import TransactionInvariants
 
 USER = b"user"
@@ -407,6 +406,7 @@ class _ReportingMachine(StateMachine):
         super().__init__(stores, applied, meta, session_idle_ms, scrub_interval_ms)
         self._invariants = invariants
         self._is_first = False  # no other replica has applied the current entry
+        self.executor = ReportingExecutor(self, self._on_executed)
         invariants.check_snapshot(applied)
         if meta:
             self._on_load()
@@ -423,18 +423,9 @@ class _ReportingMachine(StateMachine):
         self._invariants.states.check(self._node, self, in_full=self._is_first)
         return responses
 
-    def _execute(
-        self,
-        session: Session,
-        operations: tuple[Operation, ...],
-        request: SessionWrite,
-        budget: EntryBudget,
-    ) -> Sliced[None]:
-        first_sequence, revision = session.last_sequence + 1, self.revision
-        yield from super()._execute(session, operations, request, budget)
+    def _on_executed(self, session: int, sequence: int, write: Operation, result: Result) -> None:
         if self._is_first:
-            for write in executed_writes(session, first_sequence, operations, revision):
-                self._invariants.on_executed(session.id, *write)
+            self._invariants.on_executed(session, sequence, write, result)
 
     def _on_load(self) -> None:
         self._invariants.states.check(self._node, self, in_full=True)

@@ -11,7 +11,7 @@ from types import ModuleType
 from ...kv.clerk import stream, subscriptions
 from ...kv.commands import scan, transaction, watch
 from ...kv.region import compaction, proposals
-from ...kv.state import leases, machine, transactions
+from ...kv.state import budget, leases, transactions
 from ...raft import replication
 from ...raftstore import store
 
@@ -19,7 +19,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     transaction: {"RESULT_BYTES_MAX": 150, "SMALL_RESULT_BYTES": 8},
     scan: {"PAGE_KEYS": 1, "SORTED_KEYS_MAX": 1},
     watch: {"PAGE_EVENTS": 1},
-    machine: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
+    budget: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
     transactions: {"ABORTS_MAX": 2, "LOCKS_MAX": 2, "WAITERS_MAX": 2},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
     proposals: {"BATCH_COST_MAX": 2_000},

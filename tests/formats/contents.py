@@ -72,7 +72,8 @@ def _keys_in(machine: StateMachine, name: bytes) -> list[Any]:
                 ),
             ]
             for revision in range(
-                max(machine.compacted, machine.oldest_retained(space), 1), machine.revision + 1
+                max(machine.compacted, machine.retention.oldest_retained(space), 1),
+                machine.revision + 1,
             )
         ),
     ]

@@ -10,8 +10,8 @@ MUTANTS = (
     Mutant(
         "reader-sees-uncommitted-revision",
         "atomicity",
-        "kv/state/txn.py",
-        "LATEST if type(view) is WriteTxn else position_of(self.revision + 1, 0)",
+        "kv/state/view.py",
+        "LATEST if view.is_write else position_of(self.revision + 1, 0)",
         "LATEST",
         "A stale read sees half of a range delete.",
         f"{TESTS}test_readers_see_none_of_a_long_command_until_it_commits",
@@ -19,7 +19,7 @@ MUTANTS = (
     Mutant(
         "watch-sees-uncommitted-revision",
         "atomicity",
-        "kv/state/txn.py",
+        "kv/state/view.py",
         "self._checked_position(after, offset), position_of(self.revision + 1, 0)",
         "self._checked_position(after, offset), LATEST",
         "A watch receives the events of a transaction that is later rolled back.",
@@ -37,7 +37,7 @@ MUTANTS = (
     Mutant(
         "rollback-stops-early",
         "atomicity",
-        "kv/state/txn.py",
+        "kv/state/base_txn.py",
         "while keyspace.undo(",
         "if keyspace.undo(",
         "Only the last batch of a rejected transaction's changes is undone.",
@@ -109,7 +109,7 @@ MUTANTS = (
     Mutant(
         "long-commands-starve-renewals",
         "lease grace",
-        "kv/state/machine.py",
+        "kv/state/budget.py",
         "or cost_of(operation) is Cost.HEAVY",
         "or True",
         "A renewal is refused whenever it follows a long command in the same entry.",

@@ -14,9 +14,10 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
 from kvorum.kv.commands.put import Put
 from kvorum.kv.region.scheduler import ReadScheduler
+from kvorum.kv.state.executor import WriteExecutor
 from kvorum.kv.state.hash import HashChain
 from kvorum.kv.state.machine import StateMachine
-from kvorum.kv.state.txn import SpaceReader
+from kvorum.kv.state.view import SpaceReader
 from kvorum.messages.client import WriteResponse
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.history import LATEST
@@ -97,24 +98,26 @@ def followers(simulation):
 
 
 def test_detects_a_session_that_does_not_deduplicate(monkeypatch):
-    def write_again(machine, request, budget):
-        session = machine.sessions.use(request.session)
+    def write_again(executor, request, budget):
+        session = executor._machine.sessions.use(request.session)
         if session is not None and request.operations:
             session.last_sequence = min(session.last_sequence, request.first_sequence - 1)
-        return write(machine, request, budget)
+        return write(executor, request, budget)
 
-    write = StateMachine._write
-    monkeypatch.setattr(StateMachine, "_write", write_again)
+    write = WriteExecutor.write
+    monkeypatch.setattr(WriteExecutor, "write", write_again)
 
     assert_detected("exactly once")
 
 
 def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
-    def write_as_of_now(machine, request, budget):
-        response = yield from write(machine, request, budget)
+    def write_as_of_now(executor, request, budget):
+        response = yield from write(executor, request, budget)
         if isinstance(response, WriteResponse) and response.batches:
             *earlier, last = response.batches
-            return response._replace(batches=(*earlier, last._replace(revision=machine.revision)))
+            return response._replace(
+                batches=(*earlier, last._replace(revision=executor._machine.revision))
+            )
         return response
 
     def lose_first_response(router, endpoint, reply, now):
@@ -124,8 +127,8 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
             on_reply(router, endpoint, reply, now)
 
     lost: set[tuple[int, int]] = set()
-    write, on_reply = StateMachine._write, Router.on_reply
-    monkeypatch.setattr(StateMachine, "_write", write_as_of_now)
+    write, on_reply = WriteExecutor.write, Router.on_reply
+    monkeypatch.setattr(WriteExecutor, "write", write_as_of_now)
     monkeypatch.setattr(Router, "on_reply", lose_first_response)
     override(monkeypatch, clerks=4, reads=0.0, readers=0.0, appends=1.0, timeouts_s=(5.0,))
 

@@ -66,7 +66,7 @@ class Store:
         """Apply commands to the parent, and flush it."""
         machine, state = self.parent, self.peers.get(11)
         apply(machine, Payload(1, 0, 0, (), operations=tuple(map(encode, commands))))
-        state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+        state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
         self.writer.handle(FlushState(1))
         state.release()
 

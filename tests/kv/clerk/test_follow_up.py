@@ -62,7 +62,7 @@ def test_a_flush_keeps_what_a_read_inside_the_creation_of_a_space_needs(cluster,
     machine = cluster.node.region.machine
     created = machine.revision
     if is_compacted:
-        machine.compact(created, keep_events=False)
+        machine.retention.compact(created, keep_events=False)
     cluster.flush()
 
     keys = machine.read_view(None).keys(b"new")

@@ -7,7 +7,7 @@ from kvorum.kv.clerk.flow_control import WINDOW_INITIAL
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands import encode
 from kvorum.kv.region import renewals
-from kvorum.kv.state import machine
+from kvorum.kv.state import budget
 from kvorum.messages.client import RENEW, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import ProposalRefused
@@ -41,7 +41,7 @@ def ttls(replies):
 
 
 def test_renewals_are_answered_within_the_ttl_during_the_clients_own_long_commands(monkeypatch):
-    monkeypatch.setattr(machine, "SESSION_STEPS_MAX", 30)  # so that each entry runs one of them
+    monkeypatch.setattr(budget, "SESSION_STEPS_MAX", 30)  # so that each entry runs one of them
     monkeypatch.setattr(renewals, "GRACE_DELAYS", 0)
     cluster = DirectCluster()
     lease = cluster.call(op.grant(TTL_MS / 1000))

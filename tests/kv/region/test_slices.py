@@ -12,7 +12,7 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import complete, execute
 from kvorum.kv.region import reads
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
-from kvorum.kv.state import leases, machine
+from kvorum.kv.state import budget, leases
 from kvorum.messages.client import STALE, ReadRequest, StatusRequest
 from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.errors import ErrorCode
@@ -307,7 +307,7 @@ SLOW = op.txn(then=[op.put(f"s{number}", "") for number in range(40)])
 def test_under_continuous_long_commands_only_dead_clients_lose_their_leases(
     monkeypatch, busy_clients
 ):
-    monkeypatch.setattr(machine, "ENTRY_STEPS_MAX", 30)  # so that SLOW exceeds it
+    monkeypatch.setattr(budget, "ENTRY_STEPS_MAX", 30)  # so that SLOW exceeds it
     cluster = DirectCluster()
     alive, dead = (cluster.call(op.grant(TTL_S)) for _ in range(2))
     cluster.turn_ms = 50

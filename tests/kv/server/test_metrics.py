@@ -161,7 +161,7 @@ def test_samples_are_kept_for_ten_minutes(node):
 
 def test_totals_survive_a_snapshot_and_the_deletion_of_a_peer():
     def region(region_id, writes, *, is_leader=False):
-        machine, reads = Fake(operations_executed=writes), Fake(operations_served=1)
+        machine, reads = Fake(executed=Fake(operations=writes)), Fake(operations_served=1)
         return Fake(id=region_id, machine=machine, reads=reads, replica=Fake(is_leader=is_leader))
 
     totals = OperationTotals()

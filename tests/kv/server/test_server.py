@@ -265,7 +265,7 @@ def test_a_full_disk_keeps_only_the_history_that_is_being_read(node):
     session = node.session()
     node.run(b"clerk", put(session, 1), put(session, 2))
     node.server.on_raft(DiskSpace(has_space=False))
-    node.machine.on_unfinished_scan(2)
+    node.machine.retention.on_unfinished_scan(2)
 
     for wait_ms, is_compacted in (SCAN_IDLE_MS - 2_000, False), (4_000, True):
         advance(node, wait_ms)

@@ -53,7 +53,7 @@ class Replica:
         machine = self.machine
         if machine.applied_index > self.store.applied_index:
             meta, position = machine.meta(), machine.applied
-            self.store.freeze(meta, position, machine.retention_by_database())
+            self.store.freeze(meta, position, machine.retention.by_database())
             self.store.flush()
             self.store.release()
 
@@ -189,7 +189,7 @@ def test_only_recent_hashes_are_kept(machine):
 
 def test_puts_that_are_stored_together_have_the_same_effect_as_transactions(machine, monkeypatch):
     queued, reference = two_machines(machine)
-    monkeypatch.setattr(reference, "_queue_puts", lambda *_: 0)
+    monkeypatch.setattr(reference.executor, "_queue_puts", lambda *_: 0)
     requests: list[op.Request[Any]] = [
         op.create_space("other"),
         *(op.in_space(space, op.put(key, "0", ttl=9)) for space in ("", "other") for key in "ab"),

@@ -36,7 +36,7 @@ def transactions(monkeypatch):
         created.append(WriteTxn(*args))
         return created[-1]
 
-    monkeypatch.setattr("kvorum.kv.state.machine.WriteTxn", create)
+    monkeypatch.setattr("kvorum.kv.state.executor.WriteTxn", create)
     return created
 
 
@@ -105,7 +105,7 @@ def test_flushes_change_neither_results_nor_steps(model, transactions):
             state.flush()
             state.release()
         elif random.random() < 0.3:
-            state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+            state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
 
 
 def test_reading_an_old_version_of_a_hot_key_skips_most_later_versions(machine, monkeypatch):

@@ -49,7 +49,7 @@ def run(commands, *, restarts):
     for command in commands:
         assert codes(machine, command) == {ErrorCode.OK}
         if restarts:
-            store.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+            store.freeze(machine.meta(), machine.applied, machine.retention.by_database())
             store.flush()
             disk.verify()
             store = SimulatedStore(disk)
@@ -179,7 +179,7 @@ def test_a_paused_read_survives_an_import_that_keeps_the_revision(tmp_path):
         paused = machine.read_view(None).keys(None)
 
         assert codes(machine, BeginImport(1, INITIAL_REVISION)) == {ErrorCode.OK}
-        state.freeze(machine.meta(), machine.applied, machine.retention_by_database())
+        state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
         state.flush()
         state.release()
 

@@ -283,7 +283,7 @@ class AgainstModel(RuleBasedStateMachine):
     def freeze(self) -> None:
         machine = self.machine
         if machine.applied_index > self.state.applied_index:
-            position, oldest = machine.applied, machine.retention_by_database()
+            position, oldest = machine.applied, machine.retention.by_database()
             self.state.freeze(machine.meta(), position, oldest)
 
     @rule()

@@ -3,8 +3,7 @@
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.state import machine as machine_module
-from kvorum.kv.state import sessions
+from kvorum.kv.state import budget, sessions
 from kvorum.kv.state.sessions import CLOCK_UPDATES, RESULT_OVERHEAD_BYTES, SESSION_IDLE_MS
 from kvorum.messages.client import ErrorResponse, SessionOpened, WriteResponse
 from kvorum.messages.errors import ErrorCode
@@ -167,8 +166,8 @@ def test_an_empty_request_acknowledges_results(machine):
 
 def test_sessions_share_the_work_budget_of_an_entry(machine, monkeypatch):
     """Once the budget is spent, heavy operations wait, and light ones get a second budget."""
-    monkeypatch.setattr(machine_module, "SESSION_STEPS_MAX", 2)
-    monkeypatch.setattr(machine_module, "ENTRY_STEPS_MAX", 4)
+    monkeypatch.setattr(budget, "SESSION_STEPS_MAX", 2)
+    monkeypatch.setattr(budget, "ENTRY_STEPS_MAX", 4)
     apply(machine, *(SessionOpen(session, FAR_FUTURE) for session in range(8, 13)))
     two_steps, heavy = op.keep_alive(1, 2).command, op.delete_prefix("k").command
     requests = [

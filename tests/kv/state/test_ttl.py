@@ -135,7 +135,7 @@ def test_deadlines_live_on_disk_and_expire_in_slices_after_a_restart(tmp_path):
             apply(machine, SessionOpen(7, FAR_FUTURE))
             execute(machine, *(put_with_ttl(100, b"%d" % number) for number in range(count)))
             assert len(machine.meta()) < 200
-            retention = machine.retention_by_database()
+            retention = machine.retention.by_database()
             state.freeze(machine.meta(), machine.applied, retention)
             state.flush()
         with closing(StateStore(environment)) as state:
