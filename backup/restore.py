@@ -13,6 +13,7 @@ has finished.
 
 from collections import deque
 from collections.abc import Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import suppress
 from itertools import islice
 from typing import Any, TypeVar
@@ -213,17 +214,21 @@ class Restore:
         self, writes: Iterable[tuple[BackupBlock, Request[T]]], on_progress: OnProgress
     ) -> Iterator[T]:
         """Pipeline the requests that write a backup's blocks, and yield their results in order."""
-        sent = (
-            (len(block.items), self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S)))
-            for block, request in writes
-        )
-        in_flight = deque(islice(sent, BLOCKS_IN_FLIGHT))
-        while in_flight:
+        in_flight: deque[tuple[int, Future[T]]] = deque()  # with the number of keys of each
+
+        def finish_oldest() -> T:
             keys, future = in_flight.popleft()
             result = future.result()
             on_progress(keys)
-            yield result
-            in_flight += islice(sent, 1)
+            return result
+
+        for block, request in writes:
+            future = self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S))
+            in_flight.append((len(block.items), future))
+            if len(in_flight) == BLOCKS_IN_FLIGHT:
+                yield finish_oldest()
+        while in_flight:
+            yield finish_oldest()
 
     def _count_restored_blocks(self) -> int:
         page = self._clerk.call(op.page(limit=1))

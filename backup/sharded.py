@@ -56,7 +56,8 @@ class ShardedRestore:
             found = 0
             for entry in block.items:  # both sides are in key order
                 if item and entry.matches(item):
-                    found, item = found + 1, next(stored, None)
+                    found += 1
+                    item = next(stored, None)
             if found == len(block.items):
                 self.blocks_done.add(index)
             if item is None:
@@ -138,7 +139,8 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
     names = {space.name.decode(errors="replace"): space.name for space in backup.summary.spaces}
     if info.space not in names:
         raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
-    name, created = names[info.space], 0
+    name = names[info.space]
+    created = 0
     clerk.call(Request(RecordRegionRestore(space_name(name), region)))
 
     def in_region(block: BackupBlock) -> list[Entry]:

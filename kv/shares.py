@@ -1,4 +1,4 @@
-"""The rule by which clients share anything that a node holds for them (decision 0093).
+"""The rule by which clients share anything that a node holds for them (decision 0054).
 
 An *account* is a user or, without authentication, a connection. It may hold at most as much of a
 resource as it leaves free. One account thus gets half, the next half of the rest, and so on.

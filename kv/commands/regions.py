@@ -178,20 +178,20 @@ class RecoverRegion(NamedTuple):
     skip: int = 0  # revisions to skip, in addition to the usual gap
 
     def apply(self, txn: InternalTxn) -> Sliced[int]:
-        (region, node, is_empty, is_copy, skip), before = self, txn.regions
+        region, node, is_empty, is_copy, skip = self
+        before = txn.regions
         with txn.admin().edit_regions() as catalog:
             successor = catalog.recover(
                 region, node, is_empty=bool(is_empty), is_copy=bool(is_copy), skip=skip
             )
         lost = [] if is_copy else [before.regions[region], *before.descendants(region)]
-        affected = {
-            lease
-            for record in lost
-            for lease, state in txn.machine.leases.items()
-            for space, first, last in state.ranges
-            if space == record.space
-            and intersection((first, last + b"\0"), (record.start, record.end))
-        }
+        affected = set()
+        for lease, state in txn.machine.leases.items():
+            for space, first, last in state.ranges:
+                leased_keys = first, last + b"\0"
+                lost_ranges = [(each.start, each.end) for each in lost if each.space == space]
+                if any(intersection(leased_keys, lost_keys) for lost_keys in lost_ranges):
+                    affected.add(lease)
         for lease in sorted(affected):
             yield from txn.leases().reissue(lease)
         return successor

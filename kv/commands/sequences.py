@@ -41,12 +41,15 @@ class PutStamped(NamedTuple):
 
     def apply(self, txn: Txn) -> Sliced[bool]:
         txn.authorize(self)
-        keys, guard, now_ms = txn.keys(self.space), self.prefix + self.unless, txn.wall_ms()
+        keys = txn.keys(self.space)
+        now_ms = txn.wall_ms()
+        guard = self.prefix + self.unless
         if self.unless and (yield from first_rows(keys, (guard, prefix_end(guard)), 1)):
             return False
         for head, tail, value, delay_ms in self.entries:
             due_ms = min(now_ms + delay_ms, TIME_MS_MAX) if delay_ms else 0
-            keys.put(self.prefix + head + STAMP % (due_ms, keys.revision + 1, now_ms) + tail, value)
+            stamp = STAMP % (due_ms, keys.revision + 1, now_ms)
+            keys.put(self.prefix + head + stamp + tail, value)
             txn.steps += 1
             yield 1
         return True
@@ -74,10 +77,13 @@ class MoveFirst(NamedTuple):
 
     def apply(self, txn: Txn) -> Sliced[tuple[tuple[bytes, bytes | None], ...]]:
         txn.authorize(self)
-        keys, size = txn.keys(self.space), 0
+        keys = txn.keys(self.space)
+        size = 0
         moved: list[tuple[bytes, bytes | None]] = []
-        for row in (yield from first_rows(keys, (self.start, self.end), self.limit, values=True)):
-            key, value = self.target + row[KEY][len(self.target) :], row[VALUE]
+        rows = yield from first_rows(keys, (self.start, self.end), self.limit, values=True)
+        for row in rows:
+            key = self.target + row[KEY][len(self.target) :]
+            value = row[VALUE]
             size += len(key) + len(value)
             if moved and size > MOVED_BYTES_MAX:
                 break
@@ -103,7 +109,8 @@ class DeleteFirst(NamedTuple):
 
     def apply(self, txn: Txn) -> Sliced[int]:
         txn.authorize(self)
-        keys, count = txn.keys(self.space), 0
+        keys = txn.keys(self.space)
+        count = 0
         rest: KeyRange | None = self.start, self.end
         while rest is not None and count < self.limit:
             rows, rest, work = keys.delete_chunk(rest, self.limit - count)
@@ -124,7 +131,8 @@ def first_rows(
     With `values`, it may stop once they exceed MOVED_BYTES_MAX.
     """
     found: list[Row] = []
-    limit, size = min(limit, PAGE_KEYS), 0
+    limit = min(limit, PAGE_KEYS)
+    size = 0
     rest: KeyRange | None = key_range
     while rest is not None and len(found) < limit and size <= MOVED_BYTES_MAX:
         rows, rest, work = keys.scan(rest, values=values, limit=limit - len(found))

@@ -1,22 +1,29 @@
-"""Finds out whether a region is full. kv/state/headroom.py says what it accepts then."""
+"""The leader's policy for a full region: when it counts as full, and what may enter its log.
+
+kv/state/headroom.py decides which of those writes succeed when they are applied.
+"""
 
 from typing import Any
 
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.meta import QUOTA_ALARM
-from ...messages.payload import LogRequest, SessionOpen
+from ...messages.payload import LogRequest, SessionOpen, SessionWrite
 from ...messages.peer import NOBODY, FullDisk
-from ..commands import COMMANDS, OPCODE, Kind, decode, operations_in
+from ..commands import COMMANDS, OPCODE, Kind, decode, operations_in, specs_in
 from ..commands.command import approximate_size
 from ..commands.delete import DeleteRange
-from ..commands.when_full import fits_full_disk
+from ..commands.when_full import fits_full_disk, may_rewrite
 from ..state.headroom import LEASE_BYTES_MAX
 from .host import Host
+from .proposals import BATCH_COST_MAX, Batch, Pending
 from .replica import Replica
 
 REPORT_MS, REPORT_TTL_MS = 400, 2_000
 """How often a follower reports a full disk to its leader, and for how long that counts."""
+
+RECOVERED_SHARE = 15 / 16
+"""The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
 
 
 class Fullness:
@@ -32,6 +39,7 @@ class Fullness:
         self._replica = replica
         self._host = host
         self._followers_full_until_ms = self._report_at_ms = 0
+        self._refused_bytes = 0  # of the batch that raised the NOSPACE alarm
 
     @property
     def lifts_alarm(self) -> bool:
@@ -44,12 +52,22 @@ class Fullness:
         return is_ours and machine.headroom.is_used
 
     @property
+    def has_recovered(self) -> bool:
+        """Whether clients have emptied the store so far that the leader should disarm the alarm."""
+        quota = self._host.limits.quota_bytes
+        needed_bytes = min(self._refused_bytes, quota // 2)
+        fits = self._replica.state.data_bytes + needed_bytes <= quota * RECOVERED_SHARE
+        return self.lifts_alarm and fits
+
+    @property
     def code(self) -> int:
         """Why the next log entry finds the region full, or 0. The region itself knows the rest."""
         if self.is_disk_full:
             return ErrorCode.DISK_FULL
         shard = self._replica.machine.shard
-        return (shard and self._host.system.machine.catalog.quota_error(shard.space)) or 0
+        if shard is None:
+            return 0
+        return self._host.system.machine.catalog.quota_error(shard.space) or 0
 
     def accepts(self, request: LogRequest) -> bool:
         """Return whether a request may be appended to the Raft log, given the free disk space."""
@@ -59,6 +77,18 @@ class Fullness:
         return self._host.disk.has_space_for_deletions and all(
             fits_full_disk(each) and not self._is_too_large(each) for each in operations
         )
+
+    def exceeds_quota(self, batch: Batch) -> bool:
+        """Return whether this batch of writes would exceed the storage quota.
+
+        As in etcd, the size is measured on this node, but the resulting alarm is replicated.
+        """
+        added_bytes = sum(pending.size for pending in batch if _adds_data(pending.request))
+        total_bytes = self._replica.state.data_bytes + added_bytes
+        is_over = added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+        if is_over and not self._replica.machine.catalog.is_out_of_space:
+            self._refused_bytes = added_bytes
+        return is_over
 
     def on_followers_full(self) -> None:
         """Record that no entry can be committed without a follower whose disk is full."""
@@ -80,7 +110,8 @@ class Fullness:
         """Return whether a write is bound to be rejected, so that it need not grow the log."""
         if approximate_size(operation) <= LEASE_BYTES_MAX:
             return False
-        machine, growth = self._replica.machine, 0
+        machine = self._replica.machine
+        growth = 0
         for each in operations_in(operation):
             spec = COMMANDS[each[OPCODE]]
             if spec.command is DeleteRange:
@@ -91,3 +122,21 @@ class Fullness:
                 if space := machine.catalog.spaces.get(command.space or b""):
                     growth -= machine.keyspaces[space.database].size(command.key)
         return growth > LEASE_BYTES_MAX
+
+
+def cost_on_full_disk(pending: Pending) -> int:
+    """Return how much of a batch a request takes while the disk is full.
+
+    A request that moves a key is small, but stores the key's value again. Several of them might not
+    fit into the disk's reserve, so each counts as a whole batch, and a flush can follow it.
+    """
+    return max(pending.cost, BATCH_COST_MAX) if _may_rewrite(pending.request) else pending.cost
+
+
+def _may_rewrite(request: LogRequest) -> bool:
+    return isinstance(request, SessionWrite) and any(map(may_rewrite, request.operations))
+
+
+def _adds_data(request: LogRequest) -> bool:
+    operations = request.operations if isinstance(request, SessionWrite) else ()
+    return any(spec.adds_data for operation in operations for spec in specs_in(operation))

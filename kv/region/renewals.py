@@ -107,9 +107,10 @@ class Renewals:
         return count
 
     def _has_room(self, account: bytes, request: ReadRequest) -> bool:
-        promised, held = self._promised, len(self._by_account.get(account, ()))
-        new = {each for _, leases in request.operations for each in leases if each not in promised}
-        return not new or is_within_share(held, len(promised), len(new), PROMISED_MAX)
+        requested = {lease for _, leases in request.operations for lease in leases}
+        new = [lease for lease in requested if lease not in self._promised]
+        held = self._by_account.get(account, ())
+        return not new or is_within_share(len(held), len(self._promised), len(new), PROMISED_MAX)
 
     def _deny(self, client: bytes, user: bytes | None) -> tuple[int, int]:
         self._host.audit.on_attempt(client, user, ("renew", {}), ErrorCode.PERMISSION_DENIED)

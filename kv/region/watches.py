@@ -96,7 +96,8 @@ class WatchGroup:
     def identity(self) -> Hashable:
         """What two groups must have in common to merge."""
         start, end, _, options, _, space = self.command
-        owner, keys = (self.client, self.user, self.account), (space, start, end)
+        owner = self.client, self.user, self.account
+        keys = space, start, end
         return owner, keys, options | ESTABLISHED, self.position, self.sent, self.report_revision
 
 
@@ -190,7 +191,8 @@ class Watches:
     def close(self, client: bytes, watch_id: int) -> None:
         """Remove a watch if it is open, without telling its client."""
         if group := self._find(client, watch_id):
-            del group.credits[watch_id], self.connections[client].watches[watch_id]
+            del group.credits[watch_id]
+            del self.connections[client].watches[watch_id]
             if not group.credits:
                 self._discard(group)
             self._host.watch_budget.add(group.account, -group.size)
@@ -375,13 +377,15 @@ class Watches:
             self._host.audit.on_rejected(group.client, user, encode(group.command), rejected.code)
             self._end(group, rejected.code, rejected.limit)
             return reader.view.steps
-        steps, revision = reader.view.steps, self._revision_of(group.space)
+        steps = reader.view.steps
+        revision = self._revision_of(group.space)
         if page.changes and min(group.credits.values()) <= 0:
             steps += self._block(group)
             if group.state is WatchState.BLOCKED:
                 return steps
         group.position = page.revision, page.offset
-        if is_reported := 0 < group.report_revision <= page.revision:
+        is_reported = 0 < group.report_revision <= page.revision
+        if is_reported:
             group.report_revision = 0
         _, sent_offset = group.sent
         if page.changes or is_reported or (sent_offset and not page.offset):
@@ -400,7 +404,9 @@ class Watches:
 
     def _read(self, group: WatchGroup, reader: PageReader) -> EventPage:
         """Return a group's next page, or raise Rejected with the error that ends its watches."""
-        replica, client, is_new = self._replica, group.client, group.state is WatchState.OPENING
+        replica = self._replica
+        client = group.client
+        is_new = group.state is WatchState.OPENING
         start, end, _, options, _, space = group.command
         after, offset = group.position
         command = Changes(start, end, after, options | ESTABLISHED * (not is_new), offset, space)

@@ -6,21 +6,20 @@ from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOp
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
-from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
+from ...messages.payload import Payload, encode_payload
 from ...messages.peer import SYSTEM_REGION
-from ..commands import encode, specs_in
+from ..commands import encode
 from ..commands.alarms import SetAlarm
 from ..commands.command import Signed
-from ..commands.when_full import may_rewrite
 from ..state.machine import Response
 from ..timers import NEVER_MS
 from .applier import EntryCost
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
-from .fullness import Fullness
+from .fullness import Fullness, cost_on_full_disk
 from .host import Host
 from .pauses import Pauses
-from .proposals import BATCH_COST_MAX, Batch, Pending, Proposals
+from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
 
@@ -33,9 +32,6 @@ fixed interval would keep every region with a long TTL from being suspended.
 
 IDLE_COMPACTION_MS = 10_000
 """How long a compaction waits for a client's write to carry it, before it gets its own entry."""
-
-RECOVERED_SHARE = 15 / 16
-"""The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
 
 
 class Writes:
@@ -61,7 +57,6 @@ class Writes:
         self._fullness = fullness
         self._internal: tuple[Operation, ...] = ()  # queued for the next entry
         self._pauses = Pauses()
-        self._refused_bytes = 0  # of the batch that raised the NOSPACE alarm
         self._internal_proposal = 0  # the last one that carried internal operations
 
     @property
@@ -80,9 +75,8 @@ class Writes:
         The client gets an error instead if this node is not the leader, its disk is full, or too
         many requests are pending.
         """
-        if self._fullness.is_disk_full and _may_rewrite(pending.request):
-            # What it stores is known only afterwards, and several might not fit the reserve.
-            pending.cost = max(pending.cost, BATCH_COST_MAX)
+        if self._fullness.is_disk_full:
+            pending.cost = cost_on_full_disk(pending)
         if not self._replica.is_leader:
             self._replica.redirect(pending.client, pending.session, pending.number)
         elif not self._fullness.accepts(pending.request):
@@ -99,9 +93,7 @@ class Writes:
 
     def lift_alarm(self) -> None:
         """Disarm the NOSPACE alarm if clients have emptied the store far enough."""
-        quota = self._host.limits.quota_bytes
-        recovered_bytes = quota * RECOVERED_SHARE - min(self._refused_bytes, quota // 2)
-        if self._fullness.lifts_alarm and self._replica.state.data_bytes <= recovered_bytes:
+        if self._fullness.has_recovered:
             kind, member = QUOTA_ALARM
             self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
 
@@ -226,7 +218,7 @@ class Writes:
             self.compaction.revision,
             requests,
             limits.value_bytes_max,
-            bool(limits.quota_bytes) and self._exceeds_quota(batch),
+            bool(limits.quota_bytes) and fullness.exceeds_quota(batch),
             lease_grace_ms=self.lease_grace.ms,
             quotas=limits.quotas,
             renewed=renewed,
@@ -242,18 +234,6 @@ class Writes:
         self._host.outbox.to_raft.append(
             Propose(replica.id, number, encode_payload(payload), fits_reserve, changes_members)
         )
-
-    def _exceeds_quota(self, batch: Batch) -> bool:
-        """Return whether this batch of writes would exceed the storage quota.
-
-        As in etcd, the size is measured on this node, but the resulting alarm is replicated.
-        """
-        added_bytes = sum(pending.size for pending in batch if _adds_data(pending.request))
-        total_bytes = self._replica.state.data_bytes + added_bytes
-        is_over = added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
-        if is_over and not self._replica.machine.catalog.is_out_of_space:
-            self._refused_bytes = added_bytes
-        return is_over
 
     def _respond(self, batch: Batch, responses: list[Response]) -> None:
         replies = self._host.outbox.replies
@@ -273,12 +253,3 @@ class Writes:
     def _refuse(self, batch: Batch, code: int) -> None:
         for pending in batch:
             self._replica.refuse(pending.client, pending.session, pending.number, code)
-
-
-def _may_rewrite(request: LogRequest) -> bool:
-    return isinstance(request, SessionWrite) and any(map(may_rewrite, request.operations))
-
-
-def _adds_data(request: LogRequest) -> bool:
-    operations = request.operations if isinstance(request, SessionWrite) else ()
-    return any(spec.adds_data for operation in operations for spec in specs_in(operation))

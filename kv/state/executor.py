@@ -1,7 +1,7 @@
 """Executes the clients' requests in a log entry: each write exactly once, and in order."""
 
 from types import GeneratorType
-from typing import Any
+from typing import Any, Protocol
 
 from ...messages.access import OPERATOR, USERS, WRITE
 from ...messages.client import (
@@ -30,12 +30,18 @@ from .budget import SESSION_STEPS_MAX, EntryBudget
 from .interface import Machine
 from .sessions import Session
 from .system import Revisions
+from .transactions import Transactions
 from .txn import WriteTxn
 
 CONDITIONAL_PUT_STEPS = 2
 """The steps of a transaction with one compare and one put. Its fast path must count the same."""
 
 _USERS, _OK = Revisions.USERS, ErrorCode.OK  # looking up an enum member would slow down a put
+
+
+class _LockingMachine(Machine, Protocol):
+    @property
+    def transactions(self) -> Transactions: ...
 
 
 class WriteExecutor:
@@ -45,7 +51,7 @@ class WriteExecutor:
         current_request: The request that is being executed, if any.
     """
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: _LockingMachine) -> None:
         self.current_request: SessionWrite | None = None
         self._machine = machine
         self._queued_puts: list[KeyWrite] = []

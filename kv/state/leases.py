@@ -49,7 +49,8 @@ class LeaseState(Struct, array_like=True, frozen=True, gc=False):
     @property
     def size(self) -> int:
         """Its approximate memory use."""
-        return LEASE_BYTES + sum([LEASE_BYTES + len(a) + len(b) for _, a, b in self.ranges])
+        range_sizes = [LEASE_BYTES + len(first) + len(last) for _, first, last in self.ranges]
+        return LEASE_BYTES + sum(range_sizes)
 
 
 def encode_lease(lease: LeaseState) -> bytes:

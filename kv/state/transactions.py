@@ -18,6 +18,7 @@ from ..commands.footprint import Footprint, footprint_of, footprint_of_part
 from ..commands.transaction import Transaction
 from ..commands.two_phase import REVOCABLE, Decide, Finish, HandleNotice, Prepare, Vote
 from ..shares import Shares
+from .locks import Bans, Lock
 from .system import Revisions
 from .txn import WriteTxn
 
@@ -45,24 +46,6 @@ The waiter would block its other keys for as long. A barrier waits longer, becau
 in all regions at once.
 """
 
-OVERDUE_MS, OVERDUE_REFUSALS = 50, 5
-"""A lock is *overdue* once it has this age, and another account's request was refused this often.
-
-Each refusal takes a log entry, so locks get more time in a slow cluster.
-"""
-
-BAN_FACTOR, ABANDONED_BAN_FACTOR = 2, 4
-"""For this multiple of an overdue lock's age, its account cannot lock the disputed keys again.
-
-The first is lower, because an election in the decider's region also makes locks overdue.
-"""
-
-REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX = 20, 5_000
-"""A revocable lock bars its user from all keys, by a factor that grows with each step of its age.
-
-An honest reader on a busy node thus loses little.
-"""
-
 BARRIER_PLACE_MS_MAX = 5_000
 """The longest that a barrier keeps its place, and so refuses writers, without being repeated."""
 
@@ -71,18 +54,6 @@ RESULT_MS = 60_000
 
 Owner = int | bytes
 """Who waits: a transaction's or a session's ID, or a key that is due to expire."""
-
-
-class Lock(NamedTuple):
-    """A prepared part."""
-
-    footprint: Footprint
-    account: bytes
-    size: int
-    since_ms: int
-    decider: int
-    epoch: int
-    writes: Operation  # a transaction without compares
 
 
 class Decision(NamedTuple):
@@ -101,16 +72,25 @@ class _Waiter(NamedTuple):
     refusals: int
 
 
-class _Ban(NamedTuple):
-    footprint: Footprint  # of the request that had to wait
-    until_ms: int
-
-
 class _Finished(NamedTuple):
     result: Any
     account: bytes
     size: int
     until_ms: int
+
+
+class _Dump(NamedTuple):
+    """The stored form of `Transactions`. A new region has only an epoch."""
+
+    epoch: int = 1
+    closed_in: int = False  # the frozen format stores this initial 0 as a boolean
+    next_barrier_ms: int = 0
+    locks: tuple[Any, ...] = ()
+    waiters: tuple[Any, ...] = ()
+    decisions: tuple[Any, ...] = ()
+    aborts: tuple[int, ...] = ()
+    finished: tuple[Any, ...] = ()
+    bans: tuple[Any, ...] = ()
 
 
 class Transactions:
@@ -126,35 +106,41 @@ class Transactions:
     """
 
     def __init__(self, dump: tuple[Any, ...] = ()) -> None:
-        epoch, closed_in, next_barrier_ms, locks, waiters, decisions, aborts, finished, bans = (
-            dump + _EMPTY[len(dump) :]  # a new region has only an epoch
-        )
-        self.epoch: int = epoch
-        self.closed_in: int = closed_in
-        self._next_barrier_ms: int = next_barrier_ms
+        stored = _Dump(*dump)
+        self.epoch = stored.epoch
+        self.closed_in = stored.closed_in
+        self._next_barrier_ms = stored.next_barrier_ms
         self.locks: dict[int, Lock] = {
-            owner: Lock(Footprint(*keys), *fields) for owner, (keys, *fields) in locks
+            owner: Lock(Footprint(*keys), *fields) for owner, (keys, *fields) in stored.locks
         }
         self.waiters: dict[Owner, _Waiter] = {
-            owner: _Waiter(Footprint(*keys), *fields) for owner, (keys, *fields) in waiters
+            owner: _Waiter(Footprint(*keys), *fields) for owner, (keys, *fields) in stored.waiters
         }
         self.decisions: dict[int, Decision] = {}
         self._decision_shares = Shares(DECISIONS_MAX)
-        for transaction, decision in decisions:
+        for transaction, decision in stored.decisions:
             self._record(transaction, Decision(*decision))
-        self._bans: dict[bytes, _Ban] = {
-            account: _Ban(Footprint(*keys), until_ms) for account, (keys, until_ms) in bans
+        self._bans = Bans(stored.bans)
+        self._aborts: list[int] = list(stored.aborts)
+        self._finished: dict[int, _Finished] = {
+            key: _Finished(*each) for key, each in stored.finished
         }
-        self._aborts: list[int] = list(aborts)
-        self._finished: dict[int, _Finished] = {key: _Finished(*each) for key, each in finished}
         self.replies: list[Notice] = []
 
     def dump(self) -> tuple[Any, ...]:
         """Return the state as plain values, which the constructor accepts."""
-        tables = self.locks.items(), self.waiters.items(), self.decisions.items()
-        state = self.epoch, self.closed_in, self._next_barrier_ms, *map(tuple, tables)
-        state += tuple(self._aborts), tuple(self._finished.items()), tuple(self._bans.items())
-        return () if state == _EMPTY else state
+        stored = _Dump(
+            epoch=self.epoch,
+            closed_in=self.closed_in,
+            next_barrier_ms=self._next_barrier_ms,
+            locks=tuple(self.locks.items()),
+            waiters=tuple(self.waiters.items()),
+            decisions=tuple(self.decisions.items()),
+            aborts=tuple(self._aborts),
+            finished=tuple(self._finished.items()),
+            bans=self._bans.dump(),
+        )
+        return () if stored == _Dump() else tuple(stored)
 
     @property
     def is_drained(self) -> bool:
@@ -218,10 +204,12 @@ class Transactions:
             raise Rejected(ErrorCode.BAD_REQUEST)
         if self.is_closing:
             raise Rejected(ErrorCode.REGION_BUSY)
-        footprint, account = footprint_of_part(part), _account_of(txn)
+        footprint = footprint_of_part(part)
+        account = _account_of(txn)
         writes = Transaction((), part.then, ())
         size = _charge((footprint, encode(writes)), LOCKS_MAX)
-        is_banned = self._is_banned(account, footprint, txn.now_ms)
+        self._expire_waiters(txn.now_ms)
+        is_banned = self._bans.forbids(account, footprint)
         if is_banned or not _shares(self.locks.values()).allows(account, size):
             raise Rejected(ErrorCode.SHARE_EXCEEDED)
         self._check_barriers(transaction, account, footprint, txn.now_ms)
@@ -282,6 +270,8 @@ class Transactions:
         self.decisions[transaction] = decision
         self._decision_shares.add(decision.account, len(decision.participants))
 
+    # The barriers of backups
+
     def _check_barriers(
         self, transaction: int, account: bytes, footprint: Footprint, now_ms: int
     ) -> None:
@@ -294,12 +284,27 @@ class Transactions:
         if footprint.writes and any(other.footprint.is_barrier for other in others):
             self._next_barrier_ms = now_ms + BARRIER_GAP_MS  # or barriers could starve it
             for lock in self.locks.values():
-                if (
-                    lock.footprint.is_barrier
-                    and BARRIER_GAP_MS <= now_ms - lock.since_ms < STUCK_MS
-                ):
-                    self._ban(lock, account, footprint, now_ms)
+                is_overdue = BARRIER_GAP_MS <= lock.age_ms(now_ms) < STUCK_MS
+                if lock.footprint.is_barrier and is_overdue:
+                    self._bans.add(lock, account, footprint, now_ms)
             raise Rejected(ErrorCode.REGION_BUSY)
+
+    def _keep_barriers(self, now_ms: int) -> None:
+        """Let a waiting barrier keep its place for as long as the locks in its way have lasted.
+
+        A lock lasts for at least two commits. That gives the backup enough time to repeat its
+        request, even in a cluster whose commits take longer than `PLACE_MS`.
+        """
+        barriers = {key: each for key, each in self.waiters.items() if each.footprint.is_barrier}
+        if not barriers:
+            return
+        ages_ms = [lock.age_ms(now_ms) for lock in self.locks.values() if lock.footprint.writes]
+        oldest_ms = max(ages_ms, default=0)
+        for owner, waiter in barriers.items():
+            until_ms = min(now_ms + oldest_ms, waiter.locked_ms + BARRIER_PLACE_MS_MAX)
+            self.waiters[owner] = waiter._replace(until_ms=max(until_ms, waiter.until_ms))
+
+    # The queue for locked keys
 
     def _await_turn(
         self, transaction: int, account: bytes, footprint: Footprint, now_ms: int
@@ -312,79 +317,50 @@ class Transactions:
         self._expire_waiters(now_ms)
         locks = [each for each in self.locks.values() if footprint.conflicts_with(each.footprint)]
         stuck_ms = BARRIER_STUCK_MS if footprint.is_barrier else STUCK_MS
-        if any(now_ms - lock.since_ms >= stuck_ms for lock in locks):
+        if any(lock.age_ms(now_ms) >= stuck_ms for lock in locks):
             for lock in locks:
-                if lock.epoch == REVOCABLE:  # in a slow cluster, no place lasts long enough
-                    self._ban(lock, account, footprint, now_ms)
+                # In a slow cluster, a request loses its place before it is refused often enough.
+                if lock.is_revocable:
+                    self._bans.add(lock, account, footprint, now_ms)
             self.waiters.pop(owner, None)
             return WAITERS_MAX
-        refusals = self.waiters[owner].refusals + 1 if owner in self.waiters else 1
-        if owner in self.waiters and self.waiters[owner].footprint != footprint:
-            del self.waiters[owner]  # or it could stay first forever, by waiting for ever new locks
+
         place = self.waiters.get(owner)
-        locked_ms = place.locked_ms if place and not locks else now_ms
-        for lock in locks if refusals >= OVERDUE_REFUSALS else ():
-            if now_ms - lock.since_ms >= OVERDUE_MS:
-                self._ban(lock, account, footprint, now_ms)
+        refusals = place.refusals + 1 if place else 1
+        for lock in locks:
+            if lock.is_overdue(refusals, now_ms):
+                self._bans.add(lock, account, footprint, now_ms)
+        if place and place.footprint != footprint:
+            del self.waiters[owner]  # or it could stay first forever, by waiting for ever new locks
+            place = None
+
         ahead = len(locks)
-        # Otherwise a chain of waiters that never take their turn could block a key for minutes.
-        for other, waiter in self.waiters.items() if now_ms - locked_ms < PLACE_MS else ():
-            if other == owner:
-                break
-            ahead += footprint.conflicts_with(waiter.footprint)
+        locked_ms = place.locked_ms if place and not locks else now_ms
+        # A request whose keys have been unlocked for a while ignores the queue. Otherwise a chain
+        # of waiters that never take their turn could block a key for minutes.
+        if now_ms - locked_ms < PLACE_MS:
+            ahead += self._waiters_ahead(owner, footprint)
+
         size = _charge(footprint, WAITERS_MAX)
         if ahead and (place or _shares(self.waiters.values()).allows(account, size)):
-            self.waiters[owner] = _Waiter(
-                footprint, account, size, now_ms + PLACE_MS, locked_ms, refusals
-            )
+            until_ms = now_ms + PLACE_MS
+            self.waiters[owner] = _Waiter(footprint, account, size, until_ms, locked_ms, refusals)
         else:
             self.waiters.pop(owner, None)
         return ahead
 
-    def _ban(self, lock: Lock, victim: bytes, footprint: Footprint, now_ms: int) -> None:
-        """Make an overdue lock's account leave the keys to others, for longer than it held them."""
-        if lock.account == victim:
-            return
-        age_ms = now_ms - lock.since_ms
-        until_ms = now_ms + BAN_FACTOR * age_ms
-        if lock.epoch == REVOCABLE:
-            until_ms = now_ms + min(age_ms**2 // REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX)
-            footprint = _ALL_KEYS
-        if ban := self._bans.get(lock.account):
-            until_ms = max(until_ms, ban.until_ms)
-        if (ban and ban.footprint != footprint) or approximate_size(
-            footprint
-        ) > BYTES_MAX // LOCKS_MAX:
-            footprint = _ALL_KEYS
-        self._bans[lock.account] = _Ban(footprint, until_ms)
-
-    def _extend_ban(self, abandoned: int, now_ms: int) -> None:
-        lock = self.locks.get(abandoned)
-        if lock and (ban := self._bans.get(lock.account)) and now_ms - lock.since_ms < STUCK_MS:
-            until_ms = now_ms + ABANDONED_BAN_FACTOR * (now_ms - lock.since_ms)
-            self._bans[lock.account] = ban._replace(until_ms=max(until_ms, ban.until_ms))
-
-    def _is_banned(self, account: bytes, footprint: Footprint, now_ms: int) -> bool:
-        self._expire_waiters(now_ms)
-        ban = self._bans.get(account)
-        return ban is not None and footprint.conflicts_with(ban.footprint)
-
-    def _keep_barriers(self, now_ms: int) -> None:
-        """Let a waiting barrier keep its place for as long as the locks in its way have lasted.
-
-        They last for at least two commits, so however slow those are, it can return in time.
-        """
-        if barriers := [each for each in self.waiters.items() if each[1].footprint.is_barrier]:
-            ages = [now_ms - lock.since_ms for lock in self.locks.values() if lock.footprint.writes]
-            age_ms = max(ages, default=0)
-            for owner, waiter in barriers:
-                until_ms = min(now_ms + age_ms, waiter.locked_ms + BARRIER_PLACE_MS_MAX)
-                self.waiters[owner] = waiter._replace(until_ms=max(until_ms, waiter.until_ms))
+    def _waiters_ahead(self, owner: Owner, footprint: Footprint) -> int:
+        ahead = 0
+        for other, waiter in self.waiters.items():
+            if other == owner:
+                break
+            ahead += footprint.conflicts_with(waiter.footprint)
+        return ahead
 
     def _expire_waiters(self, now_ms: int) -> None:
         self._keep_barriers(now_ms)
         self.waiters = {key: each for key, each in self.waiters.items() if each.until_ms > now_ms}
-        self._bans = {key: each for key, each in self._bans.items() if each.until_ms > now_ms}
+        self._bans.expire(now_ms)
 
     # Finishing without the clerk
 
@@ -400,7 +376,9 @@ class Transactions:
                 self._record(transaction, Decision(account, remaining))
             yield len(participants) // 16
         elif kind == NoticeKind.ABORT:
-            self._extend_ban(transaction, txn.now_ms)
+            lock = self.locks.get(transaction)
+            if lock and lock.age_ms(txn.now_ms) < STUCK_MS:  # or else its decider is to blame
+                self._bans.on_abandoned(lock, txn.now_ms)
             yield from self.finish(Finish(transaction, 0), txn)
         else:
             # The Prepare was committed before the decision, so it cannot follow this entry.
@@ -434,20 +412,19 @@ class Transactions:
     def _keep_result(self, transaction: int, account: bytes, result: object, now_ms: int) -> None:
         """Keep a result, in place of its account's oldest ones if that is necessary."""
         kept = {key: each for key, each in self._finished.items() if each.until_ms > now_ms}
-        self._finished, size = kept, _charge(result, LOCKS_MAX)
-        own, shares = (
-            [key for key in reversed(kept) if kept[key].account == account],
-            _shares(kept.values()),
-        )
-        while own and not shares.allows(account, size):
-            shares.add(account, -kept.pop(own.pop()).size)
+        self._finished = kept
+        size = _charge(result, LOCKS_MAX)
+        shares = _shares(kept.values())
+        own = [key for key, each in kept.items() if each.account == account]
+        for oldest in own:
+            if shares.allows(account, size):
+                break
+            shares.add(account, -kept.pop(oldest).size)
         if shares.allows(account, size):
             kept[transaction] = _Finished(result, account, size, now_ms + RESULT_MS)
 
 
-_EMPTY: tuple[Any, ...] = 1, False, 0, (), (), (), (), (), ()
 _BARRIER = Footprint((), (), is_barrier=True)
-_ALL_KEYS = Footprint((), ((b"", b""),))
 
 
 def _account_of(txn: WriteTxn) -> bytes:

@@ -161,7 +161,7 @@ def test_nothing_is_locked_for_a_decider_that_is_already_down(scenario):
 
 
 def test_overlapping_readers_do_not_starve_a_writer(scenario, monkeypatch):
-    monkeypatch.setattr(transactions, "OVERDUE_MS", 10**9)  # the queue alone must suffice
+    monkeypatch.setattr("kvorum.kv.state.locks.OVERDUE_MS", 10**9)  # the queue alone must suffice
     reads, write = [], None
     while write is None or write.outcome is None:
         reads.append(scenario.other.get_many([b"a/n", b"c/n"]))

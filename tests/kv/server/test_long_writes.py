@@ -1,5 +1,7 @@
 """One write does a bounded amount of work, and its account then lets others have their turn."""
 
+from typing import Any
+
 import pytest
 
 from kvorum import TooLarge, op
@@ -59,9 +61,10 @@ def test_the_error_says_what_to_do(store, monkeypatch):
 
 
 def test_any_number_of_keys_can_be_compared_read_and_deleted(store):
-    deletes = [op.delete_prefix(f"k0{digit}") for digit in range(10)]
+    reads: list[op.Request[Any]] = [op.count("k"), op.page("k")]
+    deletes: list[op.Request[Any]] = [op.delete_prefix(f"k0{digit}") for digit in range(10)]
 
-    result = store.call(op.txn([EXIST] * 3, [op.count("k"), op.page("k"), *deletes]))
+    result = store.call(op.txn([EXIST] * 3, reads + deletes))
 
     assert sum(result.results[2:]) == KEYS
 

@@ -1,4 +1,4 @@
-"""Whatever one client makes a node hold or do, the others keep a share (decision 0093)."""
+"""Whatever one client makes a node hold or do, the others keep a share (decision 0054)."""
 
 from collections import Counter
 from itertools import count
@@ -24,7 +24,7 @@ from kvorum.kv.server import admin
 from kvorum.kv.server import server as server_module
 from kvorum.kv.server.server import Server
 from kvorum.kv.shares import watch_bytes
-from kvorum.kv.state import leases, machine, sessions, transactions
+from kvorum.kv.state import leases, locks, machine, sessions, transactions
 from kvorum.kv.state.regions import initial_state
 from kvorum.messages import access
 from kvorum.messages.client import (
@@ -275,7 +275,7 @@ def test_an_overdue_lock_bars_its_user_only_from_the_disputed_keys_and_only_for_
 
     assert node.prepare(b"reader", op.get("k")) == REFUSED
     assert node.prepare(b"reader", op.get("other")) == node.prepare(b"writer", op.get("k")) == OK
-    node.run(transactions.ABANDONED_BAN_FACTOR * transactions.STUCK_MS)
+    node.run(locks.ABANDONED_BAN_FACTOR * transactions.STUCK_MS)
     assert node.prepare(b"reader", op.get("k")) == OK
 
 
@@ -361,7 +361,7 @@ def test_waiting_barriers_and_locks_do_not_multiply_the_cost_of_an_entry(monkeyp
         )
     visits = count()
     counted = property(lambda lock: (next(visits), lock[0])[1])
-    monkeypatch.setattr(transactions.Lock, "footprint", counted)
+    monkeypatch.setattr(locks.Lock, "footprint", counted)
 
     assert node.put() == OK
     assert 30 <= next(visits) < 10 * 30
@@ -392,7 +392,7 @@ def test_the_state_of_shares_and_bans_survives_a_restart():
         before = region.machine
         after = machine.StateMachine(before.keyspaces, before.applied, before.meta())
         assert after.transactions.dump() == before.transactions.dump() != ()
-        assert bool(after.transactions._bans) == (region.id == REGION)
+        assert bool(after.transactions._bans.dump()) == (region.id == REGION)
 
 
 # Watches

@@ -6,7 +6,8 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.footprint import Footprint
-from kvorum.kv.state.transactions import Lock, Transactions
+from kvorum.kv.state.locks import Lock
+from kvorum.kv.state.transactions import Transactions
 from kvorum.messages.access import READ, Permission
 
 
