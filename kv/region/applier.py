@@ -28,15 +28,15 @@ class EntryCost(Struct):
     """What applying one log entry has taken on this node. It differs between replicas."""
 
     duration_ms: int = 0
-    steps: int = 0
+    steps: int = 0  # of all sessions
     steps_by_session: dict[int, int] = field(default_factory=dict)
     history_bytes: int = 0  # of the old key versions that it left behind
     stored_bytes: int = 0  # of the new ones
 
     def add_steps(self, steps: int, request: SessionWrite | None) -> None:
-        """Record a slice of work, and the client's request that caused it, if any."""
-        self.steps += steps
+        """Record a slice of work, if a client's request has caused it."""
         if request is not None:
+            self.steps += steps
             earlier = self.steps_by_session.get(request.session, 0)
             self.steps_by_session[request.session] = earlier + steps
 

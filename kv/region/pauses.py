@@ -6,9 +6,9 @@ leader, so they can use its clock (decision 0054).
 """
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
-from ...messages.payload import SessionWrite
+from ...messages.client import Operation
 from ..commands import OPCODE, OPCODES
 from ..commands.command import Noop
 from ..commands.delete import Delete
@@ -16,7 +16,7 @@ from ..commands.leases import Grant, Renew
 from ..commands.put import Put
 from ..commands.two_phase import Finish
 from .applier import EntryCost
-from .proposals import Batch, Pending
+from .proposals import Batch
 
 LONG_STEPS = 20_000
 """An account that does less work than this in a log entry is not paused."""
@@ -25,7 +25,7 @@ PAUSE_FACTOR = 2
 """A pause lasts this many times as long as applying the account's writes took.
 
 Others should keep at least half of the time. A factor of 1 would leave them less, because a write
-also takes time to decode, hash and flush.
+also takes time to decode, replicate and flush.
 """
 
 _EXEMPT_OPCODES = frozenset(OPCODES[each] for each in (Noop, Put, Delete, Grant, Renew, Finish))
@@ -64,12 +64,10 @@ class Pauses:
                 start_ms = self._until_ms.get(account, now_ms)
                 self._until_ms[account] = start_ms + PAUSE_FACTOR * used_ms
 
-    def delays(self, pending: Pending, now_ms: int) -> bool:
+    def delays(self, account: bytes, operations: Iterable[Operation], now_ms: int) -> bool:
         """Return whether a request has to wait until its account's pause is over."""
-        if pending.account not in self._until_ms or now_ms >= self._until_ms[pending.account]:
+        if account not in self._until_ms or now_ms >= self._until_ms[account]:
             return False
-        request = pending.request
-        operations = request.operations if isinstance(request, SessionWrite) else ()
         return any(operation[OPCODE] not in _EXEMPT_OPCODES for operation in operations)
 
 

@@ -6,7 +6,7 @@ from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOp
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
-from ...messages.payload import Payload, encode_payload
+from ...messages.payload import Payload, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION
 from ..commands import encode
 from ..commands.alarms import SetAlarm
@@ -81,10 +81,12 @@ class Writes:
             self._replica.redirect(pending.client, pending.session, pending.number)
         elif not self._fullness.accepts(pending.request):
             self._refuse([pending], ErrorCode.DISK_FULL)
-        elif self._pauses.delays(pending, self._host.timers.now_ms):
-            self._postpone([pending])
         elif not self.proposals.add(pending):
             self._refuse([pending], ErrorCode.OVERLOADED)
+
+    def is_paused(self, account: bytes, operations: Sequence[Operation]) -> bool:
+        """Return whether a request must be postponed, because its account has made others wait."""
+        return self._pauses.delays(account, operations, self._host.timers.now_ms)
 
     def submit_internal(self, operations: Sequence[Operation]) -> None:
         """Queue the server's own operations; see `Region.propose_internal`."""
@@ -144,14 +146,19 @@ class Writes:
         """
         now_ms = self._host.timers.now_ms
         self._pauses.on_long_entry(cost, self.proposals.unanswered(), readers, now_ms)
-        paused = self.proposals.drop_queued(lambda pending: self._pauses.delays(pending, now_ms))
-        self._postpone(paused)
 
-    def _postpone(self, batch: Batch) -> None:
-        """Make clients repeat their requests later. `Busy` restarts a clerk's default timeout."""
-        for pending in batch:
-            self._host.outbox.replies.append((pending.client, Busy(0, self._replica.id)))
-        self._refuse(batch, ErrorCode.OVERLOADED)
+        def must_wait(pending: Pending) -> bool:
+            request = pending.request
+            operations = request.operations if isinstance(request, SessionWrite) else ()
+            return self.is_paused(pending.account, operations)
+
+        for pending in self.proposals.drop_queued(must_wait):
+            self.postpone(pending.client, pending.session, pending.number)
+
+    def postpone(self, client: bytes, session: int, sequence: int) -> None:
+        """Make a paused client repeat a write later. `Busy` restarts a clerk's default timeout."""
+        self._host.outbox.replies.append((client, Busy(0, self._replica.id)))
+        self._replica.refuse(client, session, sequence, ErrorCode.OVERLOADED)
 
     def on_deposed(self) -> None:
         """Refuse all pending requests.

@@ -138,6 +138,10 @@ class Admission:
         if not replica.is_leader:  # validating a large request takes longer than decoding it
             replica.redirect(client, session, first_sequence)
             return False
+        account = self.account_of(client)
+        if region.writes.is_paused(account, operations):  # its retries are not validated either
+            region.writes.postpone(client, session, first_sequence)
+            return True
         user = self.user_of(client)
         if (problem := self._check_write(replica, user, operations)) is not None:
             index, code = problem
@@ -155,7 +159,7 @@ class Admission:
         write = SessionWrite(session, first_sequence, acknowledged_below, operations, user)
         if self._write_validator.is_audited:
             write = self._audit.stamp(client, write)
-        account, changes_members = self.account_of(client), self._write_validator.changes_members
+        changes_members = self._write_validator.changes_members
         region.submit(
             Pending(client, account, session, first_sequence, size, cost, write, changes_members)
         )
