@@ -153,10 +153,11 @@ class StateStore:
     def has_space(self, times: int = 1) -> bool:
         """Return whether the free disk space is at least `times` times what a flush needs.
 
-        The space that is reserved for emergencies does not count as free.
+        The space that is reserved for emergencies does not count as free, and neither does half as
+        much again, for the history that a full region keeps for scans.
         """
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
-        return self.disk.has_space(self._reserve_bytes + times * size)
+        return self.disk.has_space(self._reserve_bytes * 3 // 2 + times * size)
 
     def load(self) -> tuple[int, bytes]:
         """Return the applied index of the state on disk, and the state machine's metadata."""
