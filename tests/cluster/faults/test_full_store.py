@@ -125,25 +125,23 @@ def test_a_full_disk_can_be_emptied(make_cluster, nodes, is_sharded):
         fill_and_empty(connector(cluster.endpoints(), is_sharded=is_sharded))
 
 
-@pytest.mark.parametrize(
-    ("job_bytes", "reserve_bytes", "is_sharded"),
-    [(MIB, 64 * MIB, False), (8_000, RESERVE_BYTES, True)],
-    ids=["large", "small"],
-)
+@pytest.mark.parametrize("is_sharded", [False, True], ids=["unsharded", "sharded"])
 def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
-    make_cluster, caplog, job_bytes, reserve_bytes, is_sharded
+    make_cluster, caplog, is_sharded
 ):
-    cluster = make_cluster(1, start=False, disk_reserve_bytes=reserve_bytes, **PATIENT)
+    cluster = make_cluster(1, start=False, disk_reserve_bytes=RESERVE_BYTES, **PATIENT)
     command = [sys.executable, str(LAUNCHER), "backup", "create", "-"]
     command += "--config", str(cluster.config_file(1)), "--data", str(cluster.directory)
-    attempts, jobs, backlog = [], [os.urandom(job_bytes)] * (MIB // job_bytes), 0
+    jobs = [os.urandom(len(JOB))] * 5
+    attempts = []
+    backlog = 0
 
     def try_again(job) -> None:
         attempts.append(job.id)
         job.requeue(delay=0.001)
 
     with ExitStack() as stack:
-        stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 4 * reserve_bytes))
+        stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 4 * RESERVE_BYTES))
         stack.callback(cluster.kill)
         cluster.start()
         clerk = stack.enter_context(connector(cluster.endpoints(), is_sharded=is_sharded)())
@@ -156,7 +154,7 @@ def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
             retaining(clerk, backup.header.revision, backup._unread),
             queue.work(try_again, concurrency=4, background=True),
         ):
-            until(lambda: len(attempts) * job_bytes > reserve_bytes / 4, 120)
+            until(lambda: len(attempts) * len(JOB) > RESERVE_BYTES / 4, 60)
         with pytest.raises(BackupError, match="pause the workers and repeat"):
             backup.write(io.BytesIO(), lambda _: None)
         data = io.BytesIO(subprocess.check_output(command))
