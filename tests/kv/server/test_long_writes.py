@@ -80,7 +80,7 @@ def test_the_charges_do_not_depend_on_what_has_been_flushed(store, monkeypatch):
     monkeypatch.setattr(work, "CHANGES_PER_STEP", 1)
     monkeypatch.setattr(work.WorkBound, "charge", lambda _, steps: charges.append(steps))
     store.call(op.txn(then=[op.put("k000", bytes(50_000))] * 2 + [op.delete_prefix("k05")]))
-    reads = [op.page("k", min_mod_revision=99), op.count("k", revision=2)]
+    reads: list[op.Request[Any]] = [op.page("k", min_mod_revision=99), op.count("k", revision=2)]
     write = op.txn([EXIST, op.unchanged(1, prefix="quiet")], reads)
 
     def charged():
