@@ -18,13 +18,7 @@ from ...messages.payload import PAYLOAD_BYTES_MAX, REQUESTS_MAX, LogRequest
 from ..fair_queue import FairQueue
 from ..shares import Shares
 from ..timers import NEVER_MS
-from .batch_delay import BatchDelay
-
-BATCH_MS_MAX = 4
-"""The longest that a batch of writes or reads waits for the previous batch to finish.
-
-After this time it starts anyway, so that on a slow network or disk their round trips overlap.
-"""
+from .batch_delay import BatchDelay, wait_ms_after
 
 BATCH_COST_MAX = 1024 * 1024
 """The limit for the total cost of the writes in flight: their bytes plus a per-write overhead.
@@ -84,6 +78,7 @@ class Proposals:
         self._count_by_account: dict[bytes, int] = {}
         self._answered: set[bytes] = set()  # the clients of batches committed since the last one
         self._proposed_at_ms = 0
+        self._overlap_at_ms = 0  # when the next batch stops waiting for the last one
 
     @property
     def clients(self) -> Collection[bytes]:
@@ -117,12 +112,12 @@ class Proposals:
     def is_batch_due(self, now_ms: int) -> bool:
         """Return whether there are requests to propose now.
 
-        A batch waits for the previous batch to commit, for at most BATCH_MS_MAX. It may also wait
-        briefly for clients that are expected to write again (see `BatchDelay`).
+        A batch waits for the previous batch to commit, but only briefly. It may also wait
+        for clients that are expected to write again (see `BatchDelay`).
         """
         self.is_delayed = False
         if self._in_flight:
-            return self.queue.size > 0 and now_ms - self._proposed_at_ms >= BATCH_MS_MAX
+            return self.queue.size > 0 and now_ms >= self._overlap_at_ms
         if self._answered:
             commit_ms = now_ms - self._proposed_at_ms
             self.delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
@@ -136,7 +131,7 @@ class Proposals:
         """Return how soon the queued requests stop waiting for the batches in flight."""
         if self._cost_in_flight >= BATCH_COST_MAX:
             return NEVER_MS  # only a commit makes room
-        return max(1, self._proposed_at_ms + BATCH_MS_MAX - now_ms)
+        return max(1, self._overlap_at_ms - now_ms)
 
     def take_batches(self, now_ms: int) -> list[Batch]:
         """Dequeue the requests to propose now, in one batch for each log entry."""
@@ -156,6 +151,7 @@ class Proposals:
         self.queue.serve(BATCH_COST_MAX - self._cost_in_flight, add)
         if batches:
             self._proposed_at_ms = now_ms
+            self._overlap_at_ms = now_ms + wait_ms_after(len(batches[0]))
             self._answered.clear()  # these clients had their chance to join
             if self.queue.size:
                 self._drop_superseded()

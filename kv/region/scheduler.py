@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from ...messages.local import ReadIndexRequest
 from ..fair_queue import FairQueue
+from .batch_delay import BATCH_MS
 from .host import Host
-from .proposals import BATCH_MS_MAX
 from .replica import Replica
 
 READ_INDEXES_MAX = 64
@@ -136,7 +136,7 @@ class ReadScheduler:
     def turn(self, now_ms: int) -> bool:
         """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
         if self._unbatched and len(self._batches) < READ_INDEXES_MAX:
-            wait_ms = self._batch_started_ms + BATCH_MS_MAX - now_ms
+            wait_ms = self._batch_started_ms + BATCH_MS - now_ms
             if self._batches and wait_ms > 0:
                 self._host.timers.call_within(wait_ms, self._request_turn)
             else:

@@ -3,7 +3,8 @@
 from collections import Counter
 
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.region.proposals import BATCH_COST_MAX, BATCH_MS_MAX, Pending, Proposals
+from kvorum.kv.region.batch_delay import BATCH_MS, DELAY_MS_MAX
+from kvorum.kv.region.proposals import BATCH_COST_MAX, Pending, Proposals
 from kvorum.kv.shares import Shares
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
@@ -43,7 +44,7 @@ def test_requests_that_arrive_while_a_batch_is_in_flight_form_the_next_batch(nod
 def test_a_slow_batch_does_not_block_the_next_one(node):
     session = node.session()
     node.send(b"clerk", put(session, 1))
-    node.now_ms += BATCH_MS_MAX - 1
+    node.now_ms += BATCH_MS - 1
     node.send(b"clerk", put(session, 2))
     assert requests_proposed(node) == [1]
 
@@ -51,6 +52,22 @@ def test_a_slow_batch_does_not_block_the_next_one(node):
     node.turn()
 
     assert requests_proposed(node) == [1, 1]
+
+
+def test_a_batch_waits_longer_behind_many_writes(node):
+    *sessions, late = [node.session(b"opener %d" % number) for number in range(22)]
+    for session in sessions:
+        node.send(b"%d" % session, put(session, 1))
+    node.now_ms += BATCH_MS
+    node.turn()
+    node.now_ms += DELAY_MS_MAX - 1
+    node.send(b"clerk", put(late, 1))
+    assert requests_proposed(node) == [1, 20]
+
+    node.now_ms += 1
+    node.turn()
+
+    assert requests_proposed(node) == [1, 20, 1]
 
 
 def all_write(node, sessions, sequence):
@@ -134,7 +151,7 @@ def test_the_cost_in_flight_is_limited():
         node.server.on_frame(bytes([number]), encode(put(session, 1, value=value)))
     node.turn()
     assert requests_proposed(node) == [1, 1, 1, 1]
-    node.now_ms += BATCH_MS_MAX
+    node.now_ms += BATCH_MS
     node.turn()
     assert requests_proposed(node) == [1, 1, 1, 1]
 
@@ -205,7 +222,7 @@ def test_answered_clients_are_forgotten_while_batches_overlap():
     proposals = Proposals(Shares(10**9), 10**6)
     for number in range(1, 100):
         proposals.add(pending(b"%d" % number, 1, 1, 1))
-        now_ms = number * BATCH_MS_MAX
+        now_ms = number * BATCH_MS
         assert proposals.is_batch_due(now_ms)
         (entry,) = proposals.take_batches(now_ms)
         proposals.on_appended(proposals.on_proposed(entry), 3, number)

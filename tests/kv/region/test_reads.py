@@ -2,7 +2,7 @@
 
 from kvorum.kv.commands.command import STEP_BYTES
 from kvorum.kv.region import reads
-from kvorum.kv.region.proposals import BATCH_MS_MAX
+from kvorum.kv.region.batch_delay import BATCH_MS
 from kvorum.kv.region.reads import OPERATION_STEPS
 from kvorum.kv.region.scheduler import READ_INDEXES_MAX
 from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
@@ -27,7 +27,7 @@ def test_reads_that_arrive_while_a_read_index_is_pending_form_the_next_batch(nod
     assert [reply.request_id for _, reply in node.confirm_reads(0)] == [1]
     assert len(node.read_index_requests) == 1
     node.send(b"other", get(4, b"k"))
-    node.now_ms += BATCH_MS_MAX
+    node.now_ms += BATCH_MS
     node.turn()
     assert len(node.read_index_requests) == 2
     assert [reply.request_id for _, reply in node.confirm_reads(0)] == [2, 3, 4]
@@ -36,7 +36,7 @@ def test_reads_that_arrive_while_a_read_index_is_pending_form_the_next_batch(nod
 def test_the_read_indexes_in_flight_are_limited():
     node = Node(limits=LIMITS._replace(reads_max=1_000))
     for request_id in range(1, READ_INDEXES_MAX + 3):
-        node.now_ms += BATCH_MS_MAX
+        node.now_ms += BATCH_MS
         node.send(b"clerk", get(request_id, b"k"))
 
     assert len(node.confirm_reads(0)) == READ_INDEXES_MAX

@@ -17,8 +17,8 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
 from kvorum.kv.region.applier import APPLIED_REPORT_BYTES
+from kvorum.kv.region.batch_delay import BATCH_MS
 from kvorum.kv.region.compaction import SCAN_IDLE_MS
-from kvorum.kv.region.proposals import BATCH_MS_MAX
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.region.replica import (
     PARKED_MAX,
@@ -156,7 +156,7 @@ def test_a_deposed_leader_distinguishes_queued_from_proposed_writes(node):
     session = node.session()
     node.send(b"clerk", put(session, 1))
     node.append()
-    node.now_ms += BATCH_MS_MAX
+    node.now_ms += BATCH_MS
     node.send(b"clerk", put(session, 2))
     node.send(b"clerk", put(session, 3))
 
@@ -192,7 +192,7 @@ def test_a_refused_proposal_passes_its_code_on_to_the_clients(node):
         ErrorCode.NOT_LEADER,
     ]
     for number, _ in enumerate(codes, 1):
-        node.now_ms += BATCH_MS_MAX
+        node.now_ms += BATCH_MS
         node.send(bytes([number]), put(session, number))
 
     node.server.on_raft(DiskSpace(has_space=False))
@@ -459,14 +459,14 @@ def test_only_time_spent_leading_and_running_is_logged():
     node = Node(FOLLOWER)
     node.now_ms = 10**9
     node.turn()
-    node.now_ms += BATCH_MS_MAX
+    node.now_ms += BATCH_MS
     node.turn()
     node.server.on_raft(LEADER)
-    for passed_ms in (7, BATCH_MS_MAX, PAUSE_MS, PAUSE_MS + 1, 10**8):
+    for passed_ms in (7, BATCH_MS, PAUSE_MS, PAUSE_MS + 1, 10**8):
         node.now_ms += passed_ms
         node.send(b"%d" % passed_ms, open_session(1, 1))
 
-    assert elapsed(node) == [0, BATCH_MS_MAX, PAUSE_MS, 0, 0]
+    assert elapsed(node) == [0, BATCH_MS, PAUSE_MS, 0, 0]
 
 
 def advance(node, passed_ms, step_ms=PAUSE_MS):
