@@ -130,7 +130,7 @@ def test_peers_prints_every_row_and_names_what_is_not_installed(run):
 
     header, _, *rows = [line.split(" | ") for line in output.splitlines() if line.startswith("|")]
     assert code == 0, errors
-    assert len(rows) == 11 and all(row[1][0].isdigit() for row in rows)
+    assert len(rows) == 12 and all(row[1][0].isdigit() for row in rows)
     for name in ("Redis", "SQLite", "Postgres"):
         assert (name in "".join(header)) != (f"{name} is not installed: " in errors)
 
