@@ -101,15 +101,15 @@ def hold_fifty(clerk: Clerk, name: str) -> None:
 
 
 def serve_crowd(clerk: Clerk, name: str) -> None:
-    """Run 250 workers, which hold eight jobs each."""
+    """Run 500 workers, which hold eight jobs each."""
 
     async def hold(_job: object) -> None:
         await asyncio.Event().wait()
 
     async def main() -> None:
-        queue = AsyncClerk(clerk.target, timeout=30).queue(name, ttl=60)
-        for _ in range(250):
-            await queue.work(hold, concurrency=8, background=True)
+        queue = AsyncClerk(clerk.target, timeout=30).queue(name, ttl=3_600)
+        starts = [queue.work(hold, concurrency=8, background=True) for _ in range(500)]
+        await asyncio.gather(*starts)
         await asyncio.Event().wait()
 
     asyncio.run(main())

@@ -309,8 +309,11 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
         has_listed.append(result.succeeded)
         return interpret(surveys, result)
 
+    def is_drained():
+        return not clerk.count("crowd//queue/waiting")  # `len` would list all claims
+
     def keep_busy():
-        if not len(queue):
+        if is_drained():
             queue.put_many(["quick"] * 20)
         return len(has_listed)
 
@@ -322,8 +325,8 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
     monkeypatch.setattr("kvorum.client.recipes.claims.TIMER_MS", 30_000)
     queue = clerk.queue("crowd")
     queue.put_many(["held"] * 4_000)
-    crowds = [run("serve_crowd", "crowd") for _ in range(2)]
-    until(lambda: not len(queue), seconds=180)
+    run("serve_crowd", "crowd")
+    until(is_drained, seconds=180)
     victim = next(iter(clerk.scan("crowd//queue/wake/worker/"))).lease
 
     done: list[bytes] = []
@@ -341,9 +344,6 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
         wait_for_idle(clerk, "crowd", 12)
         clerk.revoke(victim)
         until(lambda: done.count(b"held") == 8)
-    for crowd in crowds:
-        crowd.kill()
-    clerk.delete_prefix("crowd//")
 
 
 @pytest.mark.slow
