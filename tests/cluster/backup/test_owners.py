@@ -117,9 +117,7 @@ def test_old_holders_lose_what_they_held_and_leased_keys_survive(cluster, clerk,
         assert space.lock("lock").acquire(timeout=DEADLINE_S) > old[0].token
         assert space.semaphore("permits", 1).acquire(timeout=DEADLINE_S) > old[1].token
         assert space.election("leader").acquire(timeout=DEADLINE_S) > old[2].token
-        # Overwriting a claim marks it, so its loss does not count against the job.
-        attempt = 1 if way == "force" else 2
-        assert space.queue("jobs").take(timeout=DEADLINE_S).attempt == attempt
+        assert space.queue("jobs").take(timeout=DEADLINE_S).attempt == 1  # a first loss is free
         with pytest.raises(LeaseExpired):
             old[3].done()
     assert cache["service"] == b"up"
