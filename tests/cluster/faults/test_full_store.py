@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import kvorum
-from kvorum import Clerk, DiskFull, OutcomeUnknown, op
+from kvorum import Clerk, Compacted, DiskFull, OutcomeUnknown, op
 from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupError, BackupReader
@@ -133,12 +133,16 @@ def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
     command = [sys.executable, str(LAUNCHER), "backup", "create", "-"]
     command += "--config", str(cluster.config_file(1)), "--data", str(cluster.directory)
     jobs = [os.urandom(len(JOB))] * 5
-    attempts = []
     backlog = 0
 
     def try_again(job) -> None:
-        attempts.append(job.id)
         job.requeue(delay=0.001)
+
+    def is_compacted(revision: int) -> bool:
+        with suppress(Compacted):
+            clerk.call(op.lookup("jobs//queue/", revision=revision))
+            return False
+        return True
 
     with ExitStack() as stack:
         stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 4 * RESERVE_BYTES))
@@ -150,11 +154,12 @@ def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
             while True:
                 backlog += len(queue.put_many(jobs))
         backup = Backup(clerk, fast=True)
+        revision, _ = clerk.call(op.with_revision(op.lookup("jobs//queue/")))
         with (
             retaining(clerk, backup.header.revision, backup._unread),
             queue.work(try_again, concurrency=4, background=True),
         ):
-            until(lambda: len(attempts) * len(JOB) > RESERVE_BYTES / 4, 60)
+            until(lambda: is_compacted(revision))
         with pytest.raises(BackupError, match="pause the workers and repeat"):
             backup.write(io.BytesIO(), lambda _: None)
         data = io.BytesIO(subprocess.check_output(command))
