@@ -80,6 +80,7 @@ def check(db: Clerk[bytes]) -> None:
         queue.put("new")
         for lease in {item.lease for item in space.scan("jobs//")} - {0}:
             space.revoke(lease)
+        until(lambda: not queue.counts().running)  # noqa: B023 - a region deletes leased keys later
         taken = [queue.take(timeout=30) for _ in range(4)]
         assert {job.value: job.attempt for job in taken} == {
             b"running": 1,  # its first loss is free
