@@ -12,6 +12,12 @@ from typing import Any
 from ...actors.clerk.forks import current_process
 from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
 
+SIGNAL_POLL_S = 0.5
+"""The longest that `join` sleeps at a time.
+
+The kernel may deliver a signal to any thread, but Python handles it only when the main one wakes.
+"""
+
 _tasks: set[asyncio.Task[None]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
@@ -33,7 +39,7 @@ class AsyncGroup:
         while others := self._running - {asyncio.current_task()}:
             if time.monotonic() >= deadline:
                 return False
-            await asyncio.wait(others, timeout=deadline - time.monotonic())
+            await asyncio.wait(others, timeout=min(deadline - time.monotonic(), SIGNAL_POLL_S))
         return True
 
 
@@ -62,11 +68,12 @@ class Group:
 
     def join(self, deadline: float) -> bool:
         """Wait for all threads except the caller. Return False if the deadline passes first."""
-        timeout = min(deadline - time.monotonic(), threading.TIMEOUT_MAX / 2)
         with self._changed:
-            return self._changed.wait_for(
-                lambda: self._running <= {threading.current_thread()}, timeout
-            )
+            while self._running - {threading.current_thread()}:
+                if time.monotonic() >= deadline:
+                    return False
+                self._changed.wait(min(deadline - time.monotonic(), SIGNAL_POLL_S))
+        return True
 
 
 class AsyncWakeups:

@@ -141,6 +141,10 @@ def schedule_until_signal(clerk: Clerk, name: str) -> None:
         scheduler.wait(grace=2)
 
 
+def signal_another_thread(clerk: Clerk, name: str) -> None:
+    clerk.queue(name).work(lambda _: signal.pthread_kill(threading.get_ident(), signal.SIGTERM))
+
+
 def serve_forks(clerk: Clerk, name: str) -> None:
     async def fork(_job: object) -> None:
         if not (child := os.fork()):

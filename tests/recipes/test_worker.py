@@ -409,6 +409,13 @@ def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
 
 
 @pytest.mark.slow
+def test_a_signal_that_another_thread_receives_stops_the_worker(clerk, run):
+    clerk.queue("stolen").put("job")
+    worker = run("signal_another_thread", "stolen")
+    until(lambda: worker.exit_code == 0)
+
+
+@pytest.mark.slow
 def test_sigterm_gives_scheduled_runs_a_grace_period(clerk, run):
     scheduler = clerk.scheduler("graceful")
     program = run("schedule_until_signal", "graceful")
