@@ -16,7 +16,6 @@ from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from queue import Empty
 from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
@@ -28,6 +27,7 @@ from ..actors.clerk.threads import (
     new_wakeups,
     park_if_forked,
     start_quietly,
+    wait_for_wakeup,
 )
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.results import Event, WatchResponse, decode_event
@@ -152,9 +152,7 @@ class _ThreadCalls(_Calls):
     def sleep(self, deadline: float) -> None:
         """Wait until the watch should check again for new events."""
         wait_s = max(0, min(deadline, self._loop.progress_at) - time.monotonic())
-        with suppress(Empty):
-            self._wakeups.get(timeout=None if wait_s == math.inf else wait_s)
-        park_if_forked()
+        wait_for_wakeup(self._wakeups, None if wait_s == math.inf else wait_s)
 
 
 class _TaskCalls(_Calls):

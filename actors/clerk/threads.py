@@ -98,6 +98,18 @@ def new_wakeups() -> "queue.SimpleQueue[None]":
     return wakeups
 
 
+def wait_for_wakeup(wakeups: "queue.SimpleQueue[None]", timeout: float | None) -> None:
+    """Take one item from a queue, or give up after `timeout` seconds."""
+    # In Python 3.11, `get` can block forever if its timeout passes before it has begun to wait.
+    # That does not happen once another `get` has found the queue empty.
+    try:
+        wakeups.get_nowait()
+    except queue.Empty:
+        with suppress(queue.Empty):
+            wakeups.get(timeout=timeout)
+    park_if_forked()
+
+
 @atexit.register
 def _freeze_native_threads() -> None:
     """Stop the threads from before a patch: greenlet crashes if they wake up during shutdown."""

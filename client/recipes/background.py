@@ -6,11 +6,10 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from queue import Empty
 from typing import Any
 
 from ...actors.clerk.forks import current_process
-from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked
+from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked, wait_for_wakeup
 
 SIGNAL_POLL_S = 0.5
 """The longest that `join` sleeps at a time.
@@ -105,9 +104,7 @@ class Wakeups:
         _top_up(self._tokens, count)
 
     def wait(self, timeout: float = math.inf) -> None:
-        with suppress(Empty):
-            self._tokens.get(timeout=_as_timeout(timeout))
-        park_if_forked()
+        wait_for_wakeup(self._tokens, _as_timeout(timeout))
 
 
 class AsyncMailbox:

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
+from kvorum.client.recipes.background import Wakeups
 from kvorum.client.recipes.claims import Demand
 from kvorum.client.recipes.surveys import Surveys
 from tests.cluster.harness.cluster import until
@@ -192,6 +193,16 @@ def test_sigterm_lets_running_jobs_finish_within_the_grace_period(clerk, run, ta
     # The last job starts only if the first one finishes before the signal is handled.
     assert [(job.value, job.attempt) for job in left[:1]] == [(b"hang", 1)]
     assert b"wait" not in [job.value for job in left]
+
+
+def test_a_wait_ends_even_if_its_timeout_passes_before_it_has_begun():
+    def wait_often():
+        for _ in range(2_000):
+            Wakeups().wait(1e-9)
+
+    thread = threading.Thread(target=wait_often, daemon=True)
+    thread.start()
+    until(lambda: not thread.is_alive())
 
 
 def test_work_warns_that_another_thread_gets_no_signals(cluster, caplog):
