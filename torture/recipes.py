@@ -108,6 +108,7 @@ async def _work(client: Client, jobs: AnyQueue) -> None:
 
     async def hand_over(job: AnyJob) -> None:
         finished = Future[None]()
+        finished.set_running_or_notify_cancel()  # the time limit must cancel only this coroutine
         loop.call_soon_threadsafe(handed.put_nowait, (job, finished))
         await asyncio.wrap_future(finished)
 
