@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 
 def assert_progress(simulation, seeds):
-    for seed in range(seeds):
+    for seed in seeds:
         outcome = runner.run_seed(seed, Transcript(), partial(simulation, liveness=True))
         if outcome.failure:
             pytest.fail(outcome.failure, pytrace=False)
@@ -30,7 +30,7 @@ def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
     monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", cause == "disks")
     monkeypatch.setattr(nodes, "SLOW_LINK_CHANCE", cause == "links")
 
-    assert_progress(NodeSimulation, seeds=8)
+    assert_progress(NodeSimulation, seeds=range(8))
 
 
 def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
@@ -44,7 +44,8 @@ def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
     for name in ("CALM_CHANCE", "LOSS_CHANCE"):
         monkeypatch.setattr(regions, name, 1)
 
-    assert_progress(RegionSimulation, seeds=5)
+    # Few seeds reach a merge that must wait, as the last two do.
+    assert_progress(RegionSimulation, seeds=[0, 1, 2, 17, 22])
 
 
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
