@@ -3,9 +3,10 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, TypeVar
 
-from ..client import AsyncClerk, Clerk, KvorumError, op
+from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, op
 from ..client.recipes.async_job import AsyncJob
 from ..client.recipes.async_job_runner import AsyncRun
 from ..client.recipes.async_queue import AsyncQueue
@@ -63,7 +64,8 @@ async def queue(client: Client) -> None:
     if client.rng.random() < 0.4:
         await _add_jobs(client, db, jobs)
     if client.rng.random() < 0.05:
-        with client.record(client.begin("retry dead letters")):
+        # Listing them reads their errors in a batch, which an outage can fail.
+        with suppress(BatchFailed), client.record(client.begin("retry dead letters")):
             async for letter in client.db.queue(QUEUE).dead_letters():
                 await client.invoke(jobs.retry, letter.id)
     if client.rng.random() < 0.005:
