@@ -162,7 +162,7 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     # A busy test machine may fail the doctor's latency checks.
     report = site.run(blocks("Check backups and monitoring").replace("doctor", "doctor || true"))
     assert re.search(r"(?m)^ok +backup", report)
-    assert re.findall(r"(?im)^(?:fail|warn)\w* +(?!peer|fsync)\S.*", report) == []
+    assert re.findall(r"(?im)^(?:fail|warn)\w* +(?!peer|fsync|speed)\S.*", report) == []
     config = yaml.safe_load(site.run("cat monitoring/prometheus.yaml"))
     for target in config["scrape_configs"][0]["static_configs"][0]["targets"]:
         metrics = site.python(FETCH, f"http://{target}/metrics")
