@@ -90,6 +90,7 @@ SLOW = (
     "tests/etcd/gateway/test_watch.py",
     "tests/etcd/test_",
     "tests/fuzz/",
+    "tests/gateways/test_jobs_in_browser.py",
     "tests/gateways/test_page_in_browser.py",
     "tests/gateways/test_regions_in_browser.py",
     "tests/gateways/web/test_real_cluster.py",

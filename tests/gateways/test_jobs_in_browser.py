@@ -14,10 +14,7 @@ from kvorum.gateways.web.jobs import DEAD_LETTERS_MAX
 from tests import ROOT
 from tests.gateways.browser import CHROMIUM, chromium
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
-]
+pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 HOSTILE = "<img src=x onerror=document.title='stolen'>"
 
