@@ -18,20 +18,23 @@ from ..commands.two_phase import REVOCABLE, HandleNotice
 from ..region.host import Host
 from ..region.region import Region
 
+ROUNDS_PER_REPORT = 50
+"""The courier works in rounds, of which this many make up one interval between region reports."""
+
+REPEAT_ROUNDS = 12
+"""After how many rounds an unanswered notice is repeated."""
+
 PATIENCE_REPORTS = 2
-"""For how many report intervals a transaction is left to its clerk."""
+"""For how many report intervals a transaction is left to its clerk, before notices are sent."""
 
 PATIENCE_COMMITS = 20
 """In a slow cluster, the clerk also gets the time for this many commits."""
 
 OVERDUE_ROUNDS = 10
-"""After this many rounds, and those commits, a revocable lock that is overdue is revoked."""
+"""A revocable lock that keeps other users waiting is left to its clerk only for so many rounds."""
 
 STUCK_REPORTS = 5
-"""After this many more without any reply from it, the other region is presumed to be down."""
-
-ROUNDS_PER_REPORT, REPEAT_ROUNDS = 50, 12
-"""How often the courier runs, and after how many rounds it repeats a notice."""
+"""A region that answers no notice for this many report intervals is presumed to be down."""
 
 NOTICES_MAX = 4_096
 """The most notices that wait for a region's next log entry. Further ones are dropped."""
@@ -56,11 +59,14 @@ class Courier:
         self.commit_ms = 0
         self._regions = regions
         self._host = host
-        self._report_ms = report_ms
+        self._patience_ms = PATIENCE_REPORTS * report_ms
+        self._stuck_ms = STUCK_REPORTS * report_ms
         self._round_ms = max(1, report_ms // ROUNDS_PER_REPORT)
-        self._run_at_ms = self._repeat_at_ms = 0
-        self._since_ms: dict[int, dict[Notice, int]] = {}  # by sender
-        self._walks: dict[int, Iterator[Notice]] = {}  # those in progress, by region
+        self._run_at_ms = 0
+        self._repeat_at_ms = 0
+        # For each region, since when each of its notices has been unanswered.
+        self._since_ms: dict[int, dict[Notice, int]] = {}
+        self._walks: dict[int, Iterator[Notice]] = {}  # the unfinished calls of `_walk`, by region
         self._inboxes: defaultdict[int, dict[Notice, None]] = defaultdict(dict)  # by region
         self._outboxes: defaultdict[int, list[Addressed]] = defaultdict(list)  # by store
         self._seen: set[tuple[int, Notice]] = set()  # as a follower, since `_seen_at_ms`
@@ -76,7 +82,7 @@ class Courier:
             self._replied_ms[target, notice.region] = self._host.timers.now_ms
         if region.machine.is_sealed:
             if notice.kind in _DEFAULT_REPLIES:
-                self._send(target, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
+                self._send(target, _default_reply(notice))
         elif region.replica.is_leader and len(self._inboxes[target]) < NOTICES_MAX:
             self._inboxes[target][notice] = None
         elif not region.replica.is_leader and self._carries(region, notice):
@@ -94,26 +100,42 @@ class Courier:
             self._run(now_ms)
 
     def _run(self, now_ms: int) -> None:
-        if is_repeat := now_ms >= self._repeat_at_ms:
+        is_repeat = now_ms >= self._repeat_at_ms
+        if is_repeat:
             self._repeat_at_ms = now_ms + REPEAT_ROUNDS * self._round_ms
-            self._since_ms = {n: each for n, each in self._since_ms.items() if n in self._regions}
-            self.stuck &= self._regions.keys()
-            oldest_ms = now_ms - STUCK_REPORTS * self._report_ms
-            self._replied_ms = {key: ms for key, ms in self._replied_ms.items() if ms > oldest_ms}
+            self._forget_outdated(now_ms)
         for region in self._regions.values():
             transactions = region.replica.machine.transactions
-            notices = transactions.take_replies() if transactions.replies else []
-            for notice in notices:
-                if self._carries(region, notice):
-                    self._send(region.id, notice)
+            replies = transactions.take_replies() if transactions.replies else []
+            for reply in replies:
+                if self._carries(region, reply):
+                    self._send(region.id, reply)
             has_work = region.id in self._since_ms or not transactions.is_drained
             if has_work and region.id not in self._walks and (is_repeat or self._is_urgent(region)):
                 self._walks[region.id] = self._walk(region)
-        share = max(1, ROUND_NOTICES_MAX // max(1, len(self._walks)))
-        for number, walk in list(self._walks.items()):
-            if number not in self._regions or len(list(islice(walk, share))) < share:
-                del self._walks[number]
+        self._continue_walks()
         self._propose()
+        self._empty_outboxes()
+
+    def _forget_outdated(self, now_ms: int) -> None:
+        """Forget the regions that have left this node, and the replies that are too old."""
+        for removed in self._since_ms.keys() - self._regions.keys():
+            del self._since_ms[removed]
+        self.stuck &= self._regions.keys()
+        oldest_ms = now_ms - self._stuck_ms
+        self._replied_ms = {key: ms for key, ms in self._replied_ms.items() if ms > oldest_ms}
+
+    def _continue_walks(self) -> None:
+        """Give each unfinished walk an equal share of this round's budget."""
+        if not self._walks:
+            return
+        share = max(1, ROUND_NOTICES_MAX // len(self._walks))
+        for region_id, walk in list(self._walks.items()):
+            considered = list(islice(walk, share)) if region_id in self._regions else []
+            if len(considered) < share:
+                del self._walks[region_id]
+
+    def _empty_outboxes(self) -> None:
         own = self._regions[SYSTEM_REGION].replica.server_id
         for store, addressed in self._outboxes.items():
             message = RegionNotices(SYSTEM_REGION, own, store, encode_notices(addressed))
@@ -125,37 +147,27 @@ class Courier:
         return region.machine.transactions.is_closing and region.id not in self.stuck
 
     def _walk(self, region: Region) -> Iterator[Notice]:
-        """Send those of a region's notices that are due, and pause after considering each."""
+        """Follow up on each of a region's unanswered notices, and find out whether it is stuck.
+
+        The generator pauses after each notice, so that a long walk can span several rounds.
+        """
         earlier = self._since_ms.get(region.id, {})
         since_ms = {}
         is_stuck = False
         record = self._host.system.machine.catalog.regions.regions.get(region.id)
         for notice in _unanswered(region):
             now_ms = self._host.timers.now_ms
-            is_leader = region.replica.is_leader
             since_ms[notice] = earlier.get(notice, now_ms)
-            late_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
-            reports = late_ms // self._report_ms
-            transactions = region.machine.transactions
-            is_lost = reports >= PATIENCE_REPORTS + STUCK_REPORTS
-            is_stuck |= is_lost and (region.id, notice.region) not in self._replied_ms
-            is_due = reports >= PATIENCE_REPORTS or (is_leader and self._is_urgent(region))
-            if notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE:
-                is_late = late_ms >= OVERDUE_ROUNDS * self._round_ms
-                if is_leader and (
-                    is_due or (is_late and transactions.is_overdue(notice.transaction))
-                ):
-                    self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
-            elif is_lost and transactions.is_barrier(notice.transaction) and is_leader:
-                # A barrier protects no key, so it is safe to abort. Its backup then starts again.
-                self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
-            elif is_due and self._carries(region, notice):
-                self._send(region.id, notice)
-            if is_leader and record and record.is_recovering:
+            waited_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
+            has_replied = (region.id, notice.region) in self._replied_ms
+            if self._has_timed_out(waited_ms) and not has_replied:
+                is_stuck = True
+            self._follow_up(region, notice, waited_ms)
+            if region.replica.is_leader and record and record.is_recovering:
                 # The recovery of one lost region must not wait forever for another lost region.
-                reply = notice._replace(kind=_DEFAULT_REPLIES[notice.kind])
+                reply = _default_reply(notice)
                 since_ms[reply] = earlier.get(reply, now_ms)
-                if now_ms - since_ms[reply] >= STUCK_REPORTS * self._report_ms:
+                if now_ms - since_ms[reply] >= self._stuck_ms:
                     self.receive(region.id, reply)
             yield notice
         self._since_ms.pop(region.id, None)
@@ -165,11 +177,41 @@ class Courier:
         if is_stuck:
             self.stuck.add(region.id)
 
+    def _has_timed_out(self, waited_ms: int) -> bool:
+        return waited_ms >= self._patience_ms + self._stuck_ms
+
+    def _follow_up(self, region: Region, notice: Notice, waited_ms: int) -> None:
+        """Send a notice if it is due, or abort its lock if that needs no other region's consent."""
+        transactions = region.machine.transactions
+        is_leader = region.replica.is_leader
+        is_due = waited_ms >= self._patience_ms or (is_leader and self._is_urgent(region))
+        is_revocable = notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE
+        is_barrier = transactions.is_barrier(notice.transaction)
+        if is_revocable:
+            is_late = waited_ms >= OVERDUE_ROUNDS * self._round_ms
+            delays_others = is_late and transactions.is_overdue(notice.transaction)
+            if is_leader and (is_due or delays_others):
+                self._abort(region, notice)
+        elif is_barrier and is_leader and self._has_timed_out(waited_ms):
+            # A barrier protects no key, so it is safe to abort. Its backup then starts again.
+            self._abort(region, notice)
+        elif is_due and self._carries(region, notice):
+            self._send(region.id, notice)
+
+    def _abort(self, region: Region, notice: Notice) -> None:
+        self.receive(region.id, notice._replace(kind=NoticeKind.ABORT))
+
     def _carries(self, region: Region, notice: Notice) -> bool:
-        """Return whether this node leads a region, or follows it and sees a notice again."""
-        if region.replica.is_leader or not region.replica.role.leader_id:
-            return region.replica.is_leader
-        if self._host.timers.now_ms - self._seen_at_ms >= STUCK_REPORTS * self._report_ms:
+        """Return whether this node should pass on a notice from or to one of its regions.
+
+        The leader always does. A follower helps when it sees a notice for the second time, which
+        suggests that the leaders of the two regions cannot reach each other.
+        """
+        if region.replica.is_leader:
+            return True
+        if not region.replica.role.leader_id:
+            return False
+        if self._host.timers.now_ms - self._seen_at_ms >= self._stuck_ms:
             self._seen = set()
             self._seen_at_ms = self._host.timers.now_ms
         is_repeated = (region.id, notice) in self._seen
@@ -178,7 +220,8 @@ class Courier:
         return is_repeated
 
     def _send(self, source: int, notice: Notice) -> None:
-        system, target = self._regions[SYSTEM_REGION].replica, notice.region
+        system = self._regions[SYSTEM_REGION].replica
+        target = notice.region
         catalog = system.machine.catalog.regions
         record = catalog.regions.get(target)
         if target == SYSTEM_REGION:
@@ -186,8 +229,9 @@ class Courier:
         elif record is not None and record.state is not RegionState.SEALED:
             stores = [peer.store for peer in record.peers]
         else:
+            # The target is sealed or dropped, unless it is newer than this node's catalog.
             if target <= catalog.last_region and notice.kind in _DEFAULT_REPLIES:
-                self.receive(source, notice._replace(kind=_DEFAULT_REPLIES[notice.kind]))
+                self.receive(source, _default_reply(notice))
             return
         for store in stores:
             if store == system.server_id:
@@ -207,6 +251,10 @@ class Courier:
                 if rest:
                     self._inboxes[target] = dict.fromkeys(rest)
                 region.propose_internal([encode(HandleNotice(*each)) for each in notices])
+
+
+def _default_reply(notice: Notice) -> Notice:
+    return notice._replace(kind=_DEFAULT_REPLIES[notice.kind])
 
 
 def _unanswered(region: Region) -> Iterator[Notice]:
