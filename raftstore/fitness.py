@@ -105,7 +105,8 @@ class Fitness:
             return []
         due = []
         for raft in rafts:
-            if raft.role is LEADER and (successor := self._successor(raft)):
+            successor = self._successor(raft) if raft.role is LEADER else None
+            if successor:
                 periods = earlier.get(raft.group, 0) + 1
                 self._periods[raft.group] = periods
                 if periods % PATIENCE_PERIODS == 0:

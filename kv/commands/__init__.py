@@ -79,7 +79,7 @@ class Kind(Enum):
 class Cost(Enum):
     """How expensive a command is, which limits how many such commands one request may contain."""
 
-    LIGHT = auto()  # thousands
+    LIGHT = auto()  # as many as a request may have
     LARGE_RESULT = auto()  # LARGE_RESULTS_MAX, because the session has to keep their results
     HEAVY = auto()  # only one, because it may visit any number of keys
 

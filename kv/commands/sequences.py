@@ -10,9 +10,14 @@ from .command import Bound, Key, KeyReader, Sliced, SpaceName, Txn, Value
 from .scan import PAGE_KEYS
 
 STAMP = b"%012x%016x%012x"
-"""When a key is due or 0, the revision that wrote it, and when that was. Times are in Unix ms."""
+"""The part of a key that the server fills in, which consists of three hexadecimal numbers.
 
-STAMP_BYTES, TIME_MS_MAX = 40, 16**12 - 1
+They are the time at which the key is due (0 if it is not delayed), the revision that wrote the key,
+and the time of that write. Times are in milliseconds since the Unix epoch.
+"""
+
+STAMP_BYTES = 40
+TIME_MS_MAX = 16**12 - 1
 
 MOVED_BYTES_MAX = 131_072
 
@@ -91,7 +96,8 @@ class MoveFirst(NamedTuple):
             txn.charge_rewrite(len(value))
             keys.delete(row[KEY])
             keys.put(key, value)
-            moved.append((key, value if self.with_values and size <= MOVED_BYTES_MAX else None))
+            returns_value = self.with_values and size <= MOVED_BYTES_MAX
+            moved.append((key, value if returns_value else None))
         return tuple(moved)
 
 

@@ -23,7 +23,8 @@ from .watch import Changes
 RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes, Cut))
 SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
 SEQUENCE_OPCODES = frozenset(OPCODES[command] for command in SEQUENCE_COMMANDS)
-COMPACT, LIST_PINNED = OPCODES[Compact], OPCODES[ListPinned]
+COMPACT = OPCODES[Compact]
+LIST_PINNED = OPCODES[ListPinned]
 
 _KEYLESS_OPCODES = {
     OPCODES[each] for each in (Noop, Clock, WallClock, Finish, GetEpoch, GetFinished)

@@ -48,12 +48,14 @@ class BatchDelay:
         `commit_ms` is how long that batch took to commit.
         """
         if now_ms >= self._slow_until_ms:
-            self._slow, self._slow_until_ms = set(), now_ms + SLOW_MS
+            self._slow = set()
+            self._slow_until_ms = now_ms + SLOW_MS
         previous, before_previous = self._recent
         self._recent = answered, previous
         # Wait only for frequent writers: those that were also in one of the two batches before.
         self._missing = (answered & (previous | before_previous)).difference(queued, self._slow)
-        self._commit_ms, self._has_arrival = commit_ms, False
+        self._commit_ms = commit_ms
+        self._has_arrival = False
         self._deadline_ms = now_ms + wait_ms_after(len(answered))
         self._arrival_ms = now_ms
 
@@ -66,7 +68,8 @@ class BatchDelay:
     def should_wait(self, size: int, now_ms: int) -> bool:
         """Return whether a batch of `size` bytes keeps waiting. Call this every millisecond."""
         if self._has_arrival:
-            self._arrival_ms, self._has_arrival = now_ms, False
+            self._arrival_ms = now_ms
+            self._has_arrival = False
         if size >= LARGE_BATCH_BYTES or now_ms >= self._deadline_ms:
             self._missing.clear()
         elif now_ms - self._arrival_ms > self._commit_ms:

@@ -6,13 +6,11 @@ from typing import NamedTuple
 CHECKPOINTS = 64
 """The history is discarded in about this many increments per retention period."""
 
+SCAN_IDLE_MS = 10_000
+"""How long the revision of a paginated scan stays readable after each page."""
 
-SCAN_IDLE_MS, SCAN_BYTES_FACTOR = 10_000, 16
-"""Limits on how long a paginated scan can postpone the compaction of the revision it reads.
-
-The revision stays readable for SCAN_IDLE_MS after each page, unless the history reaches
-SCAN_BYTES_FACTOR times `history_bytes`.
-"""
+SCAN_BYTES_FACTOR = 16
+"""A scan can postpone compaction only until the history is this multiple of `history_bytes`."""
 
 FULL_HISTORY_MS = 2_000
 """How long a full region keeps its history, so that watches and paginated reads go on."""
@@ -21,7 +19,7 @@ FULL_RESERVE_SHARE = 32
 """A full region also discards a revision once it has stored 1/32 of the disk's reserve after it."""
 
 FULL_SCAN_FACTOR = 8
-"""A scan or a backup may keep this many times as much. Beyond that, it fails and writes go on."""
+"""A scan or a backup raises a full region's limit by this factor, and fails if it needs more."""
 
 LARGE_DELETION_BYTES = 16_777_216
 """A compaction at a revision that deleted this much also discards that revision's events.
@@ -83,9 +81,9 @@ class AutoCompaction:
         return bool(self._scans)
 
     def on_applied(self, size: int, stored: int = 0, revision: int = 0) -> None:
-        """Record that a log entry added `size` bytes to the key history, and stored `stored`.
+        """Record that a log entry added `size` bytes to the key history.
 
-        `revision` is the store's revision after that entry.
+        `stored` is how many bytes the entry wrote, and `revision` the store's revision after it.
         """
         if size >= LARGE_DELETION_BYTES:
             self.large_deletion = revision
@@ -118,15 +116,19 @@ class AutoCompaction:
             # A full region cannot keep that, because it holds the values that were deleted last.
             expired = checkpoints.popleft().revision
             keeps_events = not is_full and expired != self.large_deletion
-            self.revision = max(self.revision, expired - keeps_events)
-        if (
-            not checkpoints
-            or (is_full and revision > checkpoints[-1].revision)
-            or now_ms - checkpoints[-1].at_ms >= self._history_ms // CHECKPOINTS
-            or self._applied_bytes - checkpoints[-1].applied_bytes
-            >= self._history_bytes // CHECKPOINTS
-        ):
+            self.revision = max(self.revision, expired - 1 if keeps_events else expired)
+        if self._needs_checkpoint(now_ms, revision):
             checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes, self._full_bytes))
+
+    def _needs_checkpoint(self, now_ms: int, revision: int) -> bool:
+        if not self._checkpoints:
+            return True
+        last = self._checkpoints[-1]
+        if self._is_full and revision > last.revision:
+            return True
+        is_old = now_ms - last.at_ms >= self._history_ms // CHECKPOINTS
+        added_bytes = self._applied_bytes - last.applied_bytes
+        return is_old or added_bytes >= self._history_bytes // CHECKPOINTS
 
     def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
         """Return whether the history before a checkpoint may be discarded."""

@@ -63,13 +63,15 @@ class Flushes:
 
         If a log entry is only partly applied, the flush is postponed until that entry is finished.
         """
-        machine, state = self._replica.machine, self._state
+        machine = self._replica.machine
+        state = self._state
         self._is_wanted = self._applier.is_mid_entry
         is_needed = machine.applied_index > state.applied_index or state.has_garbage
         # A request writes whichever memtables are frozen, so two could write the same ones twice.
         is_busy = state.is_flushing or self._is_requested
         if is_needed and not is_busy and not self._is_wanted:
-            self.unflushed_log_bytes, self._is_requested = 0, True
+            self.unflushed_log_bytes = 0
+            self._is_requested = True
             state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
             machine.retention.on_flush_started()
             self._host.outbox.to_state_writer.append(FlushState(self._replica.id))
@@ -88,7 +90,8 @@ class Flushes:
 
     def on_failed(self) -> None:
         """Handle a flush that failed on a full disk, by keeping its data in memory for a retry."""
-        self._is_requested, self._has_failed = False, True
+        self._is_requested = False
+        self._has_failed = True
         self._state.thaw()
 
     def _strains_reserve(self) -> bool:

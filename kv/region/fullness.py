@@ -19,8 +19,11 @@ from .host import Host
 from .proposals import BATCH_COST_MAX, Batch, Pending
 from .replica import Replica
 
-REPORT_MS, REPORT_TTL_MS = 400, 2_000
-"""How often a follower reports a full disk to its leader, and for how long that counts."""
+REPORT_MS = 400
+"""How often a follower reports a full disk to its leader."""
+
+REPORT_TTL_MS = 2_000
+"""For how long after such a report the leader regards the follower's disk as full."""
 
 RECOVERED_SHARE = 15 / 16
 """The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
@@ -30,7 +33,8 @@ class Fullness:
     """Follows the disks and the quota of one region.
 
     Attributes:
-        is_disk_full: Whether this node lacks space or, on the leader, every quorum does.
+        is_disk_full: Whether this node's disk is full. On the leader, it is also true if no entry
+            can be committed without a follower whose disk is full.
         is_reclaiming: Whether the region frees space at once, at the expense of its history.
     """
 
@@ -45,7 +49,8 @@ class Fullness:
     def lifts_alarm(self) -> bool:
         """Whether the leader recovers from the NOSPACE alarm, which etcd leaves to an operator.
 
-        Clients of etcd's API cannot use the headroom, so with only those it behaves as etcd does.
+        It does so only if native clients use the headroom. A cluster that has only etcd clients
+        therefore keeps the alarm until an operator disarms it.
         """
         machine = self._replica.machine
         is_ours = QUOTA_ALARM in machine.catalog.alarms and self._host.limits.quota_bytes > 0
@@ -61,7 +66,11 @@ class Fullness:
 
     @property
     def code(self) -> int:
-        """Why the next log entry finds the region full, or 0. The region itself knows the rest."""
+        """The error code that tells all replicas, in the next log entry, that the region is full.
+
+        It covers what a replica cannot see in its own state: the disks, and the quotas that the
+        system region keeps for a sharded space. It is 0 if neither is exhausted.
+        """
         if self.is_disk_full:
             return ErrorCode.DISK_FULL
         shard = self._replica.machine.shard
@@ -97,7 +106,8 @@ class Fullness:
 
     def update(self) -> None:
         """Look at the disk and the alarm again, and tell the leader if this disk is full."""
-        replica, now_ms = self._replica, self._host.timers.now_ms
+        replica = self._replica
+        now_ms = self._host.timers.now_ms
         is_full = self._host.disk.is_full_for(replica.id)
         self.is_disk_full = is_full or now_ms < self._followers_full_until_ms
         self.is_reclaiming = self.is_disk_full or self.lifts_alarm

@@ -197,8 +197,12 @@ class Proposals:
         """Remove and return the queued requests, and those in flight, whose outcome is unknown."""
         queued = self._release(self.queue.items())
         in_flight = self._release([each for batch in self._in_flight.values() for each in batch])
-        self.queue, self.delay, self.is_delayed = FairQueue(), BatchDelay(), False
-        self._in_flight, self._appended, self._cost_in_flight = {}, {}, 0
+        self.queue = FairQueue()
+        self.delay = BatchDelay()
+        self.is_delayed = False
+        self._in_flight = {}
+        self._appended = {}
+        self._cost_in_flight = 0
         return queued, in_flight
 
     def drop_queued(self, is_unwanted: Callable[[Pending], bool]) -> Batch:

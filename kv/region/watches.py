@@ -51,8 +51,11 @@ LEADERLESS_MS_MAX = 1_000
 The node may be partitioned from the cluster, in which case its watches would get no events.
 """
 
-UPDATE_BYTES, ID_BYTES = 32, 5
-"""The approximate size of an update without its events, and of each watch ID in it."""
+UPDATE_BYTES = 32
+"""The approximate size of an update without its events and watch IDs."""
+
+ID_BYTES = 5
+"""The approximate size of a watch ID in an update."""
 
 WATCHES_PER_STEP = 8
 """Adding this many watches to an update, and charging their credit, is one step of work."""
@@ -152,8 +155,10 @@ class Watches:
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
         self.close(client, request.request_id)
-        connection, user = self._keep_alive(client), self._host.user_of(client)
-        space, start = command.space or b"", (command.after, command.offset)
+        connection = self._keep_alive(client)
+        user = self._host.user_of(client)
+        space = command.space or b""
+        start = (command.after, command.offset)
         account = connection.account
         size = watch_bytes(command.start, command.end)
         ids = {request.request_id: request.credit}
@@ -216,7 +221,8 @@ class Watches:
 
     def wake(self) -> None:
         """Queue the idle watches that the entries applied since the last turn may affect."""
-        machine, system = self._replica.machine, self._host.system
+        machine = self._replica.machine
+        system = self._host.system
         if self._replica.id != SYSTEM_REGION and not system.may_authorize:
             self.redirect_all()
         affects_all = machine.is_sealed or system.machine.users_revision != self._users_revision
@@ -236,8 +242,11 @@ class Watches:
 
     def send(self) -> None:
         """Send one message to each connection that has updates, or several if they are large."""
-        self._reader, self._views, self._served = None, {}, {}
-        unsent, self._messages = self._messages, {}
+        self._reader = None
+        self._views = {}
+        self._served = {}
+        unsent = self._messages
+        self._messages = {}
         for client, messages in unsent.items():
             for message in messages:
                 self._send(client, message)
@@ -283,7 +292,8 @@ class Watches:
         return connection.watches.get(watch_id) if connection else None
 
     def _keep_alive(self, client: bytes) -> Watcher:
-        account, now_ms = self._host.account_of(client), self._host.timers.now_ms
+        account = self._host.account_of(client)
+        now_ms = self._host.timers.now_ms
         connection = self.connections.pop(client, None) or Watcher(account, now_ms)
         connection.account = account  # the client may have logged in since
         connection.checked_ms = now_ms
@@ -315,7 +325,7 @@ class Watches:
         return Job(Lane.WATCH, group.account, group.client, first, self._serve, group, group.size)
 
     def _detach(self, group: WatchGroup, watch_id: int) -> WatchGroup:
-        """Return a group that has only one of a group's watches. A new one must be queued."""
+        """Give a watch a group of its own. If that is new, it is blocked until it is queued."""
         if len(group.credits) == 1:
             return group
         credit = group.credits.pop(watch_id)
@@ -388,7 +398,8 @@ class Watches:
         if is_reported:
             group.report_revision = 0
         _, sent_offset = group.sent
-        if page.changes or is_reported or (sent_offset and not page.offset):
+        completes_revision = sent_offset and not page.offset
+        if page.changes or is_reported or completes_revision:
             steps += self._update(group, page)
         if self._merge(group):
             return steps + len(group.credits) // WATCHES_PER_STEP
@@ -409,7 +420,9 @@ class Watches:
         is_new = group.state is WatchState.OPENING
         start, end, _, options, _, space = group.command
         after, offset = group.position
-        command = Changes(start, end, after, options | ESTABLISHED * (not is_new), offset, space)
+        if not is_new:
+            options |= ESTABLISHED
+        command = Changes(start, end, after, options, offset, space)
         if client not in self._views:
             self._views[client] = replica.read_view(self._host.user_of(client))
         if (view := self._views[client]) is None:
@@ -461,7 +474,8 @@ class Watches:
         if not (messages and messages[-1].has_room_for(page)):
             messages.append(MessageBuilder())
         message = messages[-1]
-        steps_before, index = message.steps, message.index_of(page)
+        steps_before = message.steps
+        index = message.index_of(page)
         ids = tuple(group.credits)
         message.updates.append(WatchUpdate(ids, *group.sent, *group.position, index, code, limit))
         message.size += UPDATE_BYTES + ID_BYTES * len(ids)
@@ -471,7 +485,8 @@ class Watches:
         return message.steps - steps_before + len(ids) // WATCHES_PER_STEP
 
     def _send(self, client: bytes, message: MessageBuilder) -> None:
-        budget, size = self._host.response_budget, message.size
+        budget = self._host.response_budget
+        size = message.size
         if budget.has_capacity(client, size):
             events = message.build(self._replica.id, self._replica.machine.revision)
             self._host.outbox.replies.append((client, budget.reserve(client, events, size)))

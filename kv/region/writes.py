@@ -166,7 +166,8 @@ class Writes:
         A deposed leader cannot know whether its proposals will commit. The clients retry those
         writes at the new leader, where their sessions prevent a second execution.
         """
-        self._internal, self._internal_proposal = (), 0
+        self._internal = ()
+        self._internal_proposal = 0
         self.renewals.on_deposed()
         queued, in_flight = self.proposals.drop_all()
         self._refuse(queued, ErrorCode.NOT_LEADER)
@@ -178,7 +179,8 @@ class Writes:
         Some changes take effect only when an entry is applied: renewing a lease, expiring a lease,
         key or session, upgrading the log format, and compacting the history.
         """
-        machine, disk = self._replica.machine, self._host.disk
+        machine = self._replica.machine
+        disk = self._host.disk
         if machine.is_sealed:
             return NEVER_MS
         if self._internal:
@@ -213,7 +215,9 @@ class Writes:
         return self.feature_level.agreed_level(self._host.timers.now_ms, self._replica.machine)
 
     def _propose(self, batch: Batch) -> None:
-        replica, fullness, limits = self._replica, self._fullness, self._host.limits
+        replica = self._replica
+        fullness = self._fullness
+        limits = self._host.limits
         requests = tuple([pending.request for pending in batch])
         number = self.proposals.on_proposed(batch)
         renewed = self.renewals.for_entry(number, replica.clock.unlogged_ms, self.lease_grace.ms)
@@ -236,7 +240,8 @@ class Writes:
             wall_ms=int(self._host.wall_clock() * 1000),
         )
         if self._internal:
-            self._internal, self._internal_proposal = (), number
+            self._internal = ()
+            self._internal_proposal = number
         fits_reserve = fullness.is_disk_full and all(map(fullness.accepts, requests))
         self._host.outbox.to_raft.append(
             Propose(replica.id, number, encode_payload(payload), fits_reserve, changes_members)
@@ -247,7 +252,9 @@ class Writes:
         # A WriteResponse has all unacknowledged results, so each session needs only its last one.
         latest: dict[tuple[bytes, int], WriteResponse | Sealed] = {}
         for pending, response in zip(batch, responses, strict=False):
-            client, session, number = pending.client, pending.session, pending.number
+            client = pending.client
+            session = pending.session
+            number = pending.number
             if type(response) is WriteResponse or type(response) is Sealed:
                 latest[client, session] = response
             elif isinstance(response, SessionOpened):  # the log omits OpenSession's request ID

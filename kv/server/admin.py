@@ -55,8 +55,11 @@ INITIAL_MEMBER = MemberAddress("", "", "")
 
 SESSIONS_LISTED = 100
 
-QUEUED_MAX, STATUS_QUEUED_MAX = 128, 1_024
-"""The places that accounts share in the queues of listings, Raft views and status requests."""
+QUEUED_MAX = 128
+"""How many listings, and how many requests for a Raft view, all accounts together may queue."""
+
+STATUS_QUEUED_MAX = 1_024
+"""How many status requests all accounts together may queue."""
 
 LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 """Rate limits for listing requests (per event loop iteration) and for `RaftViewRequest`.
@@ -190,7 +193,8 @@ class AdminService:
     def announce_members(self) -> None:
         """Pass the desired membership in the catalog on to Raft."""
         catalog = self._system.machine.catalog
-        members, regions = catalog.members, catalog.regions
+        members = catalog.members
+        regions = catalog.regions
         if not members:
             return
         active = {node: member for node, member in members.items() if member}
@@ -226,7 +230,8 @@ class AdminService:
         if request.version != VERSION:
             region.refuse(client, 0, request.request_id, ErrorCode.BAD_VERSION)
             return
-        system, membership = self._system.machine, self._system.machine.membership
+        system = self._system.machine
+        membership = self._system.machine.membership
         nodes = {
             *system.catalog.members,
             *map(node_of, (*membership.servers(), *membership.removed)),
@@ -247,7 +252,8 @@ class AdminService:
         self._reply(client, welcome)
 
     def _status(self, request_id: int, log: LogStatus) -> Status:
-        region, info = self._regions[log.region].replica, self._info
+        region = self._regions[log.region].replica
+        info = self._info
         membership = region.machine.membership
         voters = [("voter", node_of(server)) for server in sorted(membership.voters)]
         learner_ids = sorted({*membership.learners, *membership.learners_next})
@@ -286,7 +292,8 @@ class AdminService:
     def _changing_members(self) -> list[tuple[str, int]]:
         """Return a `(kind, node ID)` pair for each node that is draining or about to stop."""
         system = self._system
-        machine, catalog = system.machine, system.machine.catalog
+        machine = system.machine
+        catalog = system.machine.catalog
         removed = {node for node, member in catalog.members.items() if member is None}
         draining = sorted(removed & catalog.regions.nodes()) if removed else ()
         changing = [("draining", node) for node in draining]
@@ -298,7 +305,8 @@ class AdminService:
 
     def _why_not_participating(self) -> str:
         """Return why this node is not an active member, or "" if it is."""
-        machine, server_id = self._system.machine, self._info.server_id
+        machine = self._system.machine
+        server_id = self._info.server_id
         desired = machine.catalog.members.get(self._info.node, INITIAL_MEMBER)
         voters, outgoing, learners, *_ = machine.membership
         if desired is None and self._info.node in machine.catalog.regions.nodes():
@@ -313,7 +321,8 @@ class AdminService:
         return JOINING if self._host.disk.has_space else JOINING_DISK_FULL
 
     def _counters(self) -> CounterList:
-        machine, regions = self._system.machine, self._regions.values()
+        machine = self._system.machine
+        regions = self._regions.values()
         refusals = self._host.outbox.refusals.items()
         self._totals.update(regions)
         return (
@@ -354,7 +363,9 @@ class AdminService:
     def _take_sample(self) -> None:
         now_ms = self._host.timers.now_ms
         self._host.timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._take_sample)
-        system, totals, latency = self._system, self._totals, self._metrics.latency
+        system = self._system
+        totals = self._totals
+        latency = self._metrics.latency
         totals.update(self._regions.values())
         self._samples.add(
             now_ms,
@@ -380,13 +391,15 @@ class AdminService:
         elif self._system.machine.auth.guard(self._host.user_of(client)) is None:
             self._reply(client, self._list_clients(request.request_id))
         else:  # watched ranges reveal key names
-            user, code = self._host.user_of(client), ErrorCode.PERMISSION_DENIED
+            user = self._host.user_of(client)
+            code = ErrorCode.PERMISSION_DENIED
             self._host.audit.on_attempt(client, user, ("list_clients", {}), code)
             self._system.refuse(client, 0, request.request_id, code)
 
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""
-        membership, members = self._system.machine.membership, self._system.machine.catalog.members
+        membership = self._system.machine.membership
+        members = self._system.machine.catalog.members
         voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
         in_raft = {node_of(server) for server in membership.servers()}
         listed = []

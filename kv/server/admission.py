@@ -174,7 +174,8 @@ class Admission:
             CodecError: An operation is malformed.
         """
         replica = region.replica
-        operations, validator = request.operations, self._validator_for(request)
+        operations = request.operations
+        validator = self._validator_for(request)
         if self.system.machine.auth.is_enabled and self.user_of(client) is None:
             self._require_login(replica, client, request)
         elif validator.first_too_large(operations) is not None:
@@ -198,7 +199,8 @@ class Admission:
     ) -> None:
         """Submit an OpenSession of `size` bytes to its region, or refuse it."""
         replica = region.replica
-        user, opener = self.user_of(client), b"%d %b" % (replica.id, client)
+        user = self.user_of(client)
+        opener = b"%d %b" % (replica.id, client)
         if user is None and self.system.machine.auth.is_enabled:
             self._require_login(replica, client, request)
         elif replica.machine.is_sealed:
@@ -208,7 +210,8 @@ class Admission:
         else:
             self._session_opens.add(opener)
             size += len(user or b"")
-            account, cost = self.account_of(client), size + OPERATION_COST
+            account = self.account_of(client)
+            cost = size + OPERATION_COST
             opening = SessionOpen(
                 request.session, request.before_ms, user, client if user is None else b""
             )
@@ -239,7 +242,8 @@ class Admission:
 
     def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
         """Authenticate a connection, or return the user's salt if the request has no secret."""
-        name, request_id = request.user.encode(), request.request_id
+        name = request.user.encode()
+        request_id = request.request_id
         # A joining node may not know the user.
         if self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
@@ -320,11 +324,14 @@ class Admission:
         if too_large is not None:
             return too_large, ErrorCode.TOO_LARGE
         level = replica.machine.feature_level
-        for index, operation in enumerate(operations) if level < self._highest_level else ():
-            if any(spec.feature_level > level for spec in specs_in(operation)):
-                return index, ErrorCode.UNSUPPORTED
-        is_part = operations and operations[0][OPCODE] in PART_OPCODES  # it is alone in its request
-        if is_part and (code := self._check_other_regions(replica, user, operations[0])):
+        if level < self._highest_level:
+            for index, operation in enumerate(operations):
+                if any(spec.feature_level > level for spec in specs_in(operation)):
+                    return index, ErrorCode.UNSUPPORTED
+        # A Prepare or a Decide is always the only operation of its request.
+        is_part = operations and operations[0][OPCODE] in PART_OPCODES
+        code = self._check_other_regions(replica, user, operations[0]) if is_part else None
+        if code:
             return 0, code
         if replica.id != SYSTEM_REGION:
             return self._check_sharded_write(replica, user, operations)
@@ -342,7 +349,8 @@ class Admission:
             CodecError: A participant is repeated, or is the system region.
         """
         command: Any = decode(operation)
-        catalog, guard = self.system.machine.catalog.regions, self.system.machine.auth.guard(user)
+        catalog = self.system.machine.catalog.regions
+        guard = self.system.machine.auth.guard(user)
         if type(command) is Prepare:
             regions = {replica.id, command.decider} - {SYSTEM_REGION}
         else:
@@ -355,17 +363,20 @@ class Admission:
             is_pending = record is not None and record.state is RegionState.PENDING
             if is_pending or not 0 <= region <= catalog.last_region:
                 return ErrorCode.OVERLOADED
-            if guard is not None and not (record.space in allowed if record else allowed):
+            # A dropped region's space is unknown, so a permission in any sharded space will do.
+            has_access = record.space in allowed if record else bool(allowed)
+            if guard is not None and not has_access:
                 is_current = replica.id == SYSTEM_REGION or self._may_serve(replica, user)
                 return ErrorCode.PERMISSION_DENIED if is_current else ErrorCode.OVERLOADED
         return None
 
     def _limit_lock(self, user: bytes, prepare: Operation) -> Operation:
         """Make the lock of a user who can write nothing revocable."""
-        guard, command = self.system.machine.auth.guard(user), cast("Prepare", decode(prepare))
-        return (
-            encode(command._replace(epoch=REVOCABLE)) if guard and not guard.may_write else prepare
-        )
+        guard = self.system.machine.auth.guard(user)
+        if guard is None or guard.may_write:
+            return prepare
+        command = cast("Prepare", decode(prepare))
+        return encode(command._replace(epoch=REVOCABLE))
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
@@ -388,10 +399,12 @@ class Admission:
         stored in another Raft group (the system region), which each node applies at its own pace,
         so replicas could reach different decisions.
         """
-        shard, catalog = replica.machine.shard, self.system.machine.catalog
+        shard = replica.machine.shard
+        catalog = self.system.machine.catalog
         if shard is None or not self._may_serve(replica, user):
             return 0, ErrorCode.OVERLOADED
-        guard, quota_error = self.system.machine.auth.guard(user), catalog.quota_error(shard.space)
+        guard = self.system.machine.auth.guard(user)
+        quota_error = catalog.quota_error(shard.space)
         for index, operation in enumerate(operations):
             if code := region_error(operation, shard):
                 return index, code
@@ -413,7 +426,8 @@ class Admission:
         entry of its own term. Until then it rejects membership changes with OVERLOADED, because
         even a forbidden one would delay all other writes.
         """
-        system, guard = self._regions[SYSTEM_REGION].replica, self.system.machine.auth.guard(user)
+        system = self._regions[SYSTEM_REGION].replica
+        guard = self.system.machine.auth.guard(user)
         if guard is None:
             return None
         if not system.is_caught_up_leader:

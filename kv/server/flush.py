@@ -49,7 +49,8 @@ class FlushPolicy:
         if self._failed:  # no flush may succeed until deletions get through
             return False
         if not self.is_measured:
-            self.is_measured, self._memtable_bytes = True, 0
+            self.is_measured = True
+            self._memtable_bytes = 0
             for region in self._unflushed.values():
                 self._memtable_bytes += region.replica.machine.keyspaces.memtable_bytes
         total = self._memtable_bytes
@@ -82,7 +83,8 @@ class FlushPolicy:
         largest = self._largest_if_over_budget()
         for region in regions:
             region.fullness.update()
-            has_space, age_s_max = region.id not in full, self._limits.age_s_max
+            has_space = region.id not in full
+            age_s_max = self._limits.age_s_max
             if region.fullness.is_reclaiming:
                 age_s_max = min(FULL_DISK_INTERVAL_S, age_s_max)
             is_old = now_s - self._flushed_at_s.get(region.id, self._started_s) >= age_s_max

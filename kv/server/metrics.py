@@ -55,8 +55,10 @@ class ServerMetrics:
         self._turns = self._busy_ns = 0
         self._frames = self._decode_ns = self._gather_ns = 0
         self._batched = self._batch_ns = self._apply_ns = self._reply_ns = 0
-        self._waits, self._batches = Durations(), Durations()
-        self._applies, self._replies = Durations(), Durations()
+        self._waits = Durations()
+        self._batches = Durations()
+        self._applies = Durations()
+        self._replies = Durations()
 
     @property
     def is_timing_batch(self) -> bool:
@@ -188,7 +190,8 @@ class OperationTotals:
     def update(self, regions: Iterable[Region]) -> None:
         """Add the regions' reads and writes since the last call to the totals."""
         for region in regions:
-            writes, reads = region.machine.executed.operations, region.reads.operations_served
+            writes = region.machine.executed.operations
+            reads = region.reads.operations_served
             counted_writes, counted_reads = self._counted.get(region.id, (0, 0))
             self._counted[region.id] = writes, reads
             new_writes = writes - counted_writes if writes >= counted_writes else writes

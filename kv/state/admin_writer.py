@@ -101,7 +101,8 @@ class AdminWriter:
 
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
-        voters, peer_flags = self._machine.settings.voters, self._machine.settings.peer_flags
+        voters = self._machine.settings.voters
+        peer_flags = self._machine.settings.peer_flags
         editor = MemberEditor(
             self._txn.catalog, self._machine.membership, voters, peer_flags, self._txn.now_ms
         )

@@ -49,7 +49,9 @@ UNDO_STEPS = 1_000
 """Undoing one batch of changes costs as much as visiting this many keys."""
 
 _NOOP = encode(Noop())
-_KEYS, _USERS = Revisions.KEYS, Revisions.USERS  # looking up an enum member would slow down a put
+# Looking up an enum member would slow down a put.
+_KEYS = Revisions.KEYS
+_USERS = Revisions.USERS
 
 
 class BaseTxn(ReadView, ABC):
@@ -118,7 +120,8 @@ class BaseTxn(ReadView, ABC):
 
     def write_index(self, key: bytes, value: bytes | None) -> None:
         """Write a row of the internal index of leases and TTLs. A value of None deletes the row."""
-        keyspace, revision = self.machine.keyspaces[INDEX_DATABASE], self.machine.index_revision + 1
+        keyspace = self.machine.keyspaces[INDEX_DATABASE]
+        revision = self.machine.index_revision + 1
         self.written[keyspace] = Revisions.INDEX
         if value is None:
             keyspace.delete(revision, key)
@@ -193,7 +196,8 @@ class BaseTxn(ReadView, ABC):
 
     def check_quota(self) -> None:
         """Before adding data, reject the operation if the store is full and it may not run then."""
-        if (code := self._full_code) and not self._may_borrow():
+        code = self._full_code
+        if code and not self._may_borrow():
             raise Rejected(code)
 
     def on_granted(self) -> None:

@@ -36,7 +36,9 @@ from .txn import WriteTxn
 CONDITIONAL_PUT_STEPS = 2
 """The steps of a transaction with one compare and one put. Its fast path must count the same."""
 
-_USERS, _OK = Revisions.USERS, ErrorCode.OK  # looking up an enum member would slow down a put
+# Looking up an enum member would slow down a put.
+_USERS = Revisions.USERS
+_OK = ErrorCode.OK
 
 
 class _LockingMachine(Machine, Protocol):
@@ -68,12 +70,14 @@ class WriteExecutor:
         return ErrorResponse(0, 0, ErrorCode.SESSION_EXPIRED, "")
 
     def write(
-        self, request: SessionWrite, budget: "EntryBudget"
+        self, request: SessionWrite, budget: EntryBudget
     ) -> Sliced[WriteResponse | ErrorResponse]:
         """Execute a client's writes in order, skipping those that were already executed."""
         machine = self._machine
-        session_id, first_sequence = request.session, request.first_sequence
-        operations, user = request.operations, request.user
+        session_id = request.session
+        first_sequence = request.first_sequence
+        operations = request.operations
+        user = request.user
         if user is None and machine.auth.is_enabled:
             return ErrorResponse(session_id, first_sequence, ErrorCode.UNAUTHENTICATED, "")
         session = machine.sessions.use(session_id)
@@ -85,18 +89,8 @@ class WriteExecutor:
             return ErrorResponse(session_id, expected, ErrorCode.OUT_OF_ORDER, "")
         new_operations = operations[expected - first_sequence :]
         if new_operations:
-            if not machine.sessions.has_capacity(session, len(new_operations)):
-                return ErrorResponse(session_id, expected, ErrorCode.UNACKNOWLEDGED, "")
-            if budget.total and budget.is_exhausted(session_id, new_operations[0]):
-                return ErrorResponse(session_id, expected, ErrorCode.OVERLOADED, "")
-            transactions = machine.transactions
-            if (transactions.locks or transactions.waiters) and transactions.delays_writes(
-                session_id,
-                machine.sessions.account_of(session_id, user),
-                new_operations,
-                machine.sessions.clock_ms,
-            ):
-                return ErrorResponse(session_id, expected, ErrorCode.LOCKED, "")
+            if refusal := self._reason_to_wait(session, user, new_operations, budget):
+                return ErrorResponse(session_id, expected, refusal, "")
             self.current_request = request
             yield from self._execute(session, new_operations, request, budget)
             self.current_request = None
@@ -108,19 +102,40 @@ class WriteExecutor:
         fields = session_id, session.last_sequence, machine.revision, results
         return tuple.__new__(WriteResponse, fields)  # twice as fast as calling the class
 
+    def _reason_to_wait(
+        self,
+        session: Session,
+        user: bytes | None,
+        operations: tuple[Operation, ...],
+        budget: EntryBudget,
+    ) -> ErrorCode | None:
+        """Return why the client has to send these writes again later, or None if they can run."""
+        sessions = self._machine.sessions
+        if not sessions.has_capacity(session, len(operations)):
+            return ErrorCode.UNACKNOWLEDGED
+        if budget.total and budget.is_exhausted(session.id, operations[0]):
+            return ErrorCode.OVERLOADED
+        transactions = self._machine.transactions
+        if transactions.locks or transactions.waiters:
+            account = sessions.account_of(session.id, user)
+            if transactions.delays_writes(session.id, account, operations, sessions.clock_ms):
+                return ErrorCode.LOCKED
+        return None
+
     def _execute(
         self,
         session: Session,
         operations: tuple[Operation, ...],
         request: SessionWrite,
-        budget: "EntryBudget",
+        budget: EntryBudget,
     ) -> Sliced[None]:
         """Execute a session's writes in order, and keep their results to deduplicate retries.
 
         If the work `budget` of the log entry runs out, the remaining writes are not executed.
         """
         machine = self._machine
-        first_revision, user = machine.revision + 1, request.user
+        first_revision = machine.revision + 1
+        user = request.user
         count = self._queue_puts(operations, user)
         results: list[Result] = []
         is_plain = True  # each write took the next revision, and returned nothing
@@ -129,7 +144,9 @@ class WriteExecutor:
         for operation in operations[count:]:
             self.store_puts()
             if operation[OPCODE] == TRANSACTION and self._queue_conditional_put(operation, user):
-                code, value, steps = _OK, (True, (machine.revision,)), CONDITIONAL_PUT_STEPS
+                code = _OK
+                value = (True, (machine.revision,))
+                steps = CONDITIONAL_PUT_STEPS
             else:
                 code, value, steps = yield from self._execute_in_txn(operation, request)
                 if steps:
@@ -142,7 +159,8 @@ class WriteExecutor:
                 if budget.is_exhausted(session.id, operation):
                     break
         machine.executed.operations += count
-        fields = session.last_sequence + count, machine.revision, () if is_plain else tuple(results)
+        kept_results = () if is_plain else tuple(results)  # the clerk can derive plain ones
+        fields = session.last_sequence + count, machine.revision, kept_results
         machine.sessions.record(session, tuple.__new__(BatchResult, fields))
 
     def _execute_in_txn(
@@ -153,8 +171,10 @@ class WriteExecutor:
         Return the code and the value of its `Result`, and the work done, roughly in keys visited.
         """
         machine = self._machine
-        user, settings = request.user, machine.settings
-        guard, now_ms = machine.auth.guard(user), machine.sessions.clock_ms
+        user = request.user
+        settings = machine.settings
+        guard = machine.auth.guard(user)
+        now_ms = machine.sessions.clock_ms
         txn = WriteTxn(machine, guard, now_ms, user, request.session, operation)
         try:
             value = decode(operation).apply(txn)
@@ -191,9 +211,9 @@ class WriteExecutor:
         if space is None or target not in METADATA_TARGETS or end != key + b"\0":
             return False
         record = machine.keyspaces[space.database].record(key, value=False)
-        return (
-            tuple.__new__(Compare, fields).holds_for(record) and self._queue_puts(then, user) == 1
-        )
+        if not tuple.__new__(Compare, fields).holds_for(record):
+            return False
+        return self._queue_puts(then, user) == 1
 
     def _queue_puts(self, operations: tuple[Operation, ...], user: bytes | None) -> int:
         """Give a revision to each leading put that cannot be rejected, and return their number.
@@ -210,7 +230,8 @@ class WriteExecutor:
             return 0
         if machine.catalog.backups.is_importing:
             return 0
-        spaces, guard = machine.catalog.spaces, machine.auth.guard(user)
+        spaces = machine.catalog.spaces
+        guard = machine.auth.guard(user)
         count = 0
         for operation in operations:
             if operation[OPCODE] != PUT:
@@ -234,7 +255,9 @@ class WriteExecutor:
         machine = self._machine
         if not self._queued_puts:
             return
-        space, puts, self._queued_puts = self._queued_space, self._queued_puts, []
+        space = self._queued_space
+        puts = self._queued_puts
+        self._queued_puts = []
         machine.executed.puts += len(puts)
         for key, old_expiry in machine.keyspaces[space.database].put_all(puts).items():
             txn = WriteTxn(machine, None, machine.sessions.clock_ms)

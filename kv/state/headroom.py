@@ -18,7 +18,7 @@ LEASE_BYTES_MAX = 16_384
 """How much one lease and its keys may borrow."""
 
 SESSION_SHARE = 16
-"""A session may hold this fraction of the headroom that is left, so there is always some left."""
+"""A session may hold 1/16 of the remaining headroom, so that it always leaves some to others."""
 
 OVERHEAD_BYTES = 256
 """What a loan costs in addition to the bytes of its key and value."""

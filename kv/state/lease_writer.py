@@ -116,7 +116,8 @@ class LeaseWriter:
             return False
         if not self._controls(state):
             txn.check_sharded_keys(state)
-        keyspace, count = txn.machine.keyspaces[INDEX_DATABASE], 0
+        keyspace = txn.machine.keyspaces[INDEX_DATABASE]
+        count = 0
         spaces = {space.id: SpaceWriter(txn, space) for space in txn.catalog.spaces.values()}
         rest: KeyRange | None = index.attachments(lease)
         while rest is not None:

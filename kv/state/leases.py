@@ -29,8 +29,11 @@ UNSAVED_RENEWALS_MAX = 20_000
 Beyond this number, the oldest renewals are moved to the index database.
 """
 
-LEASES_BYTES_MAX, LEASE_BYTES = 268_435_456, 256
-"""The memory that the owners of leases share, and what a lease needs without its `ranges`."""
+LEASES_BYTES_MAX = 268_435_456
+"""The limit on the memory of all leases, which their owners share."""
+
+LEASE_BYTES = 256
+"""The memory that one lease needs, not counting its `ranges`."""
 
 PinnedLease = tuple[int, int]
 """A lease ID and its pin; see kv/commands/pins.py."""
@@ -89,12 +92,14 @@ class LeaseTable:
         while rest is not None:
             rows, rest, _ = index.scan(*rest)
             for key, _, _, _, value, _ in rows:
-                lease, state = number_in(key), _decode_lease(value)
+                lease = number_in(key)
+                state = _decode_lease(value)
                 renewed_ms = self._unsaved.get(lease, state.renewed_ms)
                 self._leases[lease] = replace(state, renewed_ms=renewed_ms)
         self._ended: list[PinnedLease] = []
         self.owned = Counter([state.owner for state in self._leases.values()])
-        self.get, self.items = self._leases.get, self._leases.items
+        self.get = self._leases.get
+        self.items = self._leases.items
         self.successors = {
             old: (lease, state.pin) for lease, state in self.items() for old in state.replaces
         }
@@ -166,7 +171,8 @@ class LeaseTable:
 
     def take_ended(self) -> list[PinnedLease]:
         """Return the pinned leases that have ended since the last call."""
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         return ended
 
     def take_unsaved(self, limit: int) -> dict[int, LeaseState]:

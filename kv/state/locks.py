@@ -14,8 +14,11 @@ from ..commands.command import approximate_size
 from ..commands.footprint import Footprint
 from ..commands.two_phase import REVOCABLE
 
-OVERDUE_MS, OVERDUE_REFUSALS = 50, 5
-"""A lock is *overdue* once it has this age, and another account's request was refused this often.
+OVERDUE_MS = 50
+"""The age from which a lock can be *overdue*, which gets its account banned."""
+
+OVERDUE_REFUSALS = 5
+"""A lock is overdue only once another account's request has also been refused this often.
 
 Each refusal takes a log entry, so locks get more time in a slow cluster.
 """
@@ -26,7 +29,10 @@ BAN_FACTOR = 2
 ABANDONED_BAN_FACTOR = 4
 """The multiple for a lock that its client never finished."""
 
-REVOCABLE_STEP_MS, REVOCABLE_BAN_MS_MAX = 20, 5_000
+REVOCABLE_BAN_MS_MAX = 5_000
+"""The longest ban for a user who can write nothing."""
+
+REVOCABLE_STEP_MS = 20
 """For a user who can write nothing, the multiple is the lock's age divided by this step.
 
 An honest reader that needed 60 ms is banned for 180 ms, and one that took a second for the maximum.
@@ -39,7 +45,7 @@ _ALL_KEYS = Footprint(reads=(), writes=((b"", b""),))
 
 
 class Lock(NamedTuple):
-    """A prepared part."""
+    """The keys that one region has locked for a transaction, and what it writes on a commit."""
 
     footprint: Footprint
     account: bytes

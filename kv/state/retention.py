@@ -64,7 +64,8 @@ class Retention:
         keyspace was created.
         """
         compacted = 0 if space.name == USERS else self.compacted
-        return max(self._retention(space), compacted, space.create_revision - bool(offset))
+        created = space.create_revision - 1 if offset else space.create_revision
+        return max(self._retention(space), compacted, created)
 
     def _retention(self, space: Space) -> int:
         """Return the revision up to which storage may discard old versions of a keyspace's keys."""
@@ -84,7 +85,8 @@ class Retention:
 
     def take_unfinished_scan(self) -> int | None:
         """Return the oldest revision that a scan has needed since the last call, if any."""
-        scanned, self._scanned = self._scanned, None
+        scanned = self._scanned
+        self._scanned = None
         return scanned
 
     def on_unfinished_scan(self, revision: int) -> None:
@@ -97,7 +99,7 @@ class Retention:
         With `keep_events`, a watch can still receive the events of `revision` itself.
         """
         self.compacted = max(self.compacted, revision)
-        self.start = max(self.start, revision - keep_events)
+        self.start = max(self.start, revision - 1 if keep_events else revision)
 
     def discard_all(self, *, keep_events: bool) -> None:
         """Compact up to the current revision, also for the watches that are catching up."""

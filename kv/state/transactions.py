@@ -22,29 +22,36 @@ from .locks import Bans, Lock
 from .system import Revisions
 from .txn import WriteTxn
 
-LOCKS_MAX, WAITERS_MAX = 1_024, 1_024
+LOCKS_MAX = 1_024
+WAITERS_MAX = 1_024
 
 BYTES_MAX = 4 * 2**20
-"""What accounts share for their prepared parts, for their waiters, and for their kept results.
+"""The size limit of each of three tables: the locks, the waiters and the kept results.
 
-Every flush serializes them.
+All accounts share it. The tables must stay small, because every flush serializes them.
 """
 
 DECISIONS_MAX = 32_768
-"""What accounts share for their decisions, each of which counts once per participant."""
+"""The limit on all accounts' decisions. A decision counts once for each of its participants."""
 
 ABORTS_MAX = 256
-"""After this many aborts, a new epoch replaces their IDs, and so aborts whatever is undecided."""
+"""How many aborted transactions a decider remembers by their ID.
+
+It then starts a new epoch and forgets the IDs. That is safe, because an undecided transaction of an
+earlier epoch counts as aborted.
+"""
 
 PLACE_MS = 500
 """How long a refused request keeps its place in the queue without being repeated."""
 
-STUCK_MS, BARRIER_STUCK_MS = 3_000, 10_000
-"""Nobody queues behind a lock of this age, whose decider is probably down.
+STUCK_MS = 3_000
+"""No request queues behind a lock of this age, because the lock's decider is probably down.
 
-The waiter would block its other keys for as long. A barrier waits longer, because it needs its turn
-in all regions at once.
+A queued request reserves all its keys, so it would block even the unlocked ones during the outage.
 """
+
+BARRIER_STUCK_MS = 10_000
+"""Replaces `STUCK_MS` for a backup's barrier, which needs its turn in all regions at once."""
 
 BARRIER_PLACE_MS_MAX = 5_000
 """The longest that a barrier keeps its place, and so refuses writers, without being repeated."""
@@ -264,7 +271,9 @@ class Transactions:
             txn.check_growth()
         finally:  # only now, because reads are served while a long part is being applied
             del self.locks[command.transaction]
-        return result, txn.revision + (Revisions.KEYS in txn.written.values())
+        has_written = Revisions.KEYS in txn.written.values()
+        revision = txn.revision + 1 if has_written else txn.revision
+        return result, revision
 
     def _record(self, transaction: int, decision: Decision) -> None:
         self.decisions[transaction] = decision
@@ -282,7 +291,8 @@ class Transactions:
             raise Rejected(ErrorCode.REGION_BUSY)
         others: list[Lock | _Waiter] = [*self.locks.values(), *self.waiters.values()]
         if footprint.writes and any(other.footprint.is_barrier for other in others):
-            self._next_barrier_ms = now_ms + BARRIER_GAP_MS  # or barriers could starve it
+            # Without a gap, one barrier after another could keep this writer out forever.
+            self._next_barrier_ms = now_ms + BARRIER_GAP_MS
             for lock in self.locks.values():
                 is_overdue = BARRIER_GAP_MS <= lock.age_ms(now_ms) < STUCK_MS
                 if lock.footprint.is_barrier and is_overdue:
@@ -331,7 +341,8 @@ class Transactions:
             if lock.is_overdue(refusals, now_ms):
                 self._bans.add(lock, account, footprint, now_ms)
         if place and place.footprint != footprint:
-            del self.waiters[owner]  # or it could stay first forever, by waiting for ever new locks
+            # A request that could change its keys and keep its place might stay first forever.
+            del self.waiters[owner]
             place = None
 
         ahead = len(locks)
@@ -377,7 +388,8 @@ class Transactions:
             yield len(participants) // 16
         elif kind == NoticeKind.ABORT:
             lock = self.locks.get(transaction)
-            if lock and lock.age_ms(txn.now_ms) < STUCK_MS:  # or else its decider is to blame
+            # An older lock was probably waiting for its decider, which is not the client's fault.
+            if lock and lock.age_ms(txn.now_ms) < STUCK_MS:
                 self._bans.on_abandoned(lock, txn.now_ms)
             yield from self.finish(Finish(transaction, 0), txn)
         else:
@@ -391,7 +403,8 @@ class Transactions:
 
     def take_replies(self) -> list[Notice]:
         """Remove and return the replies to the notices that have been applied."""
-        replies, self.replies = self.replies, []
+        replies = self.replies
+        self.replies = []
         return replies
 
     def result_of(self, transaction: int) -> Any:  # noqa: ANN401 - any transaction's result
@@ -406,7 +419,8 @@ class Transactions:
         if epoch == self.epoch and transaction not in self._aborts:
             self._aborts.append(transaction)
             if len(self._aborts) >= ABORTS_MAX:
-                self.epoch, self._aborts = self.epoch + 1, []
+                self.epoch = self.epoch + 1
+                self._aborts = []
         return NoticeKind.ABORT
 
     def _keep_result(self, transaction: int, account: bytes, result: object, now_ms: int) -> None:
@@ -432,8 +446,10 @@ def _account_of(txn: WriteTxn) -> bytes:
 
 
 def _charge(value: object, count_max: int) -> int:
-    """Return a size by which at most `count_max` values fit a table, and any one fits a share."""
-    return min(max(approximate_size(value), BYTES_MAX // count_max), BYTES_MAX // 4)
+    """Return how much of a table's `BYTES_MAX` a value takes."""
+    smallest = BYTES_MAX // count_max  # so that the table has at most `count_max` rows
+    largest = BYTES_MAX // 4  # so that any one value fits into an account's share
+    return min(max(approximate_size(value), smallest), largest)
 
 
 def _shares(table: Iterable[Lock | _Waiter | _Finished]) -> Shares:

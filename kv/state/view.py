@@ -287,7 +287,8 @@ class SpaceReader:
     def get(self, key: bytes) -> bytes | None:
         if self._guard is not None:
             self._guard.check_key(READ, self._space.name, key)
-        view, machine = self._view, self._view.machine
+        view = self._view
+        machine = self._view.machine
         is_current = (
             view.revision == machine.revision and view.users_revision == machine.users_revision
         )
@@ -341,7 +342,8 @@ class SpaceReader:
         oldest = machine.retention.oldest_retained(self._space)
         first = self._space.create_revision
         if after < first and machine.shard and machine.shard.follows_merged_history(keys, after):
-            after, offset = first, 0
+            after = first
+            offset = 0
         # Replicas flush at different times, so a write must not depend on what is still stored.
         if after < oldest and not (
             compacted
@@ -351,7 +353,8 @@ class SpaceReader:
             raise Rejected(ErrorCode.COMPACTED, oldest + 1)
         if machine.shard is not None and after > self.revision + LAG_REVISIONS_MAX:
             raise Rejected(ErrorCode.COMPACTED, oldest + 1)
-        since, before = self._checked_position(after, offset), position_of(self.revision + 1, 0)
+        since = self._checked_position(after, offset)
+        before = position_of(self.revision + 1, 0)
         return self._keyspace.events(*keys, since, before, previous=previous)
 
     def _position(self, revision: int, offset: int) -> Position:
@@ -360,7 +363,8 @@ class SpaceReader:
         The read sees the state at `revision`, plus the first `offset` changes of the next revision.
         A `revision` of 0 means the current state.
         """
-        view, space = self._view, self._space
+        view = self._view
+        space = self._space
         machine = view.machine
         if view.revision == machine.revision and view.users_revision == machine.users_revision:
             if not revision:

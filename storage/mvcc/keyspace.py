@@ -120,7 +120,8 @@ class Keyspace:
 
     def freeze(self) -> Memtable:
         """Set the memtable aside for a flush and return it. Further changes go into a new one."""
-        self.frozen, self.memtable = self.memtable, Memtable()
+        self.frozen = self.memtable
+        self.memtable = Memtable()
         return self.frozen
 
     def thaw(self) -> None:
@@ -129,12 +130,15 @@ class Keyspace:
             for version in self.memtable.versions:
                 self.frozen.add(version, 0)
             self.frozen.data_bytes += self.memtable.data_bytes
-            self.memtable, self.frozen = self.frozen, None
+            self.memtable = self.frozen
+            self.frozen = None
 
     def release(self, database: Database) -> None:
         """Drop the flushed memtable, and read from `database`, which now contains its changes."""
         self.read_from(database)
-        self.frozen, self._gaps, self._last_read = None, Gaps(), {}
+        self.frozen = None
+        self._gaps = Gaps()
+        self._last_read = {}
 
     def read_from(self, database: Database) -> None:
         """Read the flushed versions from `database` from now on."""
@@ -152,7 +156,9 @@ class Keyspace:
 
     def put_all(self, writes: Sequence[KeyWrite]) -> dict[bytes, int]:
         """Apply puts in order, and return the previous expiry of each key that had one."""
-        memtable, disk, interval = self.memtable, self._disk, self._layout.checkpoint_interval
+        memtable = self.memtable
+        disk = self._disk
+        interval = self._layout.checkpoint_interval
         frozen = self.frozen.newest if self.frozen else {}
         old_expiries = {}
         for revision, key, value, expiry in writes:
@@ -164,14 +170,21 @@ class Keyspace:
                 or disk.head(disk.deleted, key, verify_absence=False)
             )
             at = self._next_position(revision)
-            created, number, delta, depth, previous = revision, 1, 1, 1, b""
+            created = revision
+            number = 1
+            delta = 1
+            depth = 1
+            previous = b""
             if head is not None:
-                depth, previous = (head[DEPTH] + 1) % interval, head[POSITION]
+                depth = (head[DEPTH] + 1) % interval
+                previous = head[POSITION]
                 is_same_revision = head[MOD_REVISION] == revision
                 if is_same_revision:
                     memtable.mark_overwritten(head)
                 if head[VERSION]:
-                    created, old, delta = head[CREATE_REVISION], head[VALUE], 0
+                    created = head[CREATE_REVISION]
+                    old = head[VALUE]
+                    delta = 0
                     number = head[VERSION] + (not is_same_revision)
                     self.live_bytes -= len(key) + (old if type(old) is int else value_length(head))
                 if head[EXPIRY]:
@@ -216,7 +229,8 @@ class Keyspace:
         """
         heads, rest, work = self._heads(start, end, LATEST, reverse=False)
         if 0 < limit < len(heads):
-            heads, rest = heads[:limit], (heads[limit][KEY], end)
+            rest = heads[limit][KEY], end
+            heads = heads[:limit]
         self._delete_all(revision, heads)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
@@ -247,11 +261,14 @@ class Keyspace:
         The event has no previous value. No key can be restored after this.
         """
         if head := self._head(key, LATEST):
-            row, previous = self._row(head), head[POSITION]
+            row = self._row(head)
+            previous = head[POSITION]
             depth = (head[DEPTH] + 1) % self._layout.checkpoint_interval
         else:
             revision, _ = split_position(position)
-            row, previous, depth = (key, 0, revision, 0, b"", 0), b"", 1
+            row = (key, 0, revision, 0, b"", 0)
+            previous = b""
+            depth = 1
         self.memtable.add((*row, position, depth, previous, 0, False), len(key) + len(row[VALUE]))
 
     def skip_to(self, revision: int) -> None:
@@ -292,13 +309,16 @@ class Keyspace:
         return remaining - count
 
     def _delete_all(self, revision: int, heads: list[Version]) -> None:
-        memtable, interval = self.memtable, self._layout.checkpoint_interval
+        memtable = self.memtable
+        interval = self._layout.checkpoint_interval
         for head in heads:
-            key, position = head[KEY], self._next_position(revision)
+            key = head[KEY]
+            position = self._next_position(revision)
             if head[MOD_REVISION] == revision:
                 memtable.mark_overwritten(head)
             self.live_bytes -= len(key) + value_length(head)
-            depth, previous = (head[DEPTH] + 1) % interval, head[POSITION]
+            depth = (head[DEPTH] + 1) % interval
+            previous = head[POSITION]
             memtable.add(
                 (key, 0, revision, 0, b"", 0, position, depth, previous, -1, False), len(key)
             )
@@ -378,7 +398,8 @@ class Keyspace:
         may_skip = True
         while version[PREVIOUS] >= position:
             if may_skip and not version[DEPTH]:
-                version, may_skip = self._first_checkpoint(version[KEY], position), False
+                version = self._first_checkpoint(version[KEY], position)
+                may_skip = False
             else:
                 version = self._version(version[PREVIOUS])
         return version
@@ -457,12 +478,14 @@ class Keyspace:
         heads, rest, work = self._heads(start, end, before, reverse=reverse, wanted=limit)
         if reverse:
             heads.reverse()
-        count, size = min(limit or len(heads), len(heads)), 0
+        count = min(limit or len(heads), len(heads))
+        size = 0
         if values:
             count, size = _within_chunk_bytes(heads[:count])
         if count < len(heads):
             last_key = heads[count - 1][KEY]
-            heads, rest = heads[:count], (start, last_key) if reverse else (last_key + b"\0", end)
+            heads = heads[:count]
+            rest = (start, last_key) if reverse else (last_key + b"\0", end)
         if not values:
             return Chunk(_without_values(heads), rest, work)
         return Chunk(self._rows(heads), rest, work + count + size // BYTES_PER_WORK)
@@ -543,7 +566,8 @@ class Keyspace:
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
-        newest, others = decode_heads(keys, bodies), []
+        newest = decode_heads(keys, bodies)
+        others = []
         if before <= disk.status.last:
             keys, bodies, part = disk.deleted.read(*part, reverse=reverse)
             others += decode_heads(keys, bodies)
@@ -646,7 +670,8 @@ class Keyspace:
         Returns:
             The changes, and the position at which to continue, or None if no changes remain.
         """
-        versions, first = self.memtable.versions, self.memtable.index_of(since)
+        versions = self.memtable.versions
+        first = self.memtable.index_of(since)
         changes = [
             each[ROW] if type(each[VALUE]) is bytes else (*each[:VALUE], each[VALUE][LENGTH])
             for each in versions[first : first + limit]
@@ -662,7 +687,8 @@ class Keyspace:
         if since <= self._disk.status.last:
             versions, resume = self._disk.versions_from(since)
             return versions, resume or self._first_unflushed()
-        versions, limit = [], self._layout.batch
+        versions = []
+        limit = self._layout.batch
         for memtable in self._memtables:
             first = memtable.index_of(since)
             versions += memtable.versions[first : first + limit + 1]
@@ -687,7 +713,8 @@ class Keyspace:
         """
         if end and start >= end:
             return None
-        first, remaining = None, NARROW_KEYS_MAX
+        first = None
+        remaining = NARROW_KEYS_MAX
         for _ in range(4):  # even a single key may be at the edge of a segment
             newest, (_, high) = self._newest(start, end, since, reverse=False)
             remaining -= len(newest)

@@ -99,7 +99,8 @@ class Memtable:
         self.checkpoints: dict[bytes, list[Position]] = {}
         self.keys = SortedKeys()
         self.data_bytes = self.key_growth = 0
-        self._created, self._deleted = SortedKeys(), SortedKeys()
+        self._created = SortedKeys()
+        self._deleted = SortedKeys()
 
     @property
     def memory_bytes(self) -> int:
@@ -126,7 +127,8 @@ class Memtable:
         The memtable's size estimate, `data_bytes`, still counts an appended suffix.
         """
         version = self.versions.pop()
-        key, previous = version[KEY], self.at(version[PREVIOUS])
+        key = version[KEY]
+        previous = self.at(version[PREVIOUS])
         if type(value := version[VALUE]) is bytes:
             self.data_bytes -= len(key) + len(value)
         if previous is None:
