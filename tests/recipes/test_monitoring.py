@@ -18,6 +18,7 @@ from kvorum.client.jobs.queues import QueueReader
 from kvorum.client.jobs.schedules import RECENT_ATTEMPTS, read_schedules
 from kvorum.client.recipes import job_store
 from kvorum.client.recipes.common import process_name
+from kvorum.cluster.doctor.jobs import check_jobs
 from tests.cluster.harness.cluster import until
 from tests.gateways.test_metrics import promtool
 
@@ -278,3 +279,14 @@ def test_a_long_run_is_no_incident_unless_it_hangs_or_is_lost_twice(db, monkeypa
         may_finish.set()
     until(lambda: schedule(db).is_overdue)
     assert not schedule(db).failure
+
+
+def test_the_commands_that_doctor_suggests_name_the_space(db):
+    """Without it, they would delete the jobs of a queue of that name in the default space."""
+    queue = db.queue("suggested", max_attempts=1)
+    queue.put(b"job")
+    queue.take().fail("broken")
+
+    (finding,) = [each for each in check_jobs(db.target) if "'suggested'" in each.detail]
+
+    assert f"`clerk queue discard NAME --space {db.target.space.decode()} --all`" in finding.fix
