@@ -255,3 +255,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot read its queues and scheduled jobs."
           action: "Its log gives the reason. Check the cluster, and the permissions of its login."
+
+      # An application that exports these metrics itself takes them along when it stops.
+      - alert: KvorumJobsUnmonitored
+        expr: >
+          max by (job, space) (max_over_time(kvorum_jobs_up[1d]))
+          unless max by (job, space) (kvorum_jobs_up)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No process of {{ $labels.job }} reports its queues and scheduled jobs any more."
+          action: "Start the application or `clerk metrics`. Its jobs may have stopped too."

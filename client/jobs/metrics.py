@@ -31,7 +31,7 @@ GAUGES = {
     "kvorum_schedule_last_success_timestamp_seconds": "When the job last succeeded, or 0 if never.",
     "kvorum_schedule_last_outcome": "1 for the outcome of the last finished attempt.",
     "kvorum_schedule_failing": "1 if the job's last run has failed or was lost.",
-    "kvorum_schedule_overdue": "1 if a firing is due, and no process claims it.",
+    "kvorum_schedule_overdue": "1 if a firing has waited too long for a process or an earlier run.",
     "kvorum_schedule_running_seconds": "The age of the oldest run in progress, or 0.",
 }
 

@@ -15,7 +15,10 @@ tests:
       - {series: 'kvorum_schedule_failing{name="failing"}', values: 1x19 0x10}
       - {series: 'kvorum_schedule_overdue{name="overdue"}', values: 1x19 0x10}
       - {series: 'kvorum_jobs_up{instance="a"}', values: 0x19 1x10}
+      - {series: 'kvorum_jobs_up{job="stopped"}', values: 1 stale _x18 1x10}
       # None of these is an incident.
+      - {series: 'kvorum_jobs_up{job="scaled down", instance="a"}', values: 1 stale}
+      - {series: 'kvorum_jobs_up{job="scaled down", instance="b"}', values: 1x30}
       - {series: 'kvorum_queue_jobs{queue="idle", state="ready"}', values: 0x30}
       - {series: 'kvorum_queue_jobs{queue="idle", state="delayed"}', values: 9x30}
       - {series: 'kvorum_queue_workers{queue="idle"}', values: 0x30}
@@ -37,6 +40,7 @@ tests:
           - {labels: '{alertname="KvorumScheduleFailing", name="failing"}', value: 1}
           - {labels: '{alertname="KvorumScheduleOverdue", name="overdue"}', value: 1}
           - {labels: '{alertname="KvorumJobsUnreadable"}', value: 1}
+          - {labels: '{alertname="KvorumJobsUnmonitored"}', value: 1}
       - expr: ALERTS
         eval_time: 21m
         exp_samples: []
