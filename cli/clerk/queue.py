@@ -50,7 +50,7 @@ def list_queues(session: CliSession, prefix: bytes) -> None:
         for name, each in counts.items():
             session.finish(Result(json_field("name", name) | each._asdict()))
     else:
-        rows = [(_cell(name), *each) for name, each in counts.items()]
+        rows = [(_cell(name, 0), *each) for name, each in counts.items()]
         write_line(format_table(("QUEUE", "READY", "DELAYED", "RUNNING", "DEAD"), rows))
 
 
@@ -125,7 +125,8 @@ def discard(session: CliSession, name: bytes, ids: tuple[str, ...], *, everythin
 @pass_session
 def cancel(session: CliSession, name: bytes, ids: tuple[str, ...]) -> None:
     """Delete waiting jobs or dead letters."""
-    jobs, problem = _queue(session, name), "is running or does not exist"
+    jobs = _queue(session, name)
+    problem = "is running or does not exist"
     _for_each(session, ids, lambda job: jobs.cancel(job) or jobs.discard(job), "deleted", problem)
 
 
@@ -135,7 +136,8 @@ def cancel(session: CliSession, name: bytes, ids: tuple[str, ...]) -> None:
 def purge(session: CliSession, name: bytes) -> None:
     """Delete all waiting jobs and dead letters. Running jobs continue."""
     count = _queue(session, name).purge()
-    session.finish(Result({"deleted": count}, f"deleted {count:,} jobs\n".encode()))
+    noun = "job" if count == 1 else "jobs"
+    session.finish(Result({"deleted": count}, f"deleted {count:,} {noun}\n".encode()))
 
 
 def _queue(session: CliSession, name: bytes) -> Queue[bytes]:
@@ -168,7 +170,8 @@ def _for_each(
     for job in ids:
         result = Result({"id": job, "ok": True}, f"{verb} {_cell(job, 0)}\n".encode())
         if not action(job):
-            is_complete, result = False, Result({"id": job, "ok": False}, b"", f"job {job} {why}")
+            is_complete = False
+            result = Result({"id": job, "ok": False}, b"", f"job {job} {why}")
         session.finish(result)
     if not is_complete:
         raise click.exceptions.Exit(ExitCode.NOT_FOUND)
@@ -183,6 +186,7 @@ def _fields(job: ListedJob) -> dict[str, Any]:
 
 def _row(job: ListedJob) -> list[object]:
     absent = "unknown" if job.state == "running" else "-"
+    _, _, last_error_line = job.error.rpartition("\n")
     return [
         _cell(job.id, 0),
         job.state,
@@ -191,7 +195,7 @@ def _row(job: ListedJob) -> list[object]:
         _cell(job.worker or absent, 0),
         _local(job.claimed_at) if job.claimed_at else absent,
         _cell(job.value),
-        _cell(job.error.rpartition("\n")[2]),
+        _cell(last_error_line),
     ]
 
 
