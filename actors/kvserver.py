@@ -207,7 +207,9 @@ class KVServerActor(Actor):
                 self._large_responses.send(
                     router, client, encode(reply.reply), reply.reserved_bytes
                 )
-            elif len(frame := encode(reply)) >= SMALL_BYTES:
+                continue
+            frame = encode(reply)
+            if len(frame) >= SMALL_BYTES:
                 self._large_responses.send_unreserved(router, client, frame)
             else:
                 send(router, [client, frame])
@@ -305,9 +307,11 @@ class LargeResponses:
         self._uncharged: dict[bytes, int] = {}  # bytes, by connection
 
     def send_unreserved(self, socket: Socket, client: bytes, frame: bytes) -> None:
-        """Send any other response, or drop it if the client has left its share unread.
+        """Send a response that has reserved no memory. Drop it if its client's budget is used up.
 
-        Tracking is slow, so one response is charged for those before it, which are sent first.
+        Tracking when ZeroMQ has sent a response is slow. A client's responses are therefore added
+        up until they reach `LARGE_BYTES`, and only the last one is tracked and charged for the sum.
+        ZeroMQ sends them in order, so the others have left by the time that it has.
         """
         size = self._uncharged.pop(client, 0) + len(frame)
         if size < LARGE_BYTES:

@@ -209,7 +209,8 @@ def open_peer_port(process: NodeProcess, keys: CurveKeys, bootstrap: Bootstrap) 
     """Listen for the other nodes, and connect to them at their configured addresses."""
     address, partitioned = process.address, process.partitioned
     others = {node.node_id: node.peer for node in process.config.nodes if node is not address}
-    # A copy of a removed node that was once alone could return, and must then be told to stop.
+    # If the cluster began with one node, an old copy of that node's data could elect itself. Keep
+    # connecting to its address even after its removal, so that such a copy is told to stop.
     initial = [node for node, _ in bootstrap.state.initial_members]
     removed = read_members_file(process.path.parent).removed
     others |= {node.node_id: node.peer for node in removed if [node.node_id] == initial}

@@ -69,7 +69,8 @@ def _run(
         with suppress(PortUnavailable):
             listener = listen(gateway.host, gateway.port)
     with listener:
-        if stopping in select.select([listener, stopping], [], [])[0]:
+        readable, _, _ = select.select([listener, stopping], [], [])
+        if stopping in readable:
             return
         try:
             serve: Callable[[socket.socket, socket.socket, Any], None]

@@ -4,7 +4,7 @@ Kvorum's own tools import these names from here. Applications import from `kvoru
 stable ones.
 
 `clerk.py`, `admin.py`, `link.py` and `txn.py` are generated from their `async_` twins.
-What never waits is in `base.py`, which both halves share.
+Code that never waits is in `base.py`, which the blocking and the asyncio client share.
 """
 
 from ..actors.clerk.connections import Target

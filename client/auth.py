@@ -110,9 +110,10 @@ def is_enabled() -> Steps[bool]:
 def list_users() -> Steps[list[UserInfo]]:
     users = []
     for name, value in (yield from _list(USER_PREFIX)):
-        _, digests, roles, _ = records.decode_user(value)
-        names = [role.decode() for role in roles]
-        users.append(UserInfo(name, names, list(map(fingerprint_of, digests))))
+        user = records.decode_user(value)
+        roles = [role.decode() for role in user.roles]
+        fingerprints = [fingerprint_of(digest) for digest in user.digests]
+        users.append(UserInfo(name, roles, fingerprints))
     return users
 
 
@@ -249,7 +250,10 @@ def _change_users(request: Request[T], *, needs_all_nodes: bool = False) -> Step
     members = (yield from known_members()) if has_regions else []
     result = yield from _call_users(request)
     members = [member for member in members if member.kind != "removed"]
-    if members and (late := (yield from _late_nodes(members, needs_all=needs_all_nodes))):
+    if not members:
+        return result
+    late = yield from _late_nodes(members, needs_all=needs_all_nodes)
+    if late:
         nodes = ", ".join(
             f"node {each.node} at {each.client or 'an unknown address'}" for each in late
         )
@@ -330,7 +334,8 @@ def update_user(name: str, update: Callable[[User], User | None]) -> Steps[None]
 
 def _update_role(role: str, update: Callable[[Permissions], Permissions]) -> Steps[None]:
     def replace(value: bytes | None) -> bytes:
-        return records.encode_role(update(() if value is None else records.decode_role(value)))
+        permissions = () if value is None else records.decode_role(value)
+        return records.encode_role(update(permissions))
 
     yield from _update(_key(ROLE_PREFIX, role), replace)
 

@@ -27,7 +27,7 @@ Opener = Callable[[], tuple[Target, Callable[[], None]]]
 """Attaches to an embedded node. It returns the target, and a function that detaches."""
 
 UNPICKLED_LINKS_MAX = 16
-"""How many unpickled links stay connected after their last use, such as a task of a pool."""
+"""How many unpickled links stay connected while unused, so that a pool's next task reuses them."""
 
 
 class BaseLink(Generic[T]):
@@ -44,7 +44,8 @@ class BaseLink(Generic[T]):
 
     def __init__(self, target: Target, timeout: float, *, has_login: bool) -> None:
         self.generation = 0
-        self._login = target.credentials if has_login else None  # not one from the environment
+        # `redirect` keeps a login that the caller has passed, but not one from the environment.
+        self._login = target.credentials if has_login else None
         self._on_close: Callable[[], object] | None = None
         self._opener: Opener | None = None
         self._connect(target, timeout)
@@ -200,7 +201,8 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
 
         After the first successful login, a password is replaced by the secret derived from it.
         """
-        credentials, router = self._transport.target.credentials, self._transport.router
+        credentials = self._transport.target.credentials
+        router = self._transport.router
         if credentials and router and router.secret:
             return credentials._replace(password="", secret=router.secret)
         return credentials
@@ -303,7 +305,7 @@ class BaseTransaction(ProcessLocal, Generic[T, V]):
         self._buffer.write(command, self._space)
 
     def _is_final(self, error_type: type[BaseException]) -> bool:
-        """Return whether an error stands without checking the reads that preceded it."""
+        """Return whether to raise an error without checking whether outdated reads caused it."""
         is_interrupt = not issubclass(error_type, Exception)
         has_ended = bool(self._buffer.committed or self._buffer.commit_error)
         return is_interrupt or has_ended or issubclass(error_type, Unavailable)

@@ -84,7 +84,10 @@ class Overloaded(NotApplied):
 
 
 class DiskFull(NotApplied):
-    """The leader's disk is full, or its followers' are. Reads, deletions and workers go on."""
+    """The leader's disk is full, or the disks of its followers are.
+
+    Reads and deletions still succeed, and workers can still run the jobs of a queue.
+    """
 
 
 class QuotaExceeded(DiskFull):

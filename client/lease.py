@@ -231,7 +231,7 @@ class RenewalSchedule:
         self._busy_until = min(self._busy_until, time.monotonic())
 
     def _warn_if_blocked(self, leases: Sequence[RenewalState]) -> None:
-        """Explain each lease that has run out because the renewals could not run when planned."""
+        """Warn once about each lease that has expired because this process was blocked."""
         now = time.monotonic()
         for lease in leases:
             planned_at = max(self._renew_at.get(lease, math.inf), self._busy_until)
@@ -301,7 +301,8 @@ class LeaseKeeper:
 
     def hold(self, lease_id: int, terms: Terms) -> Lease:
         """Start renewing a lease that has been granted."""
-        if (domain := current_domain()) not in self._renewers:
+        domain = current_domain()
+        if domain not in self._renewers:
             self._renewers.setdefault(domain, _ThreadRenewer(self._transport))
         lease = Lease(self._renewers[domain], lease_id, terms)
         self._renewers[domain].add(state_of(lease), terms.requested_at)

@@ -44,7 +44,8 @@ Processes = Mapping[str, Mapping[str, Any]]
 class NodeStatus:
     """What a node, and the supervisor of its process, report about it."""
 
-    address: NodeAddress  # its peer port is 0 if that is unknown, and its ID at most 0
+    # An unknown peer port is 0, and an unknown node ID is 0 or negative.
+    address: NodeAddress
     report: NodeReport | None = None  # None if the node did not respond
     state: ChildState | None = None  # None unless this machine's supervisor manages the node
     pid: int | None = None
@@ -285,7 +286,8 @@ class ClusterMonitor:
         for address in self._nodes:
             node = self._identify(address, reports.get(address.client))
             node.incompatibility = versions.get(address.client, "")
-            if process := (processes or {}).get(address.name):
+            process = processes.get(address.name) if processes else None
+            if process:
                 if node.pid != process["pid"]:
                     node.report = None  # it is from before a restart
                 node.state = ChildState(process["state"])
@@ -384,7 +386,8 @@ class ClusterMonitor:
         self.known = self.known.merge(members, tuple(status.addresses.values()))
         # The member list has an initial member's client address, but not its peer address. Each
         # node lists the address in its own config, so the first one is kept.
-        earlier, self._unconfigured = self._unconfigured, {}
+        earlier = self._unconfigured
+        self._unconfigured = {}
         for node, kind, name, client, _ in members:
             with suppress(ValueError):  # clients can write these entries
                 if kind != "removed" and parse_endpoints([client]) == [client]:
@@ -432,8 +435,11 @@ def monitor_of(
     name, cluster_id = max(clusters, key=clusters.count, default=("", ""))
     # Several endpoints may lead to one node.
     own = {status.node: address for status, address in seen if status.cluster_id == cluster_id}
-    start = name, tuple(own.values()), KnownMembers(cluster_id)
-    return ClusterMonitor(*start, encryption, with_counters=with_counters, has_config=False)
+    addresses = tuple(own.values())
+    known = KnownMembers(cluster_id)
+    return ClusterMonitor(
+        name, addresses, known, encryption, with_counters=with_counters, has_config=False
+    )
 
 
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:

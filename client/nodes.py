@@ -29,7 +29,8 @@ def read_statuses(
         endpoints = transport.router.endpoints if transport.router else transport.target.endpoints
     requests = {each: NodeRequest[Status](each, wire.StatusRequest, timeout) for each in endpoints}
     statuses: dict[str, Status | None] = {}
-    for endpoint, result in zip(requests, (yield from call_all([*requests.values()])), strict=True):
+    results = yield from call_all(list(requests.values()))
+    for endpoint, result in zip(requests, results, strict=True):
         if isinstance(result, WrongVersion):
             raise result
         statuses[endpoint] = None if isinstance(result, NotApplied) else result
@@ -109,7 +110,8 @@ def _log_in(endpoint: str, timeout: float) -> Steps[None]:
     if credentials := transport.target.credentials:
         if not credentials.secret:
             yield from call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
-        if secret := credentials.secret or (transport.router and transport.router.secret):
+        secret = credentials.secret or (transport.router and transport.router.secret)
+        if secret:
             login = partial(wire.Login, user=credentials.user, secret=secret.hex())
             yield from ask(endpoint, login, timeout)
 
@@ -121,7 +123,8 @@ def list_members(
         response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
         return list(response.members)
     yield from call(op.spaces(timeout=timeout))  # finds the leader
-    listed = yield from list_members((yield from _current_server()), timeout=timeout)
+    leader = yield from _current_server()
+    listed = yield from list_members(leader, timeout=timeout)
     members = [member for member in listed if member.kind != "removed"]
     statuses = yield from read_statuses(
         one.client for one in members if one.client and not one.name

@@ -14,15 +14,15 @@ class Opening(Coroutine[Any, Any, C]):
         self._coroutine = coroutine
 
     def send(self, value: object) -> object:
-        """Resume the coroutine that grants the lease. Part of Python's coroutine protocol."""
+        """Resume the wrapped coroutine. Part of Python's coroutine protocol."""
         return self._coroutine.send(value)
 
     def throw(self, *args: Any) -> object:  # noqa: ANN401 - as for any coroutine
-        """Raise an exception in the coroutine that grants the lease, as `Coroutine.throw` does."""
+        """Raise an exception in the wrapped coroutine, as `Coroutine.throw` does."""
         return self._coroutine.throw(*args)
 
     def close(self) -> None:
-        """Close the coroutine that grants the lease. Part of Python's coroutine protocol."""
+        """Close the wrapped coroutine. Part of Python's coroutine protocol."""
         self._coroutine.close()
 
     def __await__(self) -> Generator[Any, None, C]:

@@ -73,7 +73,8 @@ def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
     while True:
         _, records = yield from read_catalog(space)
         newer = (each for each in records if each.id > max(first, second))
-        merged = next((e for e in newer if e.start < key and (not e.end or key < e.end)), None)
+        spanning = (each for each in newer if each.start < key and (not each.end or key < each.end))
+        merged = next(spanning, None)
         if merged:
             info = yield from _region(merged.id)
             if merged.children or (info and info.is_serving and info.leader):
@@ -85,7 +86,9 @@ def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
 
 def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bool]:
     deadline = time.monotonic() + timeout
-    command = MovePeer(region, 0, (yield from node_id(source)), (yield from node_id(target)))
+    source_id = yield from node_id(source)
+    target_id = yield from node_id(target)
+    command = MovePeer(region, 0, source_id, target_id)
     is_new: bool = yield from _change_region(Request(command), deadline)
     while True:
         page = yield from call(list_regions(after=region - 1))
@@ -112,22 +115,26 @@ def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bo
 
 def transfer(region: int, node: Node, *, timeout: float) -> Steps[None]:
     deadline = time.monotonic() + timeout
-    command = SetRegionLeader(region, 0, (yield from node_id(node)))
+    leader_id = yield from node_id(node)
+    command = SetRegionLeader(region, 0, leader_id)
     yield from _change_region(Request(command), deadline)
-    while (info := (yield from _region(region))) and info.leader != command.node:
+    info = yield from _region(region)
+    while info and info.leader != command.node:
         if info.preferred_leader != command.node:
             raise OutcomeUnknown(
                 f"the cluster has chosen another leader for region {region} instead of node"
                 f" {node}; check that the node is running, and retry"
             )
         yield from _pause(deadline, "the transfer")
+        info = yield from _region(region)
     if info is None:
         raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
 
 
 def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> Steps[int]:
     deadline = time.monotonic() + timeout
-    command = RecoverRegion(region, (yield from node_id(node)), int(empty))
+    survivor_id = yield from node_id(node)
+    command = RecoverRegion(region, survivor_id, int(empty))
     regions = yield from list_all(include_sealed=True)
     info = next((each for each in regions if each.id == region), None)
     successor = 0
@@ -138,12 +145,16 @@ def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> 
         members = yield from list_members()
         responses = yield from read_statuses([each.client for each in members if each.client])
         statuses = list(filter(None, responses.values()))
-        nodes = {status.node for status in statuses}, draining_nodes(statuses)
-        if obstacle := recovery_obstacle(regions, info, command.node, *nodes, is_empty=empty):
+        running = {status.node for status in statuses}
+        removed = draining_nodes(statuses)
+        obstacle = recovery_obstacle(regions, info, command.node, running, removed, is_empty=empty)
+        if obstacle:
             raise NotApplied(f"{obstacle}; see `kvorum region list`")
     successor = successor or (yield from _change_region(Request(command), deadline))
-    while (info := (yield from _region(successor))) and not (info.is_serving and info.leader):
+    info = yield from _region(successor)
+    while info and not (info.is_serving and info.leader):
         yield from _pause(deadline, "the recovery")
+        info = yield from _region(successor)
     return successor
 
 

@@ -545,7 +545,9 @@ class AsyncWatch(BaseWatch[V]):
             self._calls.close_soon()
             self._loop.rewind(self._loop.positions)
             self._connect()
-        if self._calls.is_due:  # otherwise each event would cost a second pass, before the sleep
+        # Without this check, `advance` would run twice for each event: once to receive it, and
+        # once more before the next sleep.
+        if self._calls.is_due:
             self._calls.advance()
             self._calls.is_due = self._calls.error is not None or self._loop.has_deferred_work
 

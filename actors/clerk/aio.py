@@ -103,7 +103,8 @@ class AsyncTransport:
         if not self._process.is_current:
             abandon(self._runners.copy())
             self._runners.clear()
-            self._process, self._lock = current_process(), threading.Lock()
+            self._process = current_process()
+            self._lock = threading.Lock()
 
     def _attach(self, request: AnyRequest) -> "AsyncRunner":
         if self.is_closed:

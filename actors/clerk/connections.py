@@ -177,7 +177,8 @@ class Connection:
         self.created_at = now
         self.received_at = -NEVER
         self.is_up = False
-        self.version: str | None = None  # the server's; None until it is requested, then ""
+        # The server's version is None until it is requested, and "" until the response arrives.
+        self.version: str | None = None
         self.refusal: ErrorResponse | None = None  # held back until the version arrives
         # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
         self.buffered: list[_Frame] | None = []
@@ -369,7 +370,10 @@ class Connections:
         return make_error(outcome, command, self.router.limits, diagnosis)
 
     def incompatibility(self, endpoint: str) -> str:
-        """Name both versions if they differ and have caused a misunderstanding, or return ""."""
+        """Return a message with the server's and the client's version, if they are incompatible.
+
+        The result is "" unless the versions differ and one side could not understand the other.
+        """
         connection = self._by_endpoint.get(endpoint)
         if connection is None or connection.version == OWN_VERSION:
             return ""
@@ -410,7 +414,8 @@ class Connections:
             if is_rerouted or connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
                 self.router.on_unreachable(connection.endpoint, now)
-        if self._probe and (remote := [e for e, c in self._by_endpoint.items() if not c.local]):
+        remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
+        if self._probe and remote:
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
                 self._probe.poll(remote, now)
 
@@ -535,7 +540,9 @@ class Connections:
             elif type(reply) is Counters and not reply.request_id:
                 connection.version = version_of(reply)
                 self._on_misunderstanding(connection, now)
-            elif connection.refusal is None or type(reply) is Welcome:  # else it may be misread
+            elif connection.refusal is None or type(reply) is Welcome:
+                # After a server has refused this client's protocol, its replies could be misread.
+                # They are dropped while the refusal is pending, unless it welcomes the client.
                 connection.refusal = None
                 self.router.on_reply(connection.endpoint, reply, now)
         except zmq.Again:
@@ -550,7 +557,8 @@ class Connections:
         if connection.version is None:
             connection.version = ""
             self._send(connection.endpoint, VERSION_REQUEST)
-        if connection.version and (refusal := connection.refusal):
+        refusal = connection.refusal
+        if connection.version and refusal:
             connection.refusal = None
             self.router.on_reply(connection.endpoint, refusal, now)
         if connection.version not in ("", OWN_VERSION):
@@ -650,7 +658,8 @@ class _SharedContext:
     def release(self) -> None:
         with self._lock:
             self._users -= 1
-            if self._users == 0 and (context := self._context):
+            context = self._context
+            if self._users == 0 and context:
                 self._context = None
                 context.term()
 

@@ -45,7 +45,8 @@ class PerProcess(Generic[T]):
         self._values: dict[Process, T] = {}
 
     def get(self) -> T:
-        if (process := current_process()) not in self._values:
+        process = current_process()
+        if process not in self._values:
             self._values.setdefault(process, self._create())  # another thread may be first
         return self._values[process]
 
@@ -71,7 +72,7 @@ def around_fork(
 
 
 def _forget_ancestors() -> None:
-    """Once an ancestor has exited, a later child may get its ID."""
+    """Forget the ancestors' process IDs, which a later child may get once they have exited."""
     for pid in _processes.keys() - {os.getpid()}:
         del _processes[pid]
 

@@ -253,7 +253,9 @@ class StatusPoller:
         if "status" in node.in_flight or now - node.polled_at < self.interval_s:
             return
         node.polled_at = now
-        node.patience.on_request(now - self.interval_s)  # a longer gap is the poller's own delay
+        # The silence counts from one interval ago. If the last poll was earlier than that, the
+        # poller itself was late, and the node is not to blame.
+        node.patience.on_request(now - self.interval_s)
         self._send(node, "members", MembersRequest)
         if self.with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
             node.counted_at = now
@@ -307,7 +309,8 @@ class _PolledNode:
         elif isinstance(response, MemberList):
             self._members = response.members
         elif isinstance(response, Counters):
-            before, self._counters = self._counters, dict(response.counters)
+            before = self._counters
+            self._counters = dict(response.counters)
             self._rates = rates_between(before, self._counters, now - self._counters_at)
             self._counters_at = now
             if self.report:

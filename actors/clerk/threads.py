@@ -24,7 +24,7 @@ Domain = tuple[Process, int]
 """A process, and under gevent a native thread ID."""
 
 FREEZE_S = 1.0
-"""How long the exit waits for a thread from before a patch to stop."""
+"""How long an exiting process waits for each thread that was started before gevent's patch."""
 
 _native_threads = set[int]()
 _started_in = ContextVar[Process | None]("kvorum_process", default=None)
@@ -47,8 +47,12 @@ def current_domain() -> Domain:
 
 
 def park_if_forked() -> None:
-    """Never return to a greenlet that has survived a fork, and would repeat its parent's work."""
-    if (process := _started_in.get()) and not process.is_current:
+    """Block forever if the caller is a background greenlet that has survived a fork.
+
+    Unlike a thread, a greenlet continues in the child, where it would repeat its parent's work.
+    """
+    process = _started_in.get()
+    if process and not process.is_current:
         threading.Event().wait()
 
 
@@ -85,9 +89,8 @@ def start_quietly(thread: threading.Thread) -> None:
 
 def new_poll() -> "select.poll":
     """Return a poll object that blocks only the calling thread."""
-    poll: select.poll = (
-        import_module("gevent.select").poll if is_green() else _native(select, "poll")
-    )()
+    create_poll = import_module("gevent.select").poll if is_green() else _native(select, "poll")
+    poll: select.poll = create_poll()
     return poll
 
 

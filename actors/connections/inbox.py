@@ -122,7 +122,8 @@ class Inbox:
         # The heap's size when each stall began, by the client's descriptor and count of frames.
         self._stalls: dict[tuple[int, int], int] = {}
         self._turn = 0
-        self._next_client = b""  # whose routing ID has been received, but not yet its frame
+        # The routing ID of the next request, if `skip_message` has already received it.
+        self._next_client = b""
 
     def receive(self) -> Iterator[list[bytes]]:
         """Yield the waiting requests as [routing ID, frame], without blocking.
@@ -270,7 +271,8 @@ class Inbox:
         backlogs = self._backlogs_above(min(STALLED_BYTES_MIN, allowed))
         total_bytes = sum(backlog.waiting_bytes for backlog in backlogs)
         growth_max = max(STALLED_GROWTH_BYTES, AMPLIFICATION_MAX * total_bytes)
-        earlier, self._stalls = self._stalls, {}
+        earlier = self._stalls
+        self._stalls = {}
         for backlog in backlogs:
             connection = backlog.connection
             # A stall lasts for as long as the connection's count of frames stays the same.
@@ -317,13 +319,15 @@ class Inbox:
         has received at least `received_bytes_min` bytes.
         """
         try:
-            socket = tcp.fromfd(descriptor, tcp.AF_UNIX, tcp.SOCK_STREAM)  # cannot be reused
+            # This duplicates the descriptor, so it cannot pass to another connection meanwhile.
+            socket = tcp.fromfd(descriptor, tcp.AF_UNIX, tcp.SOCK_STREAM)
         except OSError:
             return False
         with suppress(OSError):
             peer = socket.getpeername()  # fails for the listening socket, which has the same port
             received = bytes_received(socket.fileno())
-            # A Unix socket's count began later than the connection.
+            # A Unix socket, whose peer has no name, is exempt from the minimum, because its bytes
+            # are not counted from the start of the connection.
             is_large = received is None or received >= received_bytes_min or not peer
             if is_large and self._listener.has_name_of(socket):
                 # After SHUT_RD, an empty receive buffer reads as the end of the stream, but the

@@ -97,7 +97,10 @@ class Listener:
         self.router = self._open()
 
     def has_name_of(self, connection: socket.socket) -> bool:
-        """Return whether a socket is bound to this port. AF_UNIX has room for any name."""
+        """Return whether a socket is bound to this listener's TCP port or Unix socket.
+
+        A descriptor of either kind may be wrapped as AF_UNIX, whose address buffer fits both.
+        """
         name = connection.getsockname()
         if isinstance(name, tuple):
             _host, port, *_ = name

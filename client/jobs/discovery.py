@@ -21,13 +21,13 @@ STEP_KEYS = 20_000
 """About how many unrelated keys one step of a search reads."""
 
 SHORT_PAGE_KEYS = 10
-"""The size of a page that may well begin with a queue's backlog, of which one key is enough."""
+"""The page size where a queue's jobs may come next. One of their keys identifies the queue."""
 
 _RECIPE_KEY = re.compile(
     rb"queue/(waiting-+|dead-+|taken|id|start|wake)/.* | job/.+//state | history/.+//\d+",
     re.DOTALL | re.VERBOSE,
 )
-"""What follows `NAME//`. An application's key such as `http://queue/7` does not match."""
+"""Matches the part of a recipe's key after `NAME//`, but not a key such as `http://queue/7`."""
 
 
 class Names(NamedTuple):
@@ -100,9 +100,12 @@ class Search:
         if page.rest is None:
             return recipes.count(None)
 
-        rest = keys._replace(start=page.rest[0], page_keys=PAGE_KEYS)
-        if recipes and recipes[-1]:
-            self._unread.extendleft(_beyond(b"%s//%s/" % recipes[-1], rest))
+        next_start, _ = page.rest
+        rest = keys._replace(start=next_start, page_keys=PAGE_KEYS)
+        last_recipe = recipes[-1] if recipes else None
+        if last_recipe:
+            recipe_prefix = b"%s//%s/" % (last_recipe.name, last_recipe.kind)
+            self._unread.extendleft(_beyond(recipe_prefix, rest))
         elif len(recipes) == PAGE_KEYS and len(rest.start) > rest.shared_bytes:
             self._postpone_similar_keys(rest)
         else:

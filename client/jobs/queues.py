@@ -100,7 +100,9 @@ class QueueReader:
         oldest_ms = min((tickets.ticket_of(key).ready_ms for key in heads + lost), default=now_ms)
         return QueueStatus(
             self._name,
-            QueueCounts(due + len(lost), delayed, len(taken) - len(lost), dead),
+            QueueCounts(
+                ready=due + len(lost), delayed=delayed, running=len(taken) - len(lost), dead=dead
+            ),
             oldest_ready_s=max(now_ms - oldest_ms, 0) / 1000,
             workers=list(self._workers(workers, taken)),
             delays_ahead=ahead,
@@ -119,8 +121,9 @@ class QueueReader:
         tickets = self._tickets
         prefix = {"taken": tickets.taken, "waiting": tickets.waiting, "dead": tickets.dead}[place]
         _, end = key_range(prefix)
-        # Without history, one transaction could not return large values. The workers are read
-        # last, because a new worker would otherwise seem lost.
+        # The jobs and the workers are read separately, because one transaction could not return
+        # large values in a space without history. The workers are read last, because the jobs of a
+        # worker that joins between the two reads would otherwise seem to have lost their worker.
         page = self._clerk.call(op.page(prefix + cursor, end, limit=limit))
         _, (now_ms, workers) = read_together(self._clerk, op.wall_clock(), op.sort(tickets.workers))
         notes = {worker.key: _decode_note(worker.value) for worker in workers}

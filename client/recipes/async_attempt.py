@@ -42,7 +42,8 @@ class AsyncJobAttempt:
         self._is_aborted = False
         self._was_done_called = False
         self._unconfirmed_completions = 0
-        self._unconfirmed_step: Step | None = None  # that of a failed `fail` or `requeue`
+        # The step that `fail` or `requeue` has sent, until the cluster confirms it.
+        self._unconfirmed_step: Step | None = None
         self._on_dropped: Any = None
 
     # For the job
@@ -87,7 +88,8 @@ class AsyncJobAttempt:
 
     async def leave_block(self, error: str | None, *, is_interrupt: bool) -> None:
         """End the attempt after the job's block, which has raised `error` unless that is None."""
-        if self._is_finished or not self._process.is_current:  # a forked child leaves it alone
+        # A forked child must not end an attempt that belongs to its parent.
+        if self._is_finished or not self._process.is_current:
             return
         try:
             if self._has_succeeded(error):
@@ -103,12 +105,18 @@ class AsyncJobAttempt:
     # For `take` and `work`
 
     def own_lease(self) -> None:
-        """Let the claim expire if the application drops the job, and free the lease at its end."""
+        """Make this attempt responsible for its claim's lease, which `take` does not supervise.
+
+        The lease is no longer renewed once the attempt ends or is garbage-collected.
+        """
         self._on_dropped = finalize(self, state_of(self._claim.lease).invalidate)
         self._on_dropped.atexit = False
 
     def conclude(self, error: str | None) -> Step | None:
-        """Return what is left to do once the handler has returned, or has failed with `error`."""
+        """Return the step that ends the attempt after its handler has returned or failed.
+
+        The result is None if the handler has already ended the attempt itself.
+        """
         if self._is_finished or self._is_overdue:
             return self.abort(is_overdue=True)
         self._is_finished = True
@@ -117,7 +125,7 @@ class AsyncJobAttempt:
         return self._tickets.fail(self._claim.key, error or COMPLETION_FAILED)
 
     def abort(self, *, is_overdue: bool) -> Step | None:
-        """Take the job from its handler, and return what is left to do.
+        """Take the job from its handler. Return the step that ends the attempt, if it needs one.
 
         A handler on a thread may be ending the job at this moment. That is harmless, because only
         the first of the two writes finds the job.
@@ -148,7 +156,9 @@ class AsyncJobAttempt:
 
     async def _release(self, step: Step) -> None:
         self._check_unfinished()
-        if self._is_aborted:  # or the block of a cancelled handler would requeue an overdue job
+        # The worker ends an aborted attempt. Without this check, a cancelled handler that leaves
+        # the job's block would requeue an overdue job, whose attempt must count as failed.
+        if self._is_aborted:
             return
         self._unconfirmed_step = step
         self._is_finished = True

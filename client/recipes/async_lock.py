@@ -155,9 +155,13 @@ class AsyncLock(BaseLock[AsyncLease]):
     async def _enqueue(
         self, key: bytes, lease_id: int, *first: Request[Any]
     ) -> tuple[int, list[Item]]:
-        """Run `first` and create this client's key. Return the revision and `_newest`."""
+        """Run the requests `first` and create this client's key, in one transaction.
+
+        Return the revision, and the newest keys in the queue of waiters, starting with this one.
+        """
         steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
-        *_, revision, queue = (await self._clerk.txn(then=steps)).results
+        transaction = await self._clerk.txn(then=steps)
+        *_, revision, queue = transaction.results
         return revision, queue
 
     async def _wait_for_turn(
@@ -175,10 +179,12 @@ class AsyncLock(BaseLock[AsyncLease]):
                 newest = self._newest(own.create_revision)
                 revision, (queue,) = await read_together(self._clerk, newest)
             has_waited = True
-            # A restore moves the key to another lease. The put fails if this lease has ended.
+            # Join the queue again if the key is gone, or if a restore has attached it to another
+            # lease. Joining fails if this client's lease has ended.
             if not queue or (queue[0].key, queue[0].lease) != (key, lease.id):
                 revision, queue = await self._enqueue(key, lease.id, op.delete(key))
-        # A sharded key outlives its lease by a moment.
+        # In a sharded space, a key is deleted a moment after its lease ends, so finding the key
+        # does not prove that the lease still exists.
         must_check = has_waited and is_sharded(self._clerk)
         if must_check and not await self._clerk.call(op.time_to_live(lease, keys=False)):
             raise LeaseExpired("the lease ended while this client waited for the lock", key=key)

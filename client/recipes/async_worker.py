@@ -44,7 +44,7 @@ LEAVE_S = 5.0
 """How long a worker waits for the cluster after its grace period."""
 
 _TEMPORARY = OutcomeUnknown, Overloaded, Unavailable, ClerkClosed
-"""The errors that say nothing against the write itself."""
+"""The errors that are not caused by a write's contents, so the same write may succeed later."""
 
 _running_for = ContextVar[object]("kvorum_worker", default=None)
 """In a handler, the loops that have called it."""
@@ -253,7 +253,7 @@ class AsyncWorkerLoops:
             return running
 
     async def _run(self, running: _Running) -> bool:
-        """Run one job. Return False if it was aborted, or if this is a child that it has forked."""
+        """Run one job. Return False if it was aborted, or in a process that its handler forked."""
         claim, attempt, runner = running
         may_start = not claim.lease.is_lost
         failure = None
@@ -333,7 +333,8 @@ class AsyncWorkerLoops:
             self._end_request_loops()
             leaving = AsyncGroup()
             leaving.spawn(self._leave_queue, "kvorum-worker")
-            if not await leaving.join(max(self._dispatcher.stop_at, time.monotonic()) + LEAVE_S):
+            deadline = max(self._dispatcher.stop_at, time.monotonic()) + LEAVE_S
+            if not await leaving.join(deadline):
                 logger.warning("%r has stopped without a response from the cluster", self)
         finally:
             self._claimer.close(is_reusable=False)

@@ -71,7 +71,9 @@ class Claimer(BaseClaimer):
         claims = self._accept(offer, moved=taken.results[-1])
         if turn and turn[0].succeeded:
             self.survey()
-        if self.look.is_timer_late and not written.is_full:  # large values cut the batch short
+        # If large values have cut the batch short, the claim has postponed the timer although
+        # jobs are still due. Another worker must then be woken for them.
+        if self.look.is_timer_late and not written.is_full:
             self._write(partial(self.tickets.wake, 1))
         self._unconfirmed = []
         will_be_woken = self._idle_since > 0 and self._is_timer_set(offer)
@@ -86,7 +88,7 @@ class Claimer(BaseClaimer):
             self._on_ended(ended)
 
     def apply(self, steps: Sequence[Step]) -> list[bool]:
-        """Take steps with any jobs. Return whether each job was still there."""
+        """Change jobs, whoever has claimed them. Return whether each was still under its key."""
         results = self._write_all(self._apply, steps)
         return [result.succeeded for result in results if isinstance(result, op.TxnResult)]
 
@@ -126,13 +128,13 @@ class Claimer(BaseClaimer):
                 time.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
-        """End `sleep`, now and in future."""
+        """Make the current call of `sleep`, and all later ones, return at once."""
         self._is_interrupted = True
         if watch := self._watch:
             watch.close()
 
     def survey(self) -> None:
-        """Look at the queue, and repair what dead workers and a wrong clock have left."""
+        """Update `look`, recover dead workers' jobs, and restart delays set by a wrong clock."""
         tickets = self.tickets
         self._surveys.begin()
         while True:
@@ -165,7 +167,7 @@ class Claimer(BaseClaimer):
         start, end = tickets.future_starts(self.look.wall_ms)
         starts = self._clerk.call(op.sort(start=start, end=end, limit=tickets.batch_max))
         self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
-        # The steps do nothing for jobs that are taken.
+        # The steps skip jobs that a worker has claimed, so their `start/` keys are deleted here.
         self._clerk.txn(then=[op.delete(item.key) for item in starts])
 
     def _end_survey(self, listing: Listing, revision: int) -> None:
@@ -176,13 +178,16 @@ class Claimer(BaseClaimer):
     def _on_workers_ended(self, revision: int) -> None:
         """Make sure that one of the idle workers, which have all been woken, surveys the queue."""
         if self._surveys.is_crowded:
-            self._surveys.begin()  # if the write fails, this worker may have got the turn
-            (turn,) = (self._write(partial(self._surveys.take_turn, revision))).results
+            # A write that raises an error may still have taken the turn, so the survey stays due.
+            self._surveys.begin()
+            written = self._write(partial(self._surveys.take_turn, revision))
+            (turn,) = written.results
             if not turn.succeeded:
                 self._surveys.skip()
                 self._idle_since = revision
                 return
-        self._surveys.distrust_census()  # older workers join without deleting it
+        # Workers of older versions join without deleting the census.
+        self._surveys.distrust_census()
         self.survey()
 
     def _find_lease(self) -> ClaimLease:
@@ -210,7 +215,8 @@ class Claimer(BaseClaimer):
         self, offer: Offer, moved: Sequence[tuple[bytes, bytes | None]]
     ) -> list[ClaimedJob]:
         """Return the jobs that a claim has moved, after putting back those it must not keep."""
-        runners = max(offer.demand.free, 1)  # `take(timeout=0)` has one, but never becomes idle
+        # `take(timeout=0)` can run one job, but reports no free runner to avoid becoming idle.
+        runners = max(offer.demand.free, 1)
         claims: list[ClaimedJob] = []
         unwanted: list[Step] = []
         for key, small_value in moved:
@@ -221,7 +227,8 @@ class Claimer(BaseClaimer):
             value = small_value
             if value is None:
                 value = self._clerk.call(op.get(key, None))
-            if value is not None and self._lease:  # or it was recovered during a pause
+            # The value is missing if another worker recovered the job while this one was paused.
+            if value is not None and self._lease:
                 claims.append(ClaimedJob(key, ticket, value, self._lease, offer.time))
         if unwanted:
             self.apply(unwanted)
@@ -238,12 +245,18 @@ class Claimer(BaseClaimer):
     def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:
         try:
             return read_together(self._clerk, *reads)
-        except Compacted:  # writes can overtake a long read, but not a log entry
+        except Compacted:
+            # The revision of a long read can be compacted before the read ends. That cannot
+            # happen to reads that go through the Raft log, so send them as a write.
             written = self._write(lambda **_: list(reads))
             return written.revision, written.results
 
     def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:
-        """Send a transaction, or else its form for a full store."""
+        """Send the requests that `build(is_full=False)` returns, as one transaction.
+
+        If the store is full or the transaction is too large, send those of `build(is_full=True)`,
+        which leave out the writes that a queue can do without.
+        """
 
         def send(*, is_full: bool) -> _Written:
             request = op.with_revision(op.txn(then=build(is_full=is_full)))
@@ -263,10 +276,12 @@ class Claimer(BaseClaimer):
             if len(jobs) <= 1:
                 raise
         half = len(jobs) // 2
-        return self._write_all(build, jobs[:half]) + self._write_all(build, jobs[half:])
+        first_results = self._write_all(build, jobs[:half])
+        second_results = self._write_all(build, jobs[half:])
+        return first_results + second_results
 
     def _wait(self, deadline: float) -> dict[bytes, int]:
-        """Wait until the own idle key, the timer or a worker's key is deleted.
+        """Wait until this worker's idle key, the timer or any worker's key is deleted.
 
         Returns:
             The revision at which each such key was deleted. It is empty after the deadline.
@@ -277,7 +292,10 @@ class Claimer(BaseClaimer):
             start=self._idle_key or timer, end=end, after=self._idle_since or None, puts=False
         ) as self._watch:
             try:
-                while not self._is_interrupted and (seconds := deadline - time.monotonic()) > 0:
+                while not self._is_interrupted:
+                    seconds = deadline - time.monotonic()
+                    if seconds <= 0:
+                        break
                     deleted = {
                         event.key: event.revision
                         for event in self._watch.poll_batch(seconds)

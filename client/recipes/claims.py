@@ -1,4 +1,4 @@
-"""What a worker knows about its queue, and which requests follow. This module sends none."""
+"""Tracks what a worker knows about its queue, and builds its requests without sending them."""
 
 import logging
 import math
@@ -28,7 +28,10 @@ from .tickets import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, tog
 logger = logging.getLogger("kvorum")
 
 FALSE_ALARM_S = 0.1
-"""An idle worker's pause after it was woken in vain. Without history, every write wakes it."""
+"""How long an idle worker pauses after it was woken and found no job.
+
+In a space without history, every write wakes the worker, because its watch fails with `Compacted`.
+"""
 
 TIMER_ERROR_MS = 300
 """How much later than intended the timer may expire, because workers estimate the time."""
@@ -37,7 +40,7 @@ _claim_numbers = count()
 
 
 class ClaimTime(NamedTuple):
-    """When a worker made its claims, from the one with `first_number` up to the next such entry."""
+    """The time of a worker's claims, from claim `first_number` until the next `ClaimTime`."""
 
     first_number: int
     unix_s: int
@@ -103,7 +106,7 @@ class Offer(NamedTuple):
     idle_key: bytes
     now_ms: int
     due_ms: float  # no further job was known to become due before this
-    wants_turn: bool  # to survey the queue
+    wants_turn: bool  # the write also tries to take the turn to survey the queue
 
 
 class Look(NamedTuple):
@@ -136,7 +139,9 @@ class Look(NamedTuple):
 
     def next_due_ms(self, now_ms: int) -> float:
         """Return a time before which no further job becomes due."""
-        unknown = now_ms if self.delayed[1:] else math.inf
+        # Only the first two delayed jobs were read. If both are due, a third may be due any time.
+        may_have_more = len(self.delayed) > 1
+        unknown = now_ms if may_have_more else math.inf
         return next((each.due_ms for each in self.delayed if each.due_ms >= now_ms), unknown)
 
 
@@ -184,7 +189,8 @@ class BaseClaimer:
     def reuse_lease(self) -> None:
         """Continue with the lease and the look of an earlier claimer, if one is spare."""
         with suppress(KeyError, IndexError):
-            if (spare := _spares[self._keeper][self._spare_key].pop()).is_usable:
+            spare = _spares[self._keeper][self._spare_key].pop()
+            if spare.is_usable:
                 self._lease = self._keeper.hold(spare.lease, spare.terms)
                 self.look = spare.look
                 self._surveys = spare.surveys
@@ -227,7 +233,9 @@ class BaseClaimer:
 
     def _offer(self, demand: Demand, lease: ClaimLease) -> Offer:
         head = self.look.next
-        if head and head.was_lost:  # those behind it were probably lost too, and would go back
+        # If the next job has lost a worker, the jobs behind it probably have too. `_put_back`
+        # returns such jobs unless they can start at once, so do not claim ahead.
+        if head and head.was_lost:
             demand = demand._replace(limit=max(demand.free, 1))
         number = next(_claim_numbers) % CLAIM_NUMBERS
         now_ms = self.look.now_ms
@@ -323,13 +331,15 @@ class BaseClaimer:
         self._unconfirmed.append(offer.prefix)
 
     def _put_back(self, key: bytes, ticket: Ticket, *, has_runner: bool) -> Step | None:
-        """Return how to put back a job that was claimed but must not be kept, if it is one."""
+        """Return the step that puts a claimed job back, or None if the worker may keep the job."""
         now_ms = self.look.wall_ms
         if ticket.is_early(now_ms):
             return Step(key, ticket.delayed(ticket.asked_ms - ticket.wait_ms, ticket.wait_ms))
         if ticket.due_ms >= now_ms:  # a wrong clock has made it seem due
             return Step(key, ticket)
-        if ticket.was_lost and not has_runner:  # a crash would cost it an attempt that never ran
+        # A job's second lost worker counts as a failure. If this worker crashed while the job was
+        # waiting for a runner, the job would use up an attempt without having run.
+        if ticket.was_lost and not has_runner:
             return Step(key, ticket)
         return None
 
@@ -347,7 +357,9 @@ class BaseClaimer:
         for lease, group in groupby(endings, attrgetter("lease")):
             requests: list[Request[Any]] = []
             for _, step in group:
-                if step.new is None:  # only the lease's worker moves the job
+                # A removal need not check that the job is still there, because no other worker
+                # moves the job while the lease exists.
+                if step.new is None:
                     requests += tickets.remove(step.key)
                 else:
                     requests.append(tickets.apply(step, now_ms, is_full=is_full))
@@ -397,9 +409,10 @@ class BaseClaimer:
         return look.seen_at + (look.delayed[0].due_ms + 1 - look.wall_ms) / 1000
 
     def _survey_at(self) -> float:
-        """Return when an idle worker looks for what its watch misses.
+        """Return when an idle worker next surveys the queue.
 
-        That is a worker that has died between the last survey and the watch, and a jumping clock.
+        Its watch cannot report a worker that died between the last survey and the start of the
+        watch, or a jump of the cluster's clock.
         """
         surveyed_at = self._surveys.surveyed_at
         if surveyed_at < self.look.seen_at:

@@ -104,7 +104,10 @@ class BaseLock(LeaseHolder[L]):
         return f"<{type(self).__name__} {self._name!r} {state}>"
 
     def _newest(self, token: int = 0) -> Request[list[Item]]:
-        """Read the key with this token, or else the newest, and those that could keep it out."""
+        """Build a read of a waiter's key and of the keys just ahead of it, newest first.
+
+        The waiter is the one with this token, or the newest one if the token is 0.
+        """
         return op.sort(
             self._prefix,
             by="create_revision",
@@ -135,7 +138,10 @@ def together(*reads: Request[Any]) -> Request[op.WithRevision[op.TxnResult]]:
 
 
 def random_lease_id() -> int:
-    """Choose a lease ID, above those that the cluster allocates, so that one write can use it."""
+    """Choose a lease ID above those that the cluster allocates.
+
+    A client that chooses the ID can grant the lease and attach keys to it in a single write.
+    """
     return 1 << RANDOM_LEASE_BITS | secrets.randbits(RANDOM_LEASE_BITS)
 
 

@@ -1,4 +1,4 @@
-"""How scheduled jobs are defined, and the state of a scheduler. It is the same for both halves."""
+"""The job definitions and the state that the blocking and the asyncio scheduler have in common."""
 
 import math
 import time

@@ -118,7 +118,7 @@ class Dispatcher:
         return max(0, self._runners - busy - self.waiting)
 
     def next_demand(self) -> Demand | None:
-        """Return what to claim now, if anything. Its endings are then being sent."""
+        """Return what to claim now, if anything, and mark the endings in it as SENDING."""
         if self.is_stopping or not self.free:
             return None
         jobs_per_runner = int(BATCH_S / max(self._job_s, BATCH_S / self._batch_max))
@@ -151,7 +151,8 @@ class Dispatcher:
         held = self._in[ClaimState.RUNNING].get(key)
         if held is None:
             return False
-        self._job_s += (now - held.since - self._job_s) / 4
+        duration_s = now - held.since
+        self._job_s += (duration_s - self._job_s) / 4  # an exponential moving average
         self._move(held, ClaimState.STOPPED)
         return True
 
@@ -161,7 +162,8 @@ class Dispatcher:
         if step is None:
             del self._in[ClaimState.STOPPED][key]
             return
-        # Another crash would cost a job that was lost before an attempt.
+        # A job's second lost worker counts as a failure. The ending of a job that has already lost
+        # one is therefore sent at once, before another job can crash this process.
         is_urgent = held.job.ticket.was_lost or self.is_stopping
         self._end(held, step, send_at=now if is_urgent else now + BATCH_S)
 
@@ -180,7 +182,9 @@ class Dispatcher:
             for held in list(self._in[ClaimState.WAITING].values()):
                 self._end(held, Step(held.job.key, held.job.ticket), send_at=now)
         overdue: list[ClaimedJob] = []
-        while (running := self._oldest(ClaimState.RUNNING)) and now >= self._abort_at():
+        while running := self._oldest(ClaimState.RUNNING):
+            if now < self._abort_at():
+                break
             self._move(running, ClaimState.STOPPED)
             self.remove_runner()
             overdue.append(running.job)
@@ -205,7 +209,7 @@ class Dispatcher:
         return self._flush_at if rejected is None else min(self._flush_at, rejected.since + RETRY_S)
 
     def next_endings(self, now: float) -> list[Ending]:
-        """Return the endings that can wait no longer for a claim. They are then being sent."""
+        """Return the endings that cannot wait for the next claim, and mark them as SENDING."""
         if self._in[ClaimState.ENDED] and now >= self._flush_at:
             return self._take_ended()
         rejected = self._oldest(ClaimState.REJECTED)

@@ -139,7 +139,8 @@ class JobState(Struct):
     def follow_clock(self, schedule: Schedule, now_ms: int) -> None:
         """Continue from now if the clock has gone back, and skip ahead if it then returns."""
         if self.is_ahead(now_ms):
-            self.reached_ms, self.fired_ms = self.fired_ms, min(self.fired_ms, now_ms)
+            self.reached_ms = self.fired_ms
+            self.fired_ms = min(self.fired_ms, now_ms)
             self._plan(schedule, now_ms)
         elif self.fired_ms < self.reached_ms <= now_ms:
             self.fired_ms = self.reached_ms
@@ -167,9 +168,8 @@ class JobState(Struct):
         firing = self._take_firing(job, since_ms, now_ms)
         number = self.last.number + 1 if self.last else 1
         self.last = Attempt(number, *firing, holder, to_datetime(now_ms))
-        self.claims[claim] = OpenAttempt(
-            self.last, firing.attempt < (job.options.max_attempts or math.inf)
-        )
+        may_retry = firing.attempt < (job.options.max_attempts or math.inf)
+        self.claims[claim] = OpenAttempt(self.last, may_retry)
         return self.last
 
     def finish(self, claim: str, outcome: Outcome, now_ms: int, error: str = "") -> Attempt:
@@ -186,7 +186,8 @@ class JobState(Struct):
         return ScheduledJob(name, self.schedule, next_at, self.last, running)
 
     def _plan(self, schedule: Schedule, now_ms: int) -> None:
-        self.schedule, self.planned_ms = str(schedule), now_ms
+        self.schedule = str(schedule)
+        self.planned_ms = now_ms
         self.next_ms = schedule.after(max(now_ms, self.fired_ms))
 
     def _next_firing(self, job: Definition, since_ms: int) -> int:
@@ -222,7 +223,10 @@ class Draft:
     """
 
     def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
-        by_suffix = {item.key.rpartition(b"/")[2].decode(): item for item in items}
+        by_suffix: dict[str, Item[bytes]] = {}
+        for item in items:
+            _, _, suffix = item.key.rpartition(b"/")
+            by_suffix[suffix.decode()] = item
         self.name = name
         self.now_ms = now_ms
         self.revision = revision

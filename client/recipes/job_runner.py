@@ -135,7 +135,7 @@ class JobRunner(BaseRunner):
         if due_ms <= draft.now_ms and not self.is_stopping:
             self._claim(job, draft)
             return 0
-        # This records lost attempts, and a corrected clock.
+        # Saving records any attempts that were lost, and any change made by `follow_clock`.
         drive(self._store.save(draft), self._clerk.call)
         return seconds_until(due_ms, draft.now_ms)
 
@@ -187,7 +187,8 @@ class JobRunner(BaseRunner):
                 logger.error("%r has exceeded its %s, so the attempt is lost", run, reason)
                 runner.abort()
                 abandon(lease)
-                self._wait_for(outcome, math.inf)  # a thread goes on, and delays `stop`
+                # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
+                self._wait_for(outcome, math.inf)
             elif failure := outcome.result():
                 failure.log(repr(run))
                 self._finish(run, claim, failure.summary)
@@ -205,7 +206,8 @@ class JobRunner(BaseRunner):
             failure = runner.run(call)
         except (UnusableFunction, OSError) as error:
             failure = Failure.of(error)
-        if self.process.is_current:  # and not a child that the function has forked
+        # If the function has forked, only the parent process reports the outcome.
+        if self.process.is_current:
             outcome.set_result(failure)
 
     def _wait_for(self, outcome: Future[Failure | None], deadline: float) -> None:

@@ -38,14 +38,17 @@ class JobStore:
 
     def load(self, job: str) -> Steps[Draft]:
         read = op.sort(self.prefix + _directory(job))
-        revision, (_, (items, now_ms)) = yield together(read, op.wall_clock())
+        revision, transaction = yield together(read, op.wall_clock())
+        items, now_ms = transaction.results
         return Draft(job, items, now_ms, revision)
 
     def save(
         self, draft: Draft, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> Steps[bool]:
         """Write a changed state, and run `then`. Return False if the stored state has changed."""
-        directory, stored, value = _directory(draft.name), draft.stored, json.encode(draft.state)
+        directory = _directory(draft.name)
+        stored = draft.stored
+        value = json.encode(draft.state)
         if stored and stored.value == value:
             return True
         key = self.prefix + directory + b"state"
@@ -70,23 +73,30 @@ class JobStore:
 
     def trigger(self, job: str) -> Steps[bool]:
         """Add a manual firing, unless one is waiting. Return False if the job is unknown."""
-        while (draft := (yield from self.load(job))).stored:
+        while True:
+            draft = yield from self.load(job)
+            if not draft.stored:
+                return False
             draft.state.triggered_ms = draft.state.triggered_ms or draft.now_ms
             if (yield from self.save(draft)):
                 return True
-        return False
 
     def jobs(self) -> Steps[list[ScheduledJob]]:
-        _, (_, (items, now_ms)) = yield together(op.sort(self.prefix), op.wall_clock())
+        _, transaction = yield together(op.sort(self.prefix), op.wall_clock())
+        items, now_ms = transaction.results
         groups = groupby(items, lambda item: self.job_of(item.key))
         drafts = [Draft(job, list(group), now_ms) for job, group in groups]
         return [draft.state.status(draft.name) for draft in drafts if draft.stored]
 
     def history(self, job: str) -> Steps[list[Attempt]]:
-        state, history = self.prefix + _directory(job), self._history + _directory(job)
-        _, (_, (items, records)) = yield together(op.sort(state), op.sort(history))
-        # Those may be in two regions, and the clock must be that of the state's region.
-        _, (_, (now_ms, _)) = yield together(op.wall_clock(), op.contains(state))
+        state_prefix = self.prefix + _directory(job)
+        history_prefix = self._history + _directory(job)
+        _, transaction = yield together(op.sort(state_prefix), op.sort(history_prefix))
+        items, records = transaction.results
+        # The state and the history may be in different regions. The time must come from the
+        # state's region, so a second request reads it together with a key of that region.
+        _, transaction = yield together(op.wall_clock(), op.contains(state_prefix))
+        now_ms, _ = transaction.results
         return _merge([record.value for record in records], Draft(job, items, now_ms))
 
     def recent(self, draft: Draft, count: int) -> Steps[list[Attempt]]:
@@ -95,14 +105,16 @@ class JobStore:
             return []
         numbers = range(1, draft.state.last.number + 1)[-count:]
         reads = [op.get(self._record_key(draft.name, number), None) for number in numbers]
-        _, (_, records) = yield together(*reads)
-        return _merge([record for record in records if record], draft)[-count:]
+        _, transaction = yield together(*reads)
+        records = [record for record in transaction.results if record]
+        return _merge(records, draft)[-count:]
 
     def remove(self, job: str) -> Steps[bool]:
         deletions = [
             op.delete_prefix(each + _directory(job)) for each in (self.prefix, self._history)
         ]
-        return any((yield op.txn(then=deletions)).results)
+        transaction = yield op.txn(then=deletions)
+        return any(transaction.results)
 
     def _record_key(self, job: str, number: int) -> bytes:
         return self._history + _directory(job) + b"%d" % (number % HISTORY_MAX)

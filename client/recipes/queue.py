@@ -255,7 +255,9 @@ class Queue(AttributeHints, Generic[V]):
             *tickets.read_taken(),
         )
         lost = len(tickets.orphans(taken, workers))
-        return QueueCounts(due + lost, waiting - due, len(taken) - lost, dead)
+        return QueueCounts(
+            ready=due + lost, delayed=waiting - due, running=len(taken) - lost, dead=dead
+        )
 
     def cancel(self, job_id: str) -> bool:
         """Delete a waiting job. Return False if it is running, dead or does not exist."""
@@ -323,7 +325,8 @@ class Queue(AttributeHints, Generic[V]):
         encode: Callable[[Any], bytes] = self._clerk.codec.encode
         jobs = list(zip(map(encode_id, ids), map(encode, values), strict=True))
         requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
-        return ids, Request(op.in_space(self._clerk.target.space, op.txn(then=requests)).command)
+        transaction = op.in_space(self._clerk.target.space, op.txn(then=requests))
+        return ids, Request(transaction.command)
 
     def _check_permissions(self) -> None:
         start, end = key_range(self._tickets.root)
@@ -340,10 +343,12 @@ class Queue(AttributeHints, Generic[V]):
         elif isinstance(txn, Transaction):
             txn._include(request)  # noqa: SLF001 - not for applications
         else:
-            raise TypeError(f"txn must be an Transaction, not {type(txn).__name__}")
+            raise TypeError(f"txn must be of type Transaction, not {type(txn).__name__}")
 
     def _claim(self, claimer: Claimer, *, is_waiting: bool) -> Job[V] | None:
-        with suppress(LeaseExpired):  # this process was paused after a separate grant
+        # In a sharded space, the lease is granted before the claim. It can expire in between if
+        # this process is paused.
+        with suppress(LeaseExpired):
             for claim in claimer.claim(Demand(limit=1, free=int(is_waiting))):
                 limited = claimer.limit(claim, self._time_limit)
                 attempt = JobAttempt(self._clerk, claimer, limited, self._time_limit)
@@ -355,13 +360,18 @@ class Queue(AttributeHints, Generic[V]):
         self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
     ) -> bool:
         """Change or remove the job with an ID, if it is under `prefix`."""
-        tickets, encoded = self._tickets, encode_id(job_id)
-        finder, last = tickets.id_prefix(encoded), b""
-        while found := self._raw_clerk.call(op.sort(finder, limit=1, keys_only=True)):
-            name = found[0].key.removeprefix(finder) + encoded
-            if name == last:  # the job is in another state, and has not just got a new ticket
+        encoded_id = encode_id(job_id)
+        id_prefix = self._tickets.id_prefix(encoded_id)
+        tried_name = b""
+        while found := self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
+            name = found[0].key.removeprefix(id_prefix) + encoded_id
+            # A step fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # new ticket is a reason to try again.
+            if name == tried_name:
                 break
-            step, last = Step(prefix + name, change(Ticket.parse(name))), name
+            tried_name = name
+            new_ticket = change(Ticket.parse(name))
+            step = Step(prefix + name, new_ticket)
             if all(self._claimer().apply([step])):
                 return True
         return False
@@ -380,5 +390,7 @@ class Queue(AttributeHints, Generic[V]):
         for prefix in prefixes:
             for items in self._pages(prefix, keys_only=True):
                 old = [item.key for item in items if item.mod_revision <= revision]
-                count += sum(self._claimer().apply([Step(key, None) for key in old]))
+                removals = [Step(key, new=None) for key in old]
+                were_removed = self._claimer().apply(removals)
+                count += sum(were_removed)
         return count

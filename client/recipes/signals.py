@@ -45,7 +45,8 @@ def can_handle_signals() -> bool:
 def stopping_on_signals(stop_within: Callable[[float], object], grace: float) -> Iterator[None]:
     """Call `stop_within(grace)` at the first signal, and `stop_within(0)` at further ones.
 
-    Python runs signal handlers on the main thread, so that must be in such a block too.
+    Python runs signal handlers only on the main thread. On another thread, this therefore has an
+    effect only if the main thread has also entered `stopping_on_signals`.
     """
     listener = _Listener(stop_within, grace)
     _listeners.append(listener)
@@ -85,7 +86,8 @@ def _replace_handlers(handler: Callable[[int, object], None]) -> None:
 
 def _restore_handlers() -> None:
     while _replaced_handlers:
-        signal.signal(*_replaced_handlers.popitem())
+        number, handler = _replaced_handlers.popitem()
+        signal.signal(number, handler)
 
 
 # A forked child must not inherit the handlers, or `multiprocessing.Pool.terminate` could not end

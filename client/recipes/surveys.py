@@ -25,7 +25,10 @@ SURVEY_S = 1.0
 """The time between the surveys of a busy worker, or between those of a whole crowded queue."""
 
 IDLE_SURVEY_S = 2.0
-"""A worker surveys once after being idle for this long, because it watches only later deaths."""
+"""A worker surveys once after being idle for this long.
+
+Its watch does not report the workers that died before it became idle.
+"""
 
 CROWD_WORKERS = 10
 """A queue with this many workers is crowded."""

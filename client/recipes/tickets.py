@@ -166,8 +166,13 @@ class Ticket(NamedTuple):
         return self._replace(due_ms=due_ms, since_ms=since_ms, asked_ms=asked_ms)
 
     def is_early(self, now_ms: int) -> bool:
-        """Return whether the clock has returned to the delay as it was before it was restarted."""
-        return self.asked_ms - self.wait_ms - CLOCK_ERROR_MS <= now_ms < self.asked_ms
+        """Return whether a restarted delay would end earlier than the application asked.
+
+        A delay is restarted when the clock goes back. If the clock then jumps forward again, into
+        the original delay, the job seems due although `asked_ms` has not come yet.
+        """
+        original_start_ms = self.asked_ms - self.wait_ms
+        return original_start_ms - CLOCK_ERROR_MS <= now_ms < self.asked_ms
 
 
 class Step(NamedTuple):
@@ -194,7 +199,8 @@ def encode_id(job_id: str) -> bytes:
     """Check a job's ID, and convert it to bytes."""
     if not isinstance(job_id, str):
         raise TypeError(f"a job ID must be a str, not {type(job_id).__name__}")
-    if not 0 < len(encoded := job_id.encode()) <= ID_BYTES_MAX or b"\0" in encoded:
+    encoded = job_id.encode()
+    if not 0 < len(encoded) <= ID_BYTES_MAX or b"\0" in encoded:
         raise ValueError(f"a job ID needs 1 to {ID_BYTES_MAX} bytes, and no NUL: {job_id!r}")
     return encoded
 
@@ -202,9 +208,11 @@ def encode_id(job_id: str) -> bytes:
 def describe_failure(error: BaseException | str) -> str:
     """Return the text of a failure, with an exception's traceback, in at most ERROR_BYTES_MAX."""
     text = error if isinstance(error, str) else "".join(format_exception(error))
-    data, half = text.strip().encode(errors="replace"), ERROR_BYTES_MAX // 2
+    data = text.strip().encode(errors="replace")
     if len(data) > ERROR_BYTES_MAX:
-        data = data[: half - 5] + b"\n...\n" + data[-half:]
+        half = ERROR_BYTES_MAX // 2
+        gap = b"\n...\n"
+        data = data[: half - len(gap)] + gap + data[-half:]
     return data.decode(errors="ignore")
 
 
@@ -282,7 +290,7 @@ class Tickets:
         return op.get(self.id_key(self.ticket_of(key).name), b"")
 
     def read_taken(self) -> list[Request[Any]]:
-        """Read the arguments of `orphans`."""
+        """Build the reads of the taken jobs and of the workers, whose results `orphans` takes."""
         return [op.sort(prefix, keys_only=True) for prefix in (self.taken, self.workers)]
 
     def orphans(self, taken: Iterable[Item], workers: Iterable[Item]) -> list[bytes]:
@@ -291,9 +299,11 @@ class Tickets:
         return [job.key for job in taken if job.key[: len(self.taken) + _LEASE_BYTES] not in alive]
 
     def recover(self, key: bytes) -> Step:
-        """Return a job whose worker was lost. Its first loss is free, and later ones are failures.
+        """Return the step that recovers a job whose worker was lost.
 
-        The jitter separates a job that crashes its process from the jobs that were lost with it.
+        The job's first loss does not count as a failure, but later ones do. Their backoff has a
+        random part, so that a job that crashes its process is not retried together with the jobs
+        that were lost with it.
         """
         ticket = self.ticket_of(key)
         if not ticket.was_lost:
@@ -316,7 +326,10 @@ class Tickets:
             entries.append((b"id/%s\0" % job_id, fields, _NO_ERROR, wait_ms))
             if wait_ms:
                 entries.append((b"start/", fields + job_id, b"%d" % wait_ms, 1))
-        unless = Bound(self.id_prefix(jobs[0][0]).removeprefix(self.root) if is_unique else b"")
+        unless = Bound(b"")
+        if is_unique:
+            unique_id, _ = jobs[0]
+            unless = Bound(self.id_prefix(unique_id).removeprefix(self.root))
         parts = (
             entries[at : at + LIST_LENGTH_MAX] for at in range(0, len(entries), LIST_LENGTH_MAX)
         )
@@ -324,7 +337,11 @@ class Tickets:
         return puts + self.wake(1 if wait_ms else len(jobs), wait_ms)
 
     def wake(self, count: int, wait_ms: int = 0, *, is_full: bool = False) -> list[Request[Any]]:
-        """Wake the newest idle workers now, and all of them if jobs due in `wait_ms` are left."""
+        """Build the requests that wake the `count` newest idle workers.
+
+        Unless the store is full, they also set the timer. It wakes all idle workers if the jobs
+        that are due in `wait_ms` are not claimed in time.
+        """
         ttl_ms = min(wait_ms + TIMER_MS, IDLE_S * 1000)
         start, end = map(Bound, key_range(self.idle))
         requests = [Request[Any](DeleteFirst(start, end, count))]
@@ -356,21 +373,28 @@ class Tickets:
         return [op.delete(key), op.delete(self.id_key(name)), *self._unlist(name)]
 
     def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
-        """Take a step if the job is still under its key. On a full store, it must not grow."""
+        """Build a transaction that applies a step if the job is still under its key.
+
+        On a full store, the job must not grow, so its error is shortened and its delay gets no
+        `start/` key.
+        """
         key, new, wait_ms, error, is_dead = step
         if new is None:
             return op.txn([op.exists(key)], self.remove(key))
         new = new.delayed(now_ms, wait_ms) if wait_ms else new
-        old_name, name = key[len(self.waiting) :], new.name
-        requests = [_rename(key, (self.dead if is_dead else self.waiting) + name)]
+        old_name = key[len(self.waiting) :]
+        name = new.name
+        prefix = self.dead if is_dead else self.waiting
+        requests = [_rename(key, prefix + name)]
         if name != old_name:
-            requests += _rename(self.id_key(old_name), self.id_key(name)), *self._unlist(old_name)
+            requests.append(_rename(self.id_key(old_name), self.id_key(name)))
+            requests += self._unlist(old_name)
             if new.due_ms and not is_full:
                 requests.append(op.put(self._start_key(new), b"%d" % new.wait_ms))
         if error is not None:
             text = error.encode()
             if is_full:
-                last_line = text.rpartition(b"\n")[2]
+                _, _, last_line = text.rpartition(b"\n")
                 text = last_line[:SHORT_ERROR_BYTES]
             requests.append(op.put(self.id_key(name), text.ljust(SHORT_ERROR_BYTES)))
         return op.txn([op.exists(key)], requests)

@@ -102,8 +102,10 @@ class _Child:
         channel = self.process.channel
         try:
             channel.send(request)
-            while isinstance(message := await self._messages.get(), Question):
+            message = await self._messages.get()
+            while isinstance(message, Question):
                 channel.send(await _answer(message, target))
+                message = await self._messages.get()
         except BaseException:  # after a cancellation, nobody would answer the child
             self.process.kill()
             raise

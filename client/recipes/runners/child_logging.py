@@ -34,7 +34,8 @@ class ForwardingHandler(logging.Handler):
             return
         try:
             logging.Formatter().format(record)  # stores the message and the traceback as text
-            message = record.msg if isinstance(record.msg, dict) else record.message  # structlog
+            # structlog passes a dict as the message, and its formatter needs that dict.
+            message = record.msg if isinstance(record.msg, dict) else record.message
             fields = vars(record) | {"msg": message, "args": None, "exc_info": None}
             self._channel.send(logging.makeLogRecord({k: _plain(v) for k, v in fields.items()}))
         except Exception:  # noqa: BLE001 - logging never raises

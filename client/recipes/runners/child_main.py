@@ -122,7 +122,8 @@ def _is_coroutine_function(function: Callable[..., object]) -> bool:
 
 
 def _describe(error: BaseException) -> Failure:
-    return Failure.of(error)._replace(exception=None)  # which may not be picklable
+    # The exception itself is left out, because it may not be picklable.
+    return Failure.of(error)._replace(exception=None)
 
 
 async def _await(awaitable: Awaitable[object]) -> None:

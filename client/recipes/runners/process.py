@@ -103,8 +103,10 @@ class _Child:
         channel = self.process.channel
         try:
             channel.send(request)
-            while isinstance(message := self._messages.get(), Question):
+            message = self._messages.get()
+            while isinstance(message, Question):
                 channel.send(_answer(message, target))
+                message = self._messages.get()
         except BaseException:  # after a cancellation, nobody would answer the child
             self.process.kill()
             raise
