@@ -232,7 +232,8 @@ def short_path(directory: Path) -> Iterator[Path]:
 def start_counting(descriptor: int, name: str) -> bool:
     """Make `bytes_received` count the next 2 GiB, if this is a Unix socket with that name.
 
-    Linux has no statistics for these sockets, but each read lowers the offset for MSG_PEEK.
+    Linux keeps no statistics for Unix sockets, but it lowers a socket's offset for MSG_PEEK by
+    the size of each read. This sets the offset to its maximum, so that it counts down.
     """
     with suppress(OSError), _borrow(descriptor) as connection:
         if sys.platform == "linux" and connection.getsockname() == name:
@@ -321,7 +322,7 @@ def descendants(pid: int) -> list[int]:
             return []  # /proc shows the IDs of an outer namespace
     for directory in PROC.glob("[0-9]*"):
         with suppress(OSError, ValueError):  # the process has exited
-            after_name = (directory / "stat").read_bytes().rpartition(b")")[2]
+            _, _, after_name = (directory / "stat").read_bytes().rpartition(b")")
             _state, parent, *_ = after_name.split()
             children.setdefault(int(parent), []).append(int(directory.name))
     found = children.pop(pid, [])
@@ -358,7 +359,8 @@ def reap_daemons() -> None:
         for file in PROC.glob("[0-9]*/status"):
             with suppress(OSError):
                 if match := re.match(zombie, file.read_text(errors="replace")):
-                    os.waitpid(int(match[1]), os.WNOHANG)
+                    (pid,) = match.groups()
+                    os.waitpid(int(pid), os.WNOHANG)
 
 
 def command_line(pid: int) -> list[str]:

@@ -46,11 +46,12 @@ Each block is restored in one transaction, during which other clients wait.
 CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
 """How long to wait for a follower to reach the backup's revision, and the polling interval."""
 
-CUT_S, CUT_S_MAX = 10.0, 160.0
+CUT_S = 10.0
+CUT_S_MAX = 160.0
 """The first and the last timeout for noting the regions' revisions.
 
-That waits for the transactions in progress, which takes long in a slow or busy cluster. The timeout
-therefore doubles for as long as every region responds.
+The request waits for the transactions in progress, which takes long in a slow or busy cluster. The
+timeout therefore doubles for as long as every region responds.
 """
 
 THROTTLE_RATIO = 6
@@ -258,9 +259,10 @@ class Backup:
                 then=[op.time_to_live(lease, keys=False) for lease in leases],
                 consistency="linearizable",
             )
-            for lease, info in zip(leases, clerk.space("").call(reads).results, strict=True):
+            infos = clerk.space("").call(reads).results
+            for lease, info in zip(leases, infos, strict=True):
                 ttls_ms[lease] = round(1000 * info.ttl) if info else 1
-        # What has expired since the backup began gets 1 ms, because 0 would mean no TTL.
+        # A key or lease that has expired since the backup began gets 1 ms, because 0 means no TTL.
         for item in items:
             remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
@@ -308,7 +310,8 @@ def _compacted_region_message(space: bytes) -> str:
 def _check_regions(clerk: Clerk, spaces: list[bytes]) -> None:
     for name in spaces:
         try:
-            clerk.call(cut_of(name)._replace(consistency=LINEARIZABLE))  # as a read, it never waits
+            # Sent as a read, the request does not wait for the transactions in progress.
+            clerk.call(cut_of(name)._replace(consistency=LINEARIZABLE))
         except Unavailable as error:
             raise BackupError(_unavailable_region_message(name, error)) from error
 

@@ -7,7 +7,7 @@ from ..kv.commands.backups import RestoreLease
 from .file import Entry
 
 HOLD_MS = 86_400_000
-"""The least TTL of a lease while its keys are being written, during which it must not expire."""
+"""The minimum TTL of a lease during a restore, so that it lasts until its keys are written."""
 
 WRITE_TIMEOUT_S = 60.0
 """The timeout for a write, which may have to wait behind several large values."""

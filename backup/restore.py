@@ -109,7 +109,9 @@ class Restore:
         self._base = self._base or self._raise_revision(is_finished=False)
         leased = self._backup.blocks() if self._backup.summary.leased else ()
         entries = (entry for block in leased for entry in block.items)
-        # The revision of a cluster that is in use may be too close to that of its last restore.
+        # Lease IDs start at the base revision, so that a resumed restore chooses the same ones. A
+        # forced restore uses the clock instead, because its base may be so close to that of an
+        # earlier restore that their IDs would overlap.
         first_id = LONG_CLOCK.fresh_revision(0) if self._force else to_long_clock(self._base)
         leases = RestoredLeases(self._clerk, entries, first_id)
         leases.create(end_originals=self._force)
@@ -122,9 +124,8 @@ class Restore:
         # All are created before any is split, or their revisions could be far ahead of the clock.
         created = [space for space in self._sharded.values() if space.create()]
         for space in self._sharded.values():
-            space.run(
-                leases, on_progress, split=space in created or not self._force, force=self._force
-            )
+            should_split = space in created or not self._force
+            space.run(leases, on_progress, split=should_split, force=self._force)
         if self._has_second_pass:
             creates = ((block, _create_keys(block, leases)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):

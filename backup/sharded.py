@@ -149,14 +149,17 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
 
     entries = (entry for block in backup.blocks() for entry in in_region(block))
     leases = RestoredLeases(clerk, entries, LONG_CLOCK.fresh_revision(0))
-    leases.create(end_originals=False)  # the region's recovery has done that
+    # The region's recovery has already ended the original leases.
+    leases.create(end_originals=False)
     try:
         for block in backup.blocks():
             results = clerk.space(name).batch(map(leases.put_if_missing, in_region(block)))
             created += sum(result.succeeded for result in results)
             on_progress(len(block.items))
     finally:
-        leases.start()  # a second attempt would not find them
+        # Give the leases their real TTLs even after an error. A second attempt chooses other IDs,
+        # so these leases would otherwise keep their keys for `HOLD_MS`.
+        leases.start()
     return created
 
 

@@ -115,7 +115,8 @@ class Cluster:
 
     def start(self, name: str) -> None:
         """Start a node that was killed or stopped. Does nothing if the node is running."""
-        if not (node := self._node(name)).is_alive():
+        node = self._node(name)
+        if not node.is_alive():
             self._starter.submit(node.start, time.monotonic()).result()
 
     def stop_node(self, name: str) -> int:
@@ -173,7 +174,8 @@ class Cluster:
                 self.start(name)
             if self._wait_until_serving(deadline):
                 return
-            if not (exited := [node for node in nodes.values() if not node.is_alive()]):
+            exited = [node for node in nodes.values() if not node.is_alive()]
+            if not exited:
                 reason = last_reason(log_path(self.directory, "node1")) or "its log is empty"
                 raise ClusterFailed(f"the cluster did not start in time: {reason}")
             if not any("cannot listen" in node.reason for node in exited):

@@ -64,7 +64,7 @@ async def queue(client: Client) -> None:
     if client.rng.random() < 0.4:
         await _add_jobs(client, db, jobs)
     if client.rng.random() < 0.05:
-        # Listing them reads their errors in a batch, which an outage can fail.
+        # `dead_letters` reads the jobs' errors in a batch, which can fail during an outage.
         with suppress(BatchFailed), client.record(client.begin("retry dead letters")):
             async for letter in client.db.queue(QUEUE).dead_letters():
                 await client.invoke(jobs.retry, letter.id)
@@ -86,9 +86,8 @@ async def _add_jobs(client: Client, db: AsyncClerk[str] | Clerk[str], jobs: AnyQ
     """Add one job, a batch, or one job twice under its own ID. Sometimes cancel one."""
     delay = client.rng.choice((0, 0, TTL_S / 2))
     how = client.rng.choice(("one", "many", "twice"))
-    values = [
-        client.unique_value() for _ in range(client.rng.randint(2, 6) if how == "many" else 1)
-    ]
+    count = client.rng.randint(2, 6) if how == "many" else 1
+    values = [client.unique_value() for _ in range(count)]
     job_id = ""
     with client.record(*(client.begin("enqueue", job=value, delay=delay) for value in values)):
         if how == "one":
@@ -99,7 +98,8 @@ async def _add_jobs(client: Client, db: AsyncClerk[str] | Clerk[str], jobs: AnyQ
             twice = [jobs.put_request(values[0], delay=delay, id=values[0]) for _ in range(2)]
             job_id, _ = (await client.invoke(db.txn, then=twice)).results
     if job_id and client.rng.random() < 0.2:
-        with client.record(cancel := client.begin("cancel", job=values[0])):
+        cancel = client.begin("cancel", job=values[0])
+        with client.record(cancel):
             cancel.succeeded = await client.invoke(jobs.cancel, job_id)
 
 
@@ -132,7 +132,10 @@ async def _do_jobs(
     if worker is None:
         return
     try:
-        while len(started) < 10 and (pair := await _in_time(asyncio.wait_for(handed.get(), 0.2))):
+        while len(started) < 10:
+            pair = await _in_time(asyncio.wait_for(handed.get(), 0.2))
+            if not pair:
+                break
             job, finished = pair
             started.append(job.value)
             take = client.begin("take", limit=ATTEMPTS, job=job.value, attempt=job.attempt)

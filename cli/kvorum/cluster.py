@@ -270,7 +270,8 @@ def _prepare(selector: Selector) -> ClusterHandle:
             raise ConfigError(
                 f"a cluster is already running in {cluster.data}: see `kvorum status`"
             )
-        cluster.stop_supervisor()  # it only lingers for an application that has left
+        # This supervisor was started by `kvorum.open`, and its application has since exited.
+        cluster.stop_supervisor()
     make_directory(cluster.data)
     cluster.ensure_key()
     if not cluster.local_nodes:
@@ -352,7 +353,8 @@ def _supervise(
     except OSError:
         if not embedded:
             raise
-        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)  # a full disk must stay usable
+        # An embedded node must start even on a full disk, so it runs without a record.
+        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
     raise click.exceptions.Exit(supervisor.run())
 
 
@@ -375,7 +377,8 @@ def _watch(monitor: ClusterMonitor, reader: RegionReader, *, is_live: bool) -> N
     monitor.poller.interval_s = WATCH_INTERVAL_S
     with screen.LiveScreen("Press Ctrl-C to exit.", "") if is_live else nullcontext() as live:
         while True:
-            deque(monitor.poll_for(WATCH_INTERVAL_S), maxlen=0)
+            for _ in monitor.poll_for(WATCH_INTERVAL_S):
+                pass  # polling keeps the statuses current
             view = monitor.read(timeout_s=0)
             regions = reader.read(view)
             if live:

@@ -60,9 +60,10 @@ def doctor(
             cluster = ClusterHandle.select(selector)
             survey = survey_local(cluster)
             target = operator_target(cluster.config)
-        jobs = (
-            check_jobs(target._replace(endpoints=[survey.leader.endpoint])) if survey.leader else []
-        )
+        jobs = []
+        if survey.leader:
+            leader = target._replace(endpoints=[survey.leader.endpoint])
+            jobs = check_jobs(leader)
     findings = diagnose(survey, backup_age) + jobs
     counts = Counter(finding.result for finding in findings)
     warnings = counts[Result.WARNING]

@@ -219,4 +219,5 @@ async def _export(target: Target, file: BinaryIO) -> tuple[int, list[str], list[
         left_out = ["the history of the keys"]
         if spaces := [each.name for each in await clerk.spaces() if each.name != USERS.decode()]:
             left_out.append(f"spaces, and the permissions for them: {', '.join(spaces)}")
-        return *await save_snapshot(clerk.space(""), file, None), left_out
+        revision, warnings = await save_snapshot(clerk.space(""), file, None)
+        return revision, warnings, left_out

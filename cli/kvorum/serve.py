@@ -43,8 +43,9 @@ class EtcdCommand(Command):
         if ctx.resilient_parsing:
             return super().parse_args(ctx, args)
         for argument in args:
-            if match := re.fullmatch(r"--?(h|help|version)(=true)?", argument):
-                return super().parse_args(ctx, ["--version" if match[1] == "version" else "--help"])
+            if match := re.fullmatch(r"--?(?P<name>h|help|version)(=true)?", argument):
+                flag = "--version" if match["name"] == "version" else "--help"
+                return super().parse_args(ctx, [flag])
         names = {name.removeprefix("--") for option in self.params for name in option.opts}
         others = [argument for argument in args if argument != "--json"]
         flags = read_flags(others, os.environ, names - {"json", "version"}, warn)

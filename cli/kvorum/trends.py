@@ -78,9 +78,11 @@ def samples_by_node(responses: Mapping[int, NodeReport]) -> Mapping[int, Sample]
     down.
     """
     samples: dict[int, dict[str, float]] = defaultdict(dict)
-    for node, (status, _, _, counters, rates) in responses.items():
-        if rates.writes_per_s is not None:
-            samples[node]["writes/s"] = rates.writes_per_s
+    for node, report in responses.items():
+        status = report.status
+        counters = report.counters
+        if report.rates.writes_per_s is not None:
+            samples[node]["writes/s"] = report.rates.writes_per_s
         for metric, counter in (("memory", "memory_bytes"), ("disk", "disk_bytes")):
             if counter in counters:
                 samples[node][metric] = counters[counter]

@@ -381,7 +381,8 @@ class MemberChanges:
                 f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
                 " and make sure that it runs nowhere else"
             )
-        is_done = self._monitor.wait_for(node, condition, *self._listener)
+        listener = self._listener
+        is_done = self._monitor.wait_for(node, condition, listener.on_progress, listener.on_notice)
         self._snapshot = self._monitor.poll()
         return is_done
 
@@ -399,7 +400,9 @@ class MemberChanges:
         def check(snapshot: ClusterStatus) -> str:
             return risk(self._regions.read(snapshot), node.node_id, node.name)
 
-        if not self._force and (description := self._monitor.persistent(check)):
+        if self._force:
+            return
+        if description := self._monitor.persistent(check):
             raise ConfigError(description)
 
     def _wait_for_regions(

@@ -258,9 +258,11 @@ def _add_nodes(
 
 def _new_node(node_id: int, host: str) -> NodeAddress:
     if is_ip_address(host) or all(map(_LABEL.fullmatch, host.split("."))):
-        ports = BASE_PORT + 1, BASE_PORT + PEER_PORT_OFFSET + 1
+        client_port = BASE_PORT + 1
+        peer_port = client_port + PEER_PORT_OFFSET
+        node = NodeAddress(f"node{node_id}", node_id, host, client_port, peer_port)
         with suppress(ConfigError):
-            return checked_node("node", NodeAddress(f"node{node_id}", node_id, host, *ports))
+            return checked_node("node", node)
     raise ConfigError(
         f"invalid host {host!r}: use an IP address or a DNS name that the other hosts can reach,"
         " without a user or a port"

@@ -184,7 +184,8 @@ def _speed(survey: Survey) -> Iterator[Finding]:
         " lengthens its timeouts, so requests and failovers take longer."
     )
     for node in survey.nodes:
-        if node.report and (slowness := node.report.status.slowness):
+        slowness = node.report.status.slowness if node.report else ""
+        if slowness:
             yield Finding("speed", node.name, WARNING, f"slowed down: {slowness}", fix)
 
 

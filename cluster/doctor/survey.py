@@ -86,8 +86,10 @@ def survey_local(cluster: ClusterHandle) -> Survey:
     }
     directory = next(filter(os.path.exists, (cluster.data, *cluster.data.parents)))
     syncs = in_background(partial(sync_times_ms, directory), 2 * PROBE_S)
-    start = config.cluster, config.nodes, cluster.known_members()
-    with ClusterMonitor(*start, encryption, with_counters=True) as monitor:
+    known = cluster.known_members()
+    with ClusterMonitor(
+        config.cluster, config.nodes, known, encryption, with_counters=True
+    ) as monitor:
         survey = _survey(monitor.read(POLL_S), encryption)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
@@ -137,7 +139,9 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
     if node.report:  # it is bootstrapping or repairing itself
         # If the node runs in a container, the PID is that of another process on this host.
         pid = node.report.status.pid
-        if node.name in command_line(pid) and (limit := descriptor_limit_of(pid)):
+        is_node_process = node.name in command_line(pid)
+        limit = descriptor_limit_of(pid) if is_node_process else None
+        if limit:
             counters["open_files_max"] = limit
     else:
         binds = [config.listen_address(node.address, each) for each in config.ports(node.address)]

@@ -127,7 +127,8 @@ def open_async(
         >>> async with kvorum.open_async("./app-data") as db:
         ...     await db.put("greeting", "hello")
     """
-    # After a cancellation, the thread's clerk is garbage, which detaches it.
+    # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that clerk,
+    # so it is garbage-collected, which detaches it from the node.
     return Opening(asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout))
 
 

@@ -66,7 +66,8 @@ class Attachment:
         start_quietly(daemon(self._watch, "kvorum-embedded"))
 
     def _watch(self) -> None:
-        time.sleep(delay_s := CHECK_INTERVAL_S)
+        delay_s = CHECK_INTERVAL_S
+        time.sleep(delay_s)
         while not self._lock.closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             try:
                 reap_daemons()
@@ -94,7 +95,8 @@ class Attachment:
 
     def _update_sockets(self) -> None:
         """Keep using the node's socket when the cluster starts to name it by another address."""
-        if (configured_at := self._modified_at()) != self._configured_at:
+        configured_at = self._modified_at()
+        if configured_at != self._configured_at:
             config = startup.load(self._data).config
             local = local_sockets(config)
             self._local.update(local)

@@ -18,7 +18,8 @@ def keep_running(
     purpose while the others serve, so it is started only with `any_member`.
 
     Raises:
-        OpenError: The node did not start, or an operator is keeping it from its application.
+        OpenError: The node did not start, or `kvorum down` has stopped it while its application
+            has it open.
     """
     is_single = len(cluster.config.nodes) == 1
     if not (cluster.embedded_node and (is_single or any_member)):

@@ -117,8 +117,10 @@ def set_address(data: Path, node: NodeAddress) -> None:
 def node_at(endpoint: str, node_id: int = 1, name: str = "") -> NodeAddress:
     """Return the node that serves clients on `host:port`, with the usual peer port."""
     host, port = split_endpoint(endpoint)
-    ports = int(port), int(port) + PEER_PORT_OFFSET
-    return checked_node("address", NodeAddress(name or f"node{node_id}", node_id, host, *ports))
+    client_port = int(port)
+    peer_port = client_port + PEER_PORT_OFFSET
+    node = NodeAddress(name or f"node{node_id}", node_id, host, client_port, peer_port)
+    return checked_node("address", node)
 
 
 def has_free_ports(node: NodeAddress) -> bool:

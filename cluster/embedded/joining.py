@@ -102,7 +102,8 @@ def check_not_a_copy(cluster: ClusterHandle, endpoints: Sequence[str]) -> None:
     encryption = configured_encryption(cluster.config)
     for endpoint, report in poll_once(others, ATTEMPT_S / 2, encryption).items():
         voters = {node for kind, node in report.status.members if kind == "voter"}
-        if report.status.node == node_id or {*voters, report.status.leader} - {0, node_id}:
+        other_voters = {*voters, report.status.leader} - {0, node_id}  # 0 means no leader
+        if report.status.node == node_id or other_voters:
             raise ForeignDirectory(
                 f"{cluster.data} is a copy from the cluster that is running at {endpoint}: join"
                 " with an empty directory"

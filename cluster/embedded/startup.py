@@ -100,7 +100,8 @@ def restart(cluster: ClusterHandle) -> None:
     if has_supervisor(data):
         cluster.stop_supervisor()
     _check_can_start(cluster)
-    if (node := cluster.local_nodes[0]).client_port:
+    node = cluster.local_nodes[0]
+    if node.client_port:
         check_can_listen(node)
     if failure := _start(data):
         wait_until(lambda: not has_supervisor(data), RELEASE_S)
@@ -128,7 +129,10 @@ def _is_supervised(cluster: ClusterHandle) -> bool:
 
 
 def _check_can_reach_supervisor(data: Path) -> None:
-    """Explain a supervisor that root has started, which older versions of `kvorum up` allow."""
+    """Raise `DirectoryLocked` if the supervisor belongs to another user, unless this is root.
+
+    Older versions of `kvorum up` allowed root to start the embedded node of another user.
+    """
     with suppress(FileNotFoundError):
         owner = (data / SOCKET).stat().st_uid
         if os.geteuid() not in (0, owner):

@@ -66,7 +66,10 @@ class Steward:
             self._promote_at = time.monotonic() + PROMOTION_INTERVAL_S
 
     def _check_installation(self) -> None:
-        """Ask to be replaced, but keep serving: the attached processes may have the same files."""
+        """Ask the attached processes to replace this supervisor if its installation was deleted.
+
+        It keeps serving meanwhile, because they may all come from the same deleted installation.
+        """
         marker = self._cluster.data / UNINSTALLED_MARKER
         with suppress(OSError):
             if is_installed():

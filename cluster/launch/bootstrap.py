@@ -54,7 +54,8 @@ def bootstrap_cluster(
             has_begun |= reasons == [AWAITING_BOOTSTRAP] * len(config.nodes)
             if has_begun:
                 _permit(poller, statuses)
-            on_wait(obstacle := _obstacle(config, statuses, poller))
+            obstacle = _obstacle(config, statuses, poller)
+            on_wait(obstacle)
             if time.monotonic() >= deadline:
                 raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")
 

@@ -48,13 +48,15 @@ def start_daemon(
 ) -> str:
     """Start a supervisor that calls `daemonize`. Return "", or why its cluster did not start.
 
-    It runs as the owner of the file that `owner` describes, who could not open another's files.
+    `owner` is the status of a file. The supervisor runs as that file's user and group, because
+    that user could not open the files that a supervisor of another user creates.
     """
     user: dict[str, Any] = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     options = {} if owner.st_uid == os.geteuid() else user
     process, read_fd = _spawn(command, log, env=environment, **options)
     with process, os.fdopen(read_fd) as result:
-        (poll := new_poll()).register(read_fd, select.POLLIN)
+        poll = new_poll()
+        poll.register(read_fd, select.POLLIN)
         poll.poll()  # unlike the read, this lets other greenlets run
         line = result.readline()
     return line.strip() if line else f"{last_reason(log).removeprefix('kvorum: ')} (see {log})"

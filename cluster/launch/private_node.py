@@ -76,7 +76,8 @@ def child_node(config: Config, address: NodeAddress, *, bootstrap: bool) -> Iter
             child.start(time.monotonic())
         try:
             awaited = config if bootstrap else config.with_nodes([address])
-            if is_up := bootstrap_new_nodes(awaited, math.inf, child.is_alive, is_new=bootstrap):
+            is_up = bootstrap_new_nodes(awaited, math.inf, child.is_alive, is_new=bootstrap)
+            if is_up:
                 yield ChildNode(config, address, exited)
         finally:
             child.stop(time.monotonic())

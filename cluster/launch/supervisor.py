@@ -100,7 +100,9 @@ class Supervisor:
         operator = follow_key(config.data_directory).operator()
         self._control = ControlSocket(config.data_directory)
         self._monitor = ClusterMonitor(
-            *(config.cluster, config.nodes, self._known_members),
+            config.cluster,
+            config.nodes,
+            self._known_members,
             configured_encryption(config),
             operator,
             with_counters=observer.wants_counters,
@@ -296,8 +298,8 @@ class Supervisor:
             self._waiter.notify("")
         elif reason := self._fatal_startup_error():
             self._give_up(REFUSED_CODE, reason)
-        elif self._waiter.fails_fast and (errors := self._errors()):
-            self._give_up(1, errors)
+        elif self._waiter.fails_fast and self._errors():
+            self._give_up(1, self._errors())
         elif now >= self._waiter.deadline:
             states = ", ".join(
                 f"{child.name} {child.state.value}" + (f" ({child.reason})" if child.reason else "")

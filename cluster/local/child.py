@@ -1,4 +1,4 @@
-"""A node's process. The supervisor, test clusters and `kvorum etcd serve` all run theirs so."""
+"""Runs a node as a child process, for the supervisor, test clusters and `kvorum etcd serve`."""
 
 import math
 import os
@@ -117,7 +117,10 @@ class Child:
         return self.exit_code
 
     def wait_until_paused(self) -> bool:
-        """Wait until `pause` has taken effect, once. Return False if the process has exited."""
+        """Wait until `pause` has taken effect. Return False if the process has exited.
+
+        Call this only once for each pause, because the kernel reports each stop only once.
+        """
         if self._process and self._process.returncode is None:
             _, status = os.waitpid(self._process.pid, os.WUNTRACED)
             if not os.WIFSTOPPED(status):

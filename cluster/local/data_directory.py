@@ -170,7 +170,9 @@ def _is_locked(file: Path, kind: int = fcntl.LOCK_SH) -> bool:
 
 def write_record(data: Path, record: LauncherRecord) -> None:
     """Atomically save the options of this `kvorum up` in the data directory."""
-    if not free_bytes(data):  # the nodes must start, or nobody could delete their keys
+    # On a full disk, give up the nodes' reserved space to make room for the record. The nodes must
+    # be able to start, because nobody can delete keys while they are down.
+    if not free_bytes(data):
         for reserve in data.glob(f"*/log/{RESERVE}"):
             os.truncate(reserve, 0)
     temporary = data / f"{LAUNCHER_RECORD}.new"

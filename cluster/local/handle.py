@@ -227,7 +227,7 @@ class ClusterHandle(NamedTuple):
     def _signal_supervisor(self, number: signal.Signals) -> bool:
         record = read_record(self.data)
         if record is None or record.namespace != pid_namespace():
-            return False  # here, its ID is that of another process
+            return False  # in this PID namespace, the recorded ID may belong to another process
         with suppress(ProcessLookupError):
             os.kill(record.pid, number)
         return True

@@ -199,7 +199,8 @@ def _recovery_writes(machine: StateMachine, node: int, plan: RegionPlan) -> list
     operations = [encode(RecordRecovery(node)), encode(RaiseRevision(revision))]
     if member := machine.catalog.members.get(node):
         operations.append(encode(set_member(node, member.name, member.client, member.peer).command))
-    # Sharded spaces and IDs skip the time that no earlier restore or recovery has skipped.
+    # The revisions of sharded spaces, and the IDs, must also move past any that the old cluster
+    # has used. They advance by the time that no earlier restore or recovery has already added.
     skipped_until = max(machine.revision, machine.catalog.backups.restore_revision)
     sharded_revision = LONG_CLOCK.fresh_revision(skipped_until)
     skip = sharded_revision - skipped_until
@@ -211,7 +212,8 @@ def _recovery_writes(machine: StateMachine, node: int, plan: RegionPlan) -> list
     unaudited = (
         # New sharded spaces start from this record. The audit log must not show it as a restore.
         encode(RecordRestore(0, sharded_revision, is_finished=1)),
-        encode(ReissueLeases()),  # last: it may use up the budget
+        # This write comes last, because it may use up the log entry's budget of work.
+        encode(ReissueLeases()),
     )
     # Write as the administrator, in case authentication is enabled.
     return [

@@ -61,7 +61,8 @@ class LocalMonitor(ClusterMonitor):
         """
         description = ""
         for snapshot in self.poll_for(GRACE_S):
-            if not (description := problem(snapshot)):
+            description = problem(snapshot)
+            if not description:
                 break
         return description
 
@@ -96,7 +97,8 @@ class LocalMonitor(ClusterMonitor):
                 checked_at = now
                 self._check_started(node)
                 received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
-                previous, self.obstacle = self.obstacle, self._full_disk(node, snapshot)
+                previous = self.obstacle
+                self.obstacle = self._full_disk(node, snapshot)
                 if self.obstacle and self.obstacle != previous:
                     on_notice(f"waiting for {node.name}, because {self.obstacle}")
             if (applied, received) != before:

@@ -94,8 +94,15 @@ class RegionMap(NamedTuple):
 
     def recovery_obstacle(self, region: RegionInfo, node: int, *, is_empty: bool) -> str:
         """Return why a region must not be recovered on `node`, or "" if it may be."""
-        nodes = self.reporting, self.members.draining
-        return recovery_obstacle(self.regions, region, node, *nodes, self.name, is_empty=is_empty)
+        return recovery_obstacle(
+            self.regions,
+            region,
+            node,
+            running=self.reporting,
+            removed=self.members.draining,
+            name=self.name,
+            is_empty=is_empty,
+        )
 
 
 def _is_related(region: RegionInfo) -> bool:

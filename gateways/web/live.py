@@ -171,8 +171,13 @@ class LiveCluster:
     def _start(self) -> None:
         self._model.resume(_now_us())
         self._clerk = AsyncClerk(self._target)
-        start = self._model.status.name, self._addresses(), self._known
-        self._monitor = ClusterMonitor(*start, self._target.encryption, with_counters=True)
+        self._monitor = ClusterMonitor(
+            self._model.status.name,
+            self._addresses(),
+            self._known,
+            self._target.encryption,
+            with_counters=True,
+        )
         self._monitor.poller.is_adaptive = True
         self._requests.clear()
         self._repeat(MONITOR_INTERVAL_S, self._turn_monitor)
@@ -255,9 +260,11 @@ class LiveCluster:
 
     async def _update_map(self) -> None:
         model, regions, updated = self._model, self._regions, None
-        if (version := model.catalog_version()) is not None:
+        version = model.catalog_version()
+        if version is not None:
             self._ask_each(self._poll_peers)
-            if regions.needs_catalog(version, now := model.unix_ms(_now_us())):
+            now = model.unix_ms(_now_us())
+            if regions.needs_catalog(version, now):
                 try:
                     regions.on_catalog(await self._read_catalog(), version, now)
                 except NotApplied:

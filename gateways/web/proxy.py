@@ -50,7 +50,8 @@ def _discover(target: Target) -> tuple[Config, str]:
     """Return the cluster's name and members as a configuration, and the cluster's ID."""
     with monitor_of(identify(target.endpoints, target.encryption), target.encryption) as monitor:
         status = monitor.read()
-    if not (nodes := tuple(node.address for node in status.members)):
+    nodes = tuple(node.address for node in status.members)
+    if not nodes:
         raise Unavailable("no node reported its status in time: try again")
     config = Config(status.name, nodes=nodes, web=WebSettings(access="none"))
     return config, monitor.known.cluster_id

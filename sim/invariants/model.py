@@ -185,7 +185,8 @@ class Model:
         return sorted([*self.contents.orphans, *entries], key=lambda e: (abs(e[0]), *e[1:]))
 
     def _check_growth(self, before: Contents, actual: int) -> None:
-        quota, contents = self.quotas.bytes_per_space, self.contents
+        quota = self.quotas.bytes_per_space
+        contents = self.contents
         changed = {space for space, _, _ in contents.changes if space in contents.states}
         groups = [
             ({space}, ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
@@ -196,9 +197,11 @@ class Model:
             groups.append((changed, self._full_code, 0))
         for spaces, code, limit in groups:
             new = [contents.states[space] for space in spaces]
-            growth = sum(map(_size, new)) - sum(_size(before.states.get(s, {})) for s in spaces)
+            old = [before.states.get(space, {}) for space in spaces]
+            growth = sum(map(_size, new)) - sum(map(_size, old))
             leased = sum(_size({k: r for k, r in state.items() if r.lease}) for state in new)
-            if growth > leased * self._may_borrow and actual in (code, ErrorCode.OK):
+            growth_max = leased if self._may_borrow else 0
+            if growth > growth_max and actual in (code, ErrorCode.OK):
                 raise Rejected(code, limit)
             if actual == code and (contents.leases or before.leases or self.pins):
                 raise Rejected(code, limit)
@@ -291,7 +294,8 @@ class Model:
 
     def check_quota(self) -> None:
         """Reject the current write if the store is full, and the write may not run then."""
-        if (code := self._full_code) and not self._may_borrow:
+        code = self._full_code
+        if code and not self._may_borrow:
             raise Rejected(code)
 
     # Leases

@@ -175,9 +175,13 @@ class ReferenceMachine(StateMachine):
                 payload.elapsed_ms, payload.lease_grace_ms, payload.renewed
             )
             model.discard_history(payload.compact)
-            model.value_bytes_max, model.entry_wall_ms = payload.value_bytes_max, payload.wall_ms
-            model.quotas, model.voters, model.full = payload.quotas, payload.voters, payload.full
-            model.membership, model.peer_flags = self.membership, payload.peer_flags
+            model.value_bytes_max = payload.value_bytes_max
+            model.entry_wall_ms = payload.wall_ms
+            model.quotas = payload.quotas
+            model.voters = payload.voters
+            model.full = payload.full
+            model.membership = self.membership
+            model.peer_flags = payload.peer_flags
         members = self.catalog.members
         responses = super().apply(log_index, entry)
         if self.catalog.members != members:

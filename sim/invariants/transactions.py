@@ -140,7 +140,8 @@ class TransactionInvariants:
             n: part for (n, owner), part in self.prepared.items() if owner == command.transaction
         }
         missing = set(command.participants) - parts.keys()
-        missing = missing if call.is_write else set()  # a reader's clerk notices a lost lock
+        if not call.is_write:
+            missing = set()  # a read may lose a lock, because its clerk notices that
         assert not missing, f"atomicity: committed without the locks of regions {missing}: {call}"
         if any(part.is_rejected for part in parts.values()):
             assert not command.part.then, f"atomicity: committed although it is rejected: {call}"
@@ -186,7 +187,9 @@ class TransactionInvariants:
 
     def _apply(self, region: int, transaction: int, part: Transaction) -> None:
         model, commit = self._model(region), self._commits[transaction]
-        full, model.full = model.full, 0  # the part may have been prepared before
+        # A committed part applies even if the store has become full since it was prepared.
+        full = model.full
+        model.full = 0
         model.do(_writes_of(part))
         model.full = full
         for key in self._keys_of(part):

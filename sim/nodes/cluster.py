@@ -84,7 +84,8 @@ class NodeCluster:
 
     def keep_down(self, *numbers: int) -> None:
         """Crash these nodes and keep them down. Restart those that the previous call named."""
-        released, self._kept_down = self._kept_down, numbers
+        released = self._kept_down
+        self._kept_down = numbers
         for number in numbers:
             if number in self.servers:
                 self.servers[number].crash()

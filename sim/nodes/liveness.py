@@ -166,7 +166,8 @@ class LastingFaults:
         timeline = self._timeline
         delay_ticks = self.delay_ticks
         steady_ticks = STEADY_TICKS + STEADY_DELAYS * delay_ticks
-        steady_ticks *= self._random.choice((*[1] * 19, 8))  # timeouts may shorten again
+        # One run in 20 lasts much longer, to cover the time when the nodes shorten their timeouts.
+        steady_ticks *= self._random.choice((*[1] * 19, 8))
         recovery_ticks = RECOVERY_TICKS + recovery_delays * delay_ticks
         started = steady_since = timeline.now
         terms: dict[int, int] = {}
@@ -176,13 +177,16 @@ class LastingFaults:
                 timeline.run(TICK)
             pause_ticks = self._random.choice((2, steady_ticks // 3, steady_ticks // 2))
             timeline.run((2 if is_brief else pause_ticks) * TICK)
-            previous, terms = terms, self._terms(regions())
+            previous = terms
+            terms = self._terms(regions())
             failed = [c for c in calls if not (isinstance(c.outcome, Ok) or is_excused(c))]
             if failed:
                 problem = f"{failed[0]} ended as {failed[0].outcome}"
             elif any(term > previous.get(region, term) for region, term in terms.items()):
                 problem = f"the regions' terms rose from {previous} to {terms}"
-            elif not (problem := unfinished()):
+            else:
+                problem = unfinished()
+            if not problem:
                 if is_brief:
                     break
                 continue
@@ -207,7 +211,10 @@ class LastingFaults:
         roster = self._cluster.roster
         size = len(cluster.disks) // 2 + 1
         # A bootstrap needs every node. The timeline's limit on events ends an endless wait.
-        while len(intact := [each for each in roster.intact() if each in cluster.servers]) < size:
+        while True:
+            intact = [each for each in roster.intact() if each in cluster.servers]
+            if len(intact) >= size:
+                break
             self._timeline.run(TICK)
         self._random.shuffle(intact)
         if self._random.random() < 0.6:

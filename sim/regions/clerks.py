@@ -140,7 +140,8 @@ class ShardClerk(ClientProcess):
 
         Return the record of the request for the first page.
         """
-        paginator = Paginator(start=keys[0], end=keys[1], reverse=reverse)
+        start, end = keys
+        paginator = Paginator(start=start, end=end, reverse=reverse)
         called, name = self._history.time, self.name
         items: list[tuple[bytes, bytes]] = []
 

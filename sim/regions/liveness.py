@@ -82,7 +82,8 @@ class RegionLiveness:
     def _submit(self) -> list[ShardCall]:
         clerk = self._user if self._invariants.denied_since is None else self._admin
         keys = self._usable_keys()
-        logs, counters = ([key for key in keys if key.endswith(name)] for name in (LOG, COUNTER))
+        logs = [key for key in keys if key.endswith(LOG)]
+        counters = [key for key in keys if key.endswith(COUNTER)]
         self._keys_of = {self._admin.call(Noop()): []}  # a write to the system region
         for key in logs:
             write = op.delete(key) if self._faults.is_core_full else op.put(key, b"")
@@ -140,11 +141,16 @@ class RegionLiveness:
         is_backup = self._random.random() < 0.2
         earlier = set(prepared)
         call = clerk.cut() if is_backup else self._transfer(clerk, [counters[0], counters[-1]])
-        while not (new := [k for k, p in prepared.items() if k not in earlier and p.decider]):
+        while True:
+            new = [key for key, part in prepared.items() if key not in earlier and part.decider]
+            if new:
+                break
             if call.outcome:
                 return None
             self._timeline.run(TICK // 20)
-        self._lost, survivor = self._random.sample([new[0][0], prepared[new[0]].decider], 2)
+        participant, transaction = new[0]
+        decider = prepared[participant, transaction].decider
+        self._lost, survivor = self._random.sample([participant, decider], 2)
         self._faults.note("regions without a quorum", [self._lost])
         self._cluster.network.start_region_fault(RegionFault(self._lost, None))
         return self._invariants.records[survivor]
@@ -176,7 +182,7 @@ class RegionLiveness:
 
     def _must_wait(self, record: RegionRecord) -> bool:
         if self._faults.is_core_full or any(p.node in self._faults.stalled for p in record.peers):
-            return True  # for a minute, in which those peers may yet copy their keys
+            return True  # the region waits a minute for such peers to copy their keys
         if not all(self._cluster.servers[node].raft().leader_id for node in self._faults.core):
             return True  # a system leader outside the core may reach only a part of it
         regions = (self._cluster.servers[node].server.regions for node in self._faults.core)

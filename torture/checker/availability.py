@@ -30,7 +30,8 @@ def check_availability(history: History, findings: Findings) -> None:
             if call.is_ok or call is calls[-1]:
                 findings.count(Rule.AVAILABILITY)
                 is_long = call.end - succeeded_at > STALL_S_MAX
-                if is_long and (stall := _waited(waiting, succeeded_at, outages)) > STALL_S_MAX:
+                stall = _waited(waiting, succeeded_at, outages) if is_long else 0.0
+                if stall > STALL_S_MAX:
                     where = f" of {shard}" if shard else ""
                     message = f"no {kind}{where} succeeded for {stall:.0f} s, despite a majority"
                     findings.fail(Rule.AVAILABILITY, message, call, waiting[0])

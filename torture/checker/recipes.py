@@ -153,7 +153,10 @@ def _job_problem(
     if enqueue.outcome == "not-applied":
         return "was added by a call that was reported as not applied"
     *moves, removal = (replay.store.following(each.key, each.revision) for each in copies)
-    if [move and move.revision for move in moves] != [each.revision for each in copies[1:]]:
+    # A job that moves leaves its old key at the revision at which it appears under the new one.
+    left_at = [move and move.revision for move in moves]
+    arrived_at = [each.revision for each in copies[1:]]
+    if left_at != arrived_at:
         return "was added twice"
     if done and not (removal and removal.revision == replay.applied_at(done)):
         return "was not removed by its completion"

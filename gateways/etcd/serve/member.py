@@ -306,7 +306,8 @@ def _tls(options: Options, warn: Warn, log: EventLog) -> ssl.SSLContext | None:
             file.flush()
             context = load(Path(file.name), None)
         assert context is not None
-        return context.current  # there is no file to follow
+        # The temporary file is gone, so return a context that does not try to reload it.
+        return context.current
     if options.cipher_suites:
         warn("ignoring --cipher-suites, because no client URL uses TLS")
     return None

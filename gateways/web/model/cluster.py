@@ -150,7 +150,7 @@ class ClusterModel:
         self._polling = _Polling(paused_at, paused_at, now, is_settling=paused_at is not None)
 
     def on_status(self, status: ClusterStatus) -> None:
-        """Record the cluster's status. The last member list stays until a node has caught up."""
+        """Record the cluster's status, but keep the previous member list if that one is newer."""
         last = self.status
         if status.listed_index < last.listed_index:
             status = status._replace(listed=last.listed, listed_index=last.listed_index)
@@ -215,7 +215,7 @@ class ClusterModel:
             (self._votes if message.is_vote else self._other_messages).append(message)
         polling = self._polling
         status = self.status
-        # A node that has stopped after its removal is no failure.
+        # A removed node is hidden once it stops, so that the page does not show it as failed.
         shown = [node for node in status.nodes if node.is_up or status.kind(node.id) != "removed"]
         if not polling.is_settling or now - polling.resumed_at >= SETTLE_US:
             self._announce_members(now)
@@ -290,7 +290,8 @@ class ClusterModel:
 
     def _announce_members(self, now: int) -> None:
         kinds = {node: member.kind for node, member in self.status.listed.items()}
-        previous, self._announced_kinds = self._announced_kinds, kinds
+        previous = self._announced_kinds
+        self._announced_kinds = kinds
         for node, kind in kinds.items():
             if previous and node in self.names and previous.get(node) != kind:
                 when = self._event_time(now, self._reported_times(f"member_{node}"))
@@ -363,7 +364,7 @@ class ClusterModel:
             "last_seen_ms": last and round(now / 1000 - last.received_at * 1000),
             "pid": node.pid if node.state else last and last.status.pid,
             "reason": node.reason,
-            # A Raft role is shown together with its log.
+            # A Raft role is withheld until the node's Raft view has arrived with its log.
             "role": status.role if status and (raft or status.role not in ROLES) else None,
             "term": status and status.term,
             "leader": status and self.names.get(status.leader),
