@@ -47,6 +47,7 @@ def kvorum(cluster, *words: str, typed: tuple[str, ...] = ()) -> str:
     return output.decode()
 
 
+@pytest.mark.slow
 def test_roles_and_keys_are_enforced_once_authentication_is_enabled(cluster, tmp_path):
     key, newer = tmp_path / "ann.key", tmp_path / "newer.key"
     with cluster.clerk() as anonymous:

@@ -25,6 +25,7 @@ def test_cache_follows_changes_under_its_prefix(clerk):
         assert before == {(b"config/colour", b"red"), (b"config/size", b"7")}
 
 
+@pytest.mark.slow
 def test_transactions_appear_atomically_across_a_failover(cluster, clerk):
     with clerk.cache("pair/") as cache:
         for number in range(200):

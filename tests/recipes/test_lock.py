@@ -16,6 +16,7 @@ FAULT_POINTS = range(1, 5)
 """The `report` program makes four requests."""
 
 
+@pytest.mark.slow
 def test_fence_stops_the_write_of_a_paused_holder(clerk, run):
     holder = run("report", "report", calls=1)  # the lock transaction
     holder.wait()

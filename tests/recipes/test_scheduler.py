@@ -18,6 +18,7 @@ from tests.cluster.harness.cluster import until
 WAIT_S = 30
 
 
+@pytest.mark.slow
 def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
     runs = list[Run]()
     with ExitStack() as stack:
@@ -38,6 +39,7 @@ def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
 
 
 @pytest.mark.parametrize(("name", "attempt"), [("again", 2), ("once", 1)])
+@pytest.mark.slow
 def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
     paused = run("schedule", name)
     paused.wait()

@@ -53,6 +53,7 @@ def sharded(cluster):
 
 @pytest.mark.usefixtures("sharded")
 @pytest.mark.parametrize(("space", "delay"), [("", 0), ("sharded", 0), ("", 0.01)])
+@pytest.mark.slow
 def test_a_job_costs_the_same_however_many_workers_are_idle(
     cluster, clerk, monkeypatch, space, delay
 ):
