@@ -23,6 +23,7 @@ from ..swarm import Swarm
 from ..transcript import TICK
 from .clerks import Workload
 from .cluster import NodeCluster
+from .node import SimulatedNode
 from .swarm import NodePlan
 
 SLOW_DISK_CHANCE = 0.4
@@ -106,6 +107,14 @@ class LastingFaults:
     def delay_ticks(self) -> int:
         """The duration of the slowest sync and the slowest round trip, apart from stalls."""
         return self._sync_ticks + self._round_trip_ticks
+
+    def running_core(self) -> list[SimulatedNode]:
+        """Return the core's nodes, without any that the operator is reinstalling.
+
+        A removal that was requested during the random faults may take effect only afterwards.
+        """
+        servers = self._cluster.servers
+        return [servers[number] for number in self.core if number in servers]
 
     def start(self, calm_chance: float) -> None:
         """End the faults inside a new core, keep those outside it, and add more.
@@ -198,7 +207,7 @@ class LastingFaults:
         timeline.stats["ticks until steady progress"] += (steady_since - started) // TICK
 
     def _terms(self, regions: Sequence[int]) -> dict[int, int]:
-        stores = [self._cluster.servers[number].raft_store for number in self.core]
+        stores = [node.raft_store for node in self.running_core()]
         peers = [peer for store in stores for peer in store.peers.values()]
         return {
             region: max((p.raft.current_term for p in peers if p.region == region), default=0)

@@ -183,9 +183,9 @@ class RegionLiveness:
     def _must_wait(self, record: RegionRecord) -> bool:
         if self._faults.is_core_full or any(p.node in self._faults.stalled for p in record.peers):
             return True  # the region waits a minute for such peers to copy their keys
-        if not all(self._cluster.servers[node].raft().leader_id for node in self._faults.core):
+        if not all(node.raft().leader_id for node in self._faults.running_core()):
             return True  # a system leader outside the core may reach only a part of it
-        regions = (self._cluster.servers[node].server.regions for node in self._faults.core)
+        regions = (node.server.regions for node in self._faults.running_core())
         states = [each[record.id].machine.transactions for each in regions if record.id in each]
         deciders = [lock.decider for each in states for lock in each.locks.values()]
         decisions = [decision for each in states for decision in each.decisions.values()]
