@@ -153,7 +153,8 @@ class RegionLiveness:
         self._lost, survivor = self._random.sample([participant, decider], 2)
         self._faults.note("regions without a quorum", [self._lost])
         self._cluster.network.start_region_fault(RegionFault(self._lost, None))
-        return self._invariants.records[survivor]
+        # A clerk with an outdated route may have chosen a decider that has been dropped.
+        return self._invariants.records.get(survivor)
 
     def _change(self, record: RegionRecord) -> None:
         """Ask for a region to be merged with a working neighbor, or else to be split."""

@@ -52,6 +52,10 @@ def test_a_delayed_removal_may_take_a_node_out_of_the_core():
     assert_progress(NodeSimulation, seeds=[7_400_090])
 
 
+def test_the_decider_of_an_interrupted_transaction_may_have_been_dropped():
+    assert_progress(RegionSimulation, seeds=[7_400_035])
+
+
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
     monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", 1)
     monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
