@@ -9,8 +9,12 @@ from typing import Any
 from .swarm import Swarm
 from .transcript import Transcript
 
-EVENTS_MAX = 500_000
-"""A simulation that schedules more events than this is assumed to be looping."""
+EVENTS_MAX = 1_500_000
+"""A simulation that schedules more events than this is assumed to be looping.
+
+On the slowest disks and links, the liveness check allows a run of about 46,000 ticks, and a cluster
+with several regions schedules about 25 events in each.
+"""
 
 
 class Timeline:
