@@ -20,7 +20,6 @@ PATIENCE_PERIODS = 6
 REASONS = {
     "can_commit": "this node reaches too few working disks",
     "has_space": "this node's disk is full",
-    "quorum_has_space": "this node reaches too few disks with free space",
     "reaches_system": "this node is cut off from the leader",
 }
 """Why a node gives up its leadership, by the first field of its `Rank` that is false."""
@@ -39,7 +38,6 @@ class Rank(NamedTuple):
 
     can_commit: bool  # its own disk works, and it reaches a quorum whose disks work
     has_space: bool
-    quorum_has_space: bool
     reaches_system: bool
 
 
@@ -146,11 +144,9 @@ class Fitness:
 
 
 def _rank(raft: Raft, node: int, condition: Condition) -> Rank:
-    healthy = set(condition.with_space) & set(condition.writers)
     return Rank(
         can_commit=node in condition.writers and _is_quorum(raft, condition.writers),
         has_space=node in condition.with_space,
-        quorum_has_space=_is_quorum(raft, healthy),
         reaches_system=condition.reaches_system,
     )
 

@@ -264,7 +264,11 @@ class LastingFaults:
             self.stalled.append(number)
             self._cluster.disks[number].slow_down(STALLED_TICKS * TICK)
         elif disk_fault == "full":
-            self._fill([number], including_reserve=random.random() < 0.5)
+            # All disks outside the core fill up together. A leader that has space, but that a
+            # partition leaves with only full followers, would keep refusing writes. Availability
+            # is not promised for that combination of faults.
+            others = [each for each in self._cluster.disks if each not in self.core]
+            self._fill(others, including_reserve=random.random() < 0.5)
         sends = [(number, other) for other in self._cluster.disks if other != number]
         receives = [(other, one) for one, other in sends]
         some = [link for link in sends if random.random() < 0.5]

@@ -370,15 +370,13 @@ def test_a_leader_stays_if_no_node_is_better_off(trouble):
     assert (cluster.leader(), cluster.term()) == (leader, term)
 
 
-@pytest.mark.parametrize("trouble", ["full", "stalled"])
-def test_a_leader_hands_over_if_its_quorum_depends_on_a_bad_disk(trouble):
+def test_a_leader_hands_over_if_its_quorum_depends_on_a_stalled_disk():
     cluster = Cluster(0, size=5)
     cluster.serve(5 * SECOND)
     leader = cluster.leader()
     bad, _, *unreachable = set(cluster.nodes) - {leader}
 
-    cluster.stores[bad].on_local([DiskSpace(has_space=trouble != "full")])
-    cluster.write_ticks[bad] = 100 * SECOND * (trouble == "stalled")
+    cluster.write_ticks[bad] = 100 * SECOND
     cluster.cut_links += [{leader, node} for node in unreachable]
     cluster.serve(10 * SECOND)
 
