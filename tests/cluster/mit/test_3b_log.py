@@ -134,6 +134,7 @@ def test_concurrent_starts_3b(make_cluster):
 def test_rejoin_3b(make_cluster):
     """An isolated leader rejoins and discards its uncommitted entries."""
     cluster = make_cluster(3)
+    cluster.leader()
     history = []
     with Clerk(cluster.endpoints()) as clerk:
         client = Client(clerk)
@@ -161,6 +162,7 @@ def test_rejoin_3b(make_cluster):
 def test_backup_3b(make_cluster):
     """The leader backtracks quickly over long conflicting logs."""
     cluster = make_cluster(5)
+    cluster.leader()
     everyone = set(cluster.ids)
     with Clerk(cluster.endpoints()) as clerk:
         clerk.append("log", "begin ")

@@ -28,6 +28,7 @@ def increment(clerk, times=1):
 def test_basic_4a(make_cluster):
     """Every node applies ten increments."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 10)
     assert_agreed(cluster, b"count", b"+" * 10)
@@ -36,6 +37,7 @@ def test_basic_4a(make_cluster):
 def test_concurrent_4a(make_cluster):
     """Fifty concurrent increments are each applied exactly once."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         calls = [clerk.submit(op.append("count", "+", timeout=30)) for _ in range(50)]
         for call in calls:
@@ -46,6 +48,7 @@ def test_concurrent_4a(make_cluster):
 def test_leader_failure_4a(make_cluster):
     """The majority continues without an isolated leader, which catches up afterwards."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
         leader = cluster.leader()
@@ -61,6 +64,7 @@ def test_leader_failure_4a(make_cluster):
 def test_leader_partition_4a(make_cluster):
     """An isolated leader commits no writes and serves no linearizable reads."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
 
@@ -86,6 +90,7 @@ def test_leader_partition_4a(make_cluster):
 def test_restart_replay_4a(make_cluster):
     """After all nodes are killed, replaying the log applies each write exactly once."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 100)
         cluster.restart()
@@ -97,6 +102,7 @@ def test_restart_replay_4a(make_cluster):
 def test_shutdown_4a(make_cluster):
     """Calls that are pending when the cluster is killed fail at their deadline."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk)
         cluster.partition()
@@ -112,6 +118,7 @@ def test_shutdown_4a(make_cluster):
 def test_restart_submit_4a(make_cluster):
     """Commands sent after a restart are not mistaken for earlier ones, or vice versa."""
     cluster = make_cluster(3)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         for turn in range(3):
             increment(clerk, 10)
@@ -125,6 +132,7 @@ def test_restart_submit_4a(make_cluster):
 def test_snapshot_4c(make_cluster):
     """The flushed state and the truncated log together restore everything after a kill."""
     cluster = make_cluster(3, flush_ms=50, log_trailing_entries=0)
+    cluster.leader()
     with Clerk(cluster.endpoints()) as clerk:
         increment(clerk, 100)
         until(lambda: all(status.truncated_index > 90 for status in cluster.statuses().values()))
