@@ -201,4 +201,5 @@ class TransactionInvariants:
 
 
 def _writes_of(part: Transaction) -> Operation:
-    return encode(Transaction((), part.then, ()))
+    # `otherwise` never runs, but a full store considers both branches when it admits a write.
+    return encode(Transaction((), part.then, part.otherwise))

@@ -56,6 +56,10 @@ def test_the_decider_of_an_interrupted_transaction_may_have_been_dropped():
     assert_progress(RegionSimulation, seeds=[7_400_035])
 
 
+def test_the_model_of_a_full_store_considers_both_branches_of_a_part():
+    assert_progress(RegionSimulation, seeds=[7_600_264])
+
+
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
     monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", 1)
     monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
