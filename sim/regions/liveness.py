@@ -181,8 +181,19 @@ class RegionLiveness:
     def _partners(self, record: RegionRecord) -> list[RegionRecord]:
         return self._invariants.catalog.regions.partners(record)
 
+    def _cannot_copy(self, record: RegionRecord, node: int) -> bool:
+        """Return whether a node outside the core has a stalled disk, or lacks the region's data."""
+        if node in self._faults.stalled:
+            return True
+        if node in self._faults.core or node not in self._cluster.servers:
+            return False
+        region = self._cluster.servers[node].server.regions.get(record.id)
+        return region is not None and region.machine.shard is None
+
     def _must_wait(self, record: RegionRecord) -> bool:
-        if self._faults.is_core_full or any(p.node in self._faults.stalled for p in record.peers):
+        if self._faults.is_core_full or any(
+            self._cannot_copy(record, p.node) for p in record.peers
+        ):
             return True  # the region waits a minute for such peers to copy their keys
         if not all(node.raft().leader_id for node in self._faults.running_core()):
             return True  # a system leader outside the core may reach only a part of it

@@ -60,6 +60,10 @@ def test_the_model_of_a_full_store_considers_both_branches_of_a_part():
     assert_progress(RegionSimulation, seeds=[7_600_264])
 
 
+def test_a_region_serves_while_its_split_waits_for_a_peer_without_data():
+    assert_progress(RegionSimulation, seeds=[7_600_314])
+
+
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
     monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", 1)
     monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
