@@ -20,13 +20,13 @@ from kvorum.config import (
     ConfigError,
     NodeAddress,
     WebSettings,
-    _parse,
     find_config,
     load,
     local_nodes,
     raft_config,
     variable_warnings,
 )
+from kvorum.config.file import _parse
 from tests import ROOT
 
 NODE = "{name: a, id: 1, host: h, client_port: 1, peer_port: 2}"

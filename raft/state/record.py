@@ -96,7 +96,7 @@ class RaftConfig(NamedTuple):
     lease_drift_percent: int = 10  # how much faster a follower's clock may run than the leader's
 
     def check(self) -> None:
-        """Assert that the settings are consistent. User input is validated by config.py."""
+        """Assert that the settings are consistent. User input is validated in config/."""
         assert 0 < self.heartbeat_ticks < self.election_ticks_min < self.election_ticks_max
         assert 0 < self.append_bytes_max <= FRAME_BYTES_MAX - ENTRY_BYTES_MAX, (
             "append exceeds the frame limit"

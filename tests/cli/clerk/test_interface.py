@@ -124,7 +124,7 @@ def test_config_is_selected_by_option_variable_or_stdin(tmp_path, stdin, monkeyp
     monkeypatch.chdir(tmp_path)
     (tmp_path / "config.yaml").write_text("database: {url: postgres://db}")
     (tmp_path / "shop.yaml").write_text(config)
-    monkeypatch.setattr("kvorum.config.BASE_PORT", 3)
+    monkeypatch.setattr("kvorum.config.settings.BASE_PORT", 3)
     assert contacted() == "127.0.0.1:4"  # the unrelated config.yaml is ignored
     monkeypatch.setenv("KVORUM_CONFIG", "shop.yaml")
     assert contacted() == "127.0.0.1:1"

@@ -18,7 +18,8 @@ def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
     monkeypatch.chdir(tmp_path)
     created = Sandbox(tmp_path / "data")
     # Commands use the default nodes until `kvorum up` has recorded its options.
-    monkeypatch.setattr("kvorum.config.BASE_PORT", created.base_port)
+    for module in ("settings", "loading"):
+        monkeypatch.setattr(f"kvorum.config.{module}.BASE_PORT", created.base_port)
     yield created
     if has_supervisor(created.data):
         created.run("down")

@@ -576,7 +576,7 @@ def test_commands_in_another_directory_say_where_the_cluster_is(sandbox, monkeyp
         assert launcher.main(command.split()) == 1, command
         assert f"add --data {sandbox.data}\n" in capsys.readouterr().err
     monkeypatch.setenv("KVORUM_ENDPOINTS", f"127.0.0.1:{sandbox.base_port + 1}")
-    monkeypatch.setattr("kvorum.config.BASE_PORT", 1)
+    monkeypatch.setattr("kvorum.config.settings.BASE_PORT", 1)
     assert launcher.main(["down"]) == 1
     assert "KVORUM_ENDPOINTS does not apply" in capsys.readouterr().err
     assert len(sandbox.processes()) == 4

@@ -1,0 +1,93 @@
+"""A cluster's settings, and how they are read and validated.
+
+Read `settings.py` first: it defines `Config`. `loading.py` builds one from config.yaml (`file.py`)
+and the KVORUM_* variables (`environment.py`). Other packages use the names that are listed here.
+"""
+
+from .endpoints import (
+    ALL_INTERFACES,
+    bracketed,
+    is_ip_address,
+    is_loopback,
+    join_endpoint,
+    normalize_host,
+    split_endpoint,
+)
+from .environment import PREFIX, VARIABLES, setting_variables, variable_warnings
+from .file import find_config
+from .loading import load
+from .nodes import (
+    BASE_PORT,
+    NO_ADDRESS,
+    PEER_PORT_OFFSET,
+    NodeAddress,
+    checked_node,
+    local_nodes,
+    member_address,
+    without_address,
+)
+from .paths import CONFIG_FILE, DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS
+from .raft import LAG_MAX, TRANSFER_TIMEOUT_MS, raft_config
+from .settings import (
+    CLIENT_REQUESTS_MAX,
+    INTERNAL,
+    SECTION_BY_SETTING,
+    SECTIONS,
+    TESTING,
+    Config,
+    EtcdSettings,
+    LimitSettings,
+    StorageSettings,
+    WebSettings,
+    check_ports,
+)
+from .values import BYTES_MAX, PORT_MAX, ConfigError, parse_public_key, seconds
+
+__all__ = [
+    "ALL_INTERFACES",
+    "BASE_PORT",
+    "BYTES_MAX",
+    "CLIENT_REQUESTS_MAX",
+    "CONFIG_FILE",
+    "DAMAGED",
+    "EMBEDDED_CONFIG",
+    "INTERNAL",
+    "LAG_MAX",
+    "LAUNCHER_RECORD",
+    "NO_ADDRESS",
+    "OLDER",
+    "PEER_PORT_OFFSET",
+    "PORT_MAX",
+    "PREFIX",
+    "SECTIONS",
+    "SECTION_BY_SETTING",
+    "SOCKETS",
+    "TESTING",
+    "TRANSFER_TIMEOUT_MS",
+    "VARIABLES",
+    "Config",
+    "ConfigError",
+    "EtcdSettings",
+    "LimitSettings",
+    "NodeAddress",
+    "StorageSettings",
+    "WebSettings",
+    "bracketed",
+    "check_ports",
+    "checked_node",
+    "find_config",
+    "is_ip_address",
+    "is_loopback",
+    "join_endpoint",
+    "load",
+    "local_nodes",
+    "member_address",
+    "normalize_host",
+    "parse_public_key",
+    "raft_config",
+    "seconds",
+    "setting_variables",
+    "split_endpoint",
+    "variable_warnings",
+    "without_address",
+]
