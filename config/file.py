@@ -13,7 +13,6 @@ from msgspec.structs import asdict, fields, replace
 from .nodes import parse_nodes
 from .paths import CONFIG_FILE
 from .settings import (
-    CONSTANTS,
     DISTINCTIVE_SETTINGS,
     HIDDEN,
     SECTION_BY_SETTING,
@@ -37,7 +36,7 @@ def find_config() -> Path | None:
     try:
         read_file(CONFIG_FILE)
     except ConfigError:
-        distinctive = (DISTINCTIVE_SETTINGS | CONSTANTS) - {"listen_address"}
+        distinctive = DISTINCTIVE_SETTINGS - {"listen_address"}
         if not {"data_directory", "peer_port", *distinctive} & set(re.findall(r"(\w+):", text)):
             return None
     return CONFIG_FILE

@@ -284,16 +284,6 @@ INTERNAL = frozenset(
 )
 """The fields that only tune internals. Tests change them to reach rare states quickly."""
 
-CONSTANTS = {
-    *("transfer_timeout_ms", "disk_stall_ms", "pre_vote"),
-    *("lease_drift_percent", "majority_first", "append_bytes_max"),
-    *("inflight_messages_max", "inflight_bytes_max", "apply_bytes_max"),
-    *("log_trailing_bytes", "snapshot_window_bytes", "snapshot_retry_ms"),
-    *("promote_lag_entries_max", "client_inflight_max", "restart_delay_ms_min"),
-    *("restart_delay_ms_max", "restart_healthy_ms"),
-}
-"""Former settings, which get a better error than a misspelled one."""
-
 HIDDEN = INTERNAL | {"supervisor"}
 """The keys that errors never suggest."""
 
@@ -336,8 +326,8 @@ def check_ports(config: Config) -> None:
 
 
 def check_not_internal(label: str, setting: object) -> None:
-    if setting in CONSTANTS or (setting in INTERNAL and not os.environ.get(TESTING)):
-        raise ConfigError(f"{label} is no longer a setting, and has a fixed value: remove it")
+    if setting in INTERNAL and not os.environ.get(TESTING):
+        raise ConfigError(f"{label} has a fixed value, which only tests can change: remove it")
 
 
 def check_dependent_settings(config: Config) -> None:

@@ -128,9 +128,7 @@ def test_shipped_file_documents_every_setting():
     assert [line for line in settings if "  # " not in line] == []
 
 
-@pytest.mark.parametrize(
-    "name", ["storage.flush_ms", "supervisor.stop_timeout_ms", "raft.transfer_timeout_ms"]
-)
+@pytest.mark.parametrize("name", ["storage.flush_ms", "supervisor.stop_timeout_ms"])
 def test_operator_cannot_set_what_only_tunes_internals(tmp_path, monkeypatch, name):
     monkeypatch.delenv(TESTING)
     monkeypatch.chdir(tmp_path)
@@ -138,9 +136,9 @@ def test_operator_cannot_set_what_only_tunes_internals(tmp_path, monkeypatch, na
     variable = f"KVORUM_{section}_{setting}".upper()
     Path("config.yaml").write_text(f"{section}: {{{setting}: 500}}")
 
-    with pytest.raises(ConfigError, match=f"{name} is no longer a setting.*remove it"):
+    with pytest.raises(ConfigError, match=f"{name} has a fixed value.*remove it"):
         load(find_config())
-    with pytest.raises(ConfigError, match=f"{variable} is no longer a setting"):
+    with pytest.raises(ConfigError, match=f"{variable} has a fixed value"):
         load(None, environment={variable: "500"})
 
 
