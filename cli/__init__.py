@@ -1,4 +1,7 @@
-"""The `kvorum` and `clerk` commands. Only this package parses arguments or prints."""
+"""The `kvorum` and `clerk` commands. Only this package parses arguments or prints.
+
+Read `kvorum/main.py` or `clerk/main.py` first. The modules beside this one are shared by both.
+"""
 
 import sys
 

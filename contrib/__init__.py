@@ -1,1 +1,4 @@
-"""Integrations with other libraries. Each needs the extra of the same name."""
+"""Integrations with other libraries. Each needs the extra of the same name.
+
+Read `celery.py` or `apscheduler/store.py` first; they are independent.
+"""

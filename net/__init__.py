@@ -1,1 +1,4 @@
-"""Addresses, keys, encryption and sockets, which nodes, clients and commands share."""
+"""Addresses, keys, encryption and sockets, which nodes, clients and commands share.
+
+Read `sockets.py` first.
+"""

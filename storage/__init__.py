@@ -1,1 +1,4 @@
-"""Durable storage for the Raft log, the state and snapshots. Only this package imports lmdb."""
+"""Durable storage for the Raft log, the state and snapshots. Only this package imports lmdb.
+
+Read `log.py` first, and then `state.py`.
+"""

@@ -1,1 +1,4 @@
-"""`kvorum torture`: runs workloads and faults on a temporary cluster, and checks the history."""
+"""`kvorum torture`: runs workloads and faults on a temporary cluster, and checks the history.
+
+Read `run.py` first.
+"""

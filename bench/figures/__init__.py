@@ -1,1 +1,4 @@
-"""Data series and plots for docs/benchmarks."""
+"""Data series and plots for docs/benchmarks.
+
+Read `sweeps.py` first.
+"""

@@ -1,1 +1,4 @@
-"""Compares latencies on emulated disks and networks that are as slow as real ones."""
+"""Compares latencies on emulated disks and networks that are as slow as real ones.
+
+Read `__main__.py` first.
+"""

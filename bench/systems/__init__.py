@@ -1,1 +1,4 @@
-"""Adapters that start each benchmarked system, such as etcd, and run a load generator on it."""
+"""Adapters that start each benchmarked system, such as etcd, and run a load generator on it.
+
+Read `base.py` first, which defines what an adapter does.
+"""

@@ -1,1 +1,4 @@
-"""The `kvorum` command, which starts and operates clusters."""
+"""The `kvorum` command, which starts and operates clusters.
+
+Read `main.py` first, which lists the subcommands.
+"""

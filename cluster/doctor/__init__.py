@@ -1,1 +1,4 @@
-"""`kvorum doctor`: survey.py collects facts about a cluster, and checks.py evaluates them."""
+"""`kvorum doctor`: survey.py collects facts about a cluster, and checks.py evaluates them.
+
+Read `checks.py` first.
+"""

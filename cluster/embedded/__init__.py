@@ -1,1 +1,4 @@
-"""A node that an application starts with `kvorum.open` (decision 0078)."""
+"""A node that an application starts with `kvorum.open` (decision 0078).
+
+Read `api.py` first.
+"""

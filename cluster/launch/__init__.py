@@ -1,1 +1,4 @@
-"""Starts nodes, keeps them running, and creates a cluster from them."""
+"""Starts nodes, keeps them running, and creates a cluster from them.
+
+Read `supervisor.py` first.
+"""

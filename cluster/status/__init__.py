@@ -1,1 +1,4 @@
-"""Reads the status of a running cluster: its members, its regions and its health."""
+"""Reads the status of a running cluster: its members, its regions and its health.
+
+Read `members.py` first.
+"""

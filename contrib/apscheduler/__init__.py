@@ -1,4 +1,7 @@
-"""A job store that several APScheduler 3 schedulers can share. See docs/apscheduler.md."""
+"""A job store that several APScheduler 3 schedulers can share. See docs/apscheduler.md.
+
+Read `store.py` first.
+"""
 
 from ..common import needs_extra
 

@@ -1,1 +1,4 @@
-"""Simulates a cluster of bare Raft cores, with their disks, clients and faults."""
+"""Simulates a cluster of bare Raft cores, with their disks, clients and faults.
+
+Read `simulation.py` first.
+"""

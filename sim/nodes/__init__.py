@@ -1,1 +1,4 @@
-"""Simulates whole nodes and their clerks."""
+"""Simulates whole nodes and their clerks.
+
+Read `simulation.py` first.
+"""

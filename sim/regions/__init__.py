@@ -1,1 +1,4 @@
-"""Simulates a sharded space whose regions split and move, on the nodes of sim/nodes/."""
+"""Simulates a sharded space whose regions split and move, on the nodes of sim/nodes/.
+
+Read `simulation.py` first.
+"""

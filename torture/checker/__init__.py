@@ -1,4 +1,7 @@
-"""Checks a history against Kvorum's guarantees. It shares no code with the store."""
+"""Checks a history against Kvorum's guarantees. It shares no code with the store.
+
+Read this file first, which runs the checks, and then `replay.py`.
+"""
 
 from collections import defaultdict
 from typing import Literal, NamedTuple

@@ -1,4 +1,7 @@
-"""The report: one HTML file without scripts or external resources."""
+"""The report: one HTML file without scripts or external resources.
+
+Read this file first, which fills in `page.html`.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -1,1 +1,4 @@
-"""The KV service: range reads, writes and transactions."""
+"""The KV service: range reads, writes and transactions.
+
+Read `service.py` first.
+"""

@@ -1,4 +1,7 @@
-"""Imports an etcd snapshot, from a file or from a running etcd (decision 0081)."""
+"""Imports an etcd snapshot, from a file or from a running etcd (decision 0081).
+
+Read `importing.py` first.
+"""
 
 
 class MigrationError(Exception):

@@ -1,1 +1,4 @@
-"""The sans-IO model behind the web page, built from the nodes' responses."""
+"""The sans-IO model behind the web page, built from the nodes' responses.
+
+Read `cluster.py` first.
+"""
