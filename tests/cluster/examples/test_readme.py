@@ -10,7 +10,7 @@ import pytest
 from kvorum import Cluster
 from tests import ROOT
 
-EMBEDDED, QUICK_START = re.findall(
+QUICK_START, EMBEDDED = re.findall(
     r"^```python\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL
 )
 
