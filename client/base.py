@@ -14,7 +14,7 @@ from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Duration, Text
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.values import Codec, V, space_name
-from ..kv.clerk.txn import TxnBuffer
+from ..kv.clerk.txn_buffer import TxnBuffer
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.regions import Sharding
 from .errors import TransactionClosed, Unavailable

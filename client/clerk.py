@@ -24,7 +24,7 @@ from ..kv.clerk.op.values import (
     encode_key,
     to_seconds,
 )
-from ..kv.clerk.txn import ATTEMPTS_MAX, TxnBuffer
+from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, TxnBuffer
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import is_read_only
 from ..kv.commands.command import Name

@@ -7,7 +7,7 @@ from typing import Any
 
 from ..kv.clerk import op
 from ..kv.clerk.op import Consistency, Request
-from ..kv.clerk.txn import ATTEMPTS_MAX, confirmations
+from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, confirmations
 from ..kv.commands.validate import LIST_LENGTH_MAX
 from .errors import Compacted, Conflict, KvorumError, TooLarge, check_one_shard
 from .steps import AnyTransport

@@ -126,7 +126,7 @@ class Meta(NamedTuple):
     shard: Shard | None = None  # only in the other regions
     backups: BackupRecord = BackupRecord()
     outages: Mapping[int, int] = {}  # by server ID: when its outage reservation expires
-    transactions: tuple[Any, ...] = ()  # see kv/state/transactions.py
+    transactions: tuple[Any, ...] = ()  # see kv/state/sharded/two_phase_commit.py
     headroom: tuple[Any, ...] = ()  # see kv/state/headroom.py
 
 

@@ -14,7 +14,7 @@ from msgspec import json
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
-from ...kv.clerk.txn import Steps
+from ...kv.clerk.txn_buffer import Steps
 from ...kv.commands.transaction import Compare
 from .common import key_prefix, together
 from .firings import Attempt, Definition, Draft, ScheduledJob, latest_success

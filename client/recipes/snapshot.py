@@ -16,7 +16,7 @@ from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.results import Event, ScopedWatchResponse
 from ...kv.clerk.op.values import Codec, V, decode_value, key_range, to_bytes
-from ...kv.clerk.txn import Steps
+from ...kv.clerk.txn_buffer import Steps
 from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
 from ...kv.commands.watch import NOW, Changes

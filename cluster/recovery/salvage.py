@@ -13,7 +13,7 @@ from ...kv.commands.command import Command, Rejected
 from ...kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
 from ...kv.region.replica import load_machine
 from ...kv.state.machine import StateMachine
-from ...kv.state.regions import CatalogEditor
+from ...kv.state.sharded.region_catalog import CatalogEditor
 from ...messages.hello import NODE_IDS
 from ...messages.history import CorruptRecord
 from ...messages.peer import Membership

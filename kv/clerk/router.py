@@ -32,11 +32,11 @@ from .lineage import Lineage
 from .login import Authenticator, Credentials, Forwarding
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
 from .reads import ReadCall
-from .routes import RoutedCall
 from .session import Observer, Outgoing, RegionSession, SharedState
-from .shards import ROUTED_TOKENS, ShardRouter, named_space
+from .sharded.routes import RoutedCall
+from .sharded.shard_router import ROUTED_TOKENS, ShardRouter, named_space
+from .sharded.two_phase_commit import Send
 from .subscriptions import CHECK_INTERVAL_S
-from .two_phase import Send
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.

@@ -14,7 +14,7 @@ from .command import Sliced, Txn, View
 
 
 class Transactions(Protocol):
-    """A region's share of the transactions across regions (kv/state/transactions.py)."""
+    """A region's share of transactions across regions (kv/state/sharded/two_phase_commit.py)."""
 
     epoch: int
 
@@ -28,7 +28,7 @@ class Transactions(Protocol):
 
 
 class PinnedKeys(Protocol):
-    """The keys of a sharded region that are attached to leases (kv/state/pinned.py)."""
+    """A sharded region's keys that are attached to leases (kv/state/sharded/leased_keys.py)."""
 
     def delete(self, command: Any, txn: Any) -> Sliced[None]: ...
     def page(self, command: Any, view: Any) -> Sliced[tuple[tuple[bytes, ...], bytes]]: ...

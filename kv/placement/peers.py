@@ -50,7 +50,7 @@ from ..region.host import Host
 from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
 from ..state.machine import StateMachine
-from ..state.regions import align_clocks, initial_state, planned_shifts
+from ..state.sharded.region_catalog import align_clocks, initial_state, planned_shifts
 from .reports import PeerMeter
 from .settings import PlacementSettings
 

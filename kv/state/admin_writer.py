@@ -12,10 +12,10 @@ from ..commands.command import (
     Rejected,
 )
 from ..commands.compact import REVISION_MAX
-from .base_txn import BaseTxn
 from .imports import Importer
+from .key_writer import BaseTxn
 from .members import MemberEditor
-from .regions import CatalogEditor
+from .sharded.region_catalog import CatalogEditor
 
 
 class AdminWriter:

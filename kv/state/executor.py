@@ -29,9 +29,9 @@ from ..commands.transaction import METADATA_TARGETS, Compare
 from .budget import SESSION_STEPS_MAX, EntryBudget
 from .interface import Machine
 from .sessions import Session
+from .sharded.two_phase_commit import Transactions
 from .system import Revisions
-from .transactions import Transactions
-from .txn import WriteTxn
+from .write_txn import WriteTxn
 
 CONDITIONAL_PUT_STEPS = 2
 """The steps of a transaction with one compare and one put. Its fast path must count the same."""

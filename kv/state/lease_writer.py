@@ -15,7 +15,7 @@ from ..commands.command import (
     complete,
 )
 from . import index
-from .base_txn import BaseTxn, SpaceWriter
+from .key_writer import BaseTxn, SpaceWriter
 from .leases import LEASE_BYTES, LeaseState, encode_lease
 
 

@@ -51,13 +51,13 @@ from .headroom import Headroom
 from .interface import ExecutedCounts, LeaderSettings
 from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
-from .pinned import PinnedKeys
 from .retention import Retention
 from .sessions import SESSION_IDLE_MS, Sessions
+from .sharded.leased_keys import PinnedKeys
+from .sharded.two_phase_commit import Transactions
 from .system import Catalog, Revisions
-from .transactions import Transactions
-from .txn import WriteTxn
 from .view import ReadView
+from .write_txn import WriteTxn
 
 Response = SessionOpened | WriteResponse | Sealed | ErrorResponse
 

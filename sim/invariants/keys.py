@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ...kv.clerk.follow_up import is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.clerk.shards import named_space
+from ...kv.clerk.sharded.shard_router import named_space
 from ...kv.commands import encode
 from ...kv.commands.delete import DeleteRange
 from ...kv.commands.put import Append, Put, PutWithOptions

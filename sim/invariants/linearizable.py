@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ...kv.clerk.txn import OneKey
+from ...kv.clerk.txn_buffer import OneKey
 from ...kv.commands import COMMANDS, Kind
 from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment

@@ -15,7 +15,7 @@ from ...kv.commands.compact import REVISION_MAX
 from ...kv.commands.when_full import may_run_when_full
 from ...kv.state.machine import EXPIRED_KEYS_MAX
 from ...kv.state.members import MemberEditor
-from ...kv.state.regions import CatalogEditor
+from ...kv.state.sharded.region_catalog import CatalogEditor
 from ...kv.state.system import Catalog
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode

@@ -19,7 +19,7 @@ from ...kv.commands.two_phase import HandleNotice
 from ...kv.region.replica import MachineFactory
 from ...kv.state.keyspace import Keyspaces
 from ...kv.state.machine import Response, StateMachine
-from ...kv.state.regions import DRIFT_MS_MAX
+from ...kv.state.sharded.region_catalog import DRIFT_MS_MAX
 from ...kv.state.system import Catalog
 from ...messages.client import Operation, Result
 from ...messages.history import KeyRange

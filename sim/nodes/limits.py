@@ -11,7 +11,8 @@ from types import ModuleType
 from ...kv.clerk import stream, subscriptions
 from ...kv.commands import scan, transaction, watch
 from ...kv.region import compaction, proposals
-from ...kv.state import budget, leases, transactions
+from ...kv.state import budget, leases
+from ...kv.state.sharded import two_phase_commit
 from ...raft import replication
 from ...raftstore import store
 
@@ -20,7 +21,7 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     scan: {"PAGE_KEYS": 1, "SORTED_KEYS_MAX": 1},
     watch: {"PAGE_EVENTS": 1},
     budget: {"SESSION_STEPS_MAX": 3, "ENTRY_STEPS_MAX": 5},
-    transactions: {"ABORTS_MAX": 2, "LOCKS_MAX": 2, "WAITERS_MAX": 2},
+    two_phase_commit: {"ABORTS_MAX": 2, "LOCKS_MAX": 2, "WAITERS_MAX": 2},
     leases: {"UNSAVED_RENEWALS_MAX": 0},
     proposals: {"BATCH_COST_MAX": 2_000},
     stream: {"CREDIT_BYTES": 200},

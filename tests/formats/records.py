@@ -18,7 +18,7 @@ from kvorum.kv import commands
 from kvorum.kv.state.headroom import Headroom
 from kvorum.kv.state.leases import _decode_lease, encode_lease
 from kvorum.kv.state.sessions import SESSION_IDLE_MS, Sessions
-from kvorum.kv.state.transactions import Transactions
+from kvorum.kv.state.sharded.two_phase_commit import Transactions
 from kvorum.messages import access, client_codec, codec, envelope, hello, notices, payload, regions
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import Meta, decode_meta, encode_meta

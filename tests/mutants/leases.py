@@ -8,7 +8,7 @@ MUTANTS = (
     Mutant(
         "lagging-replica-ends-lease",
         "leases",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         "if pin < system.next_pin:",
         "if True:",
         "A leader deletes the keys of a lease that its system replica has not seen yet.",
@@ -17,7 +17,7 @@ MUTANTS = (
     Mutant(
         "reused-lease-loses-keys",
         "leases",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         "if msgpack.decode(row[VALUE]) != command.pin:",
         "if False:",
         "The end of a lease deletes the keys of a later lease with the same ID.",
@@ -26,7 +26,7 @@ MUTANTS = (
     Mutant(
         "reused-lease-keeps-keys",
         "liveness",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         " and state.pin == pin:",
         ":",
         "The keys of an ended lease stay, because its ID has been granted again.",
@@ -35,7 +35,7 @@ MUTANTS = (
     Mutant(
         "lease-passes-lock",
         "locks",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         "if txn.machine.transactions.delays_expiry(key, txn.now_ms):",
         "if False:",
         "The end of a lease deletes a locked key.",
@@ -44,7 +44,7 @@ MUTANTS = (
     Mutant(
         "locked-key-outlives-lease",
         "liveness",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         "if is_complete:",
         "if True:",
         "A key that was locked when its lease ended is never deleted.",
@@ -53,7 +53,7 @@ MUTANTS = (
     Mutant(
         "new-leader-ignores-leases",
         "liveness",
-        "kv/state/pinned.py",
+        "kv/state/sharded/leased_keys.py",
         "= index.ATTACHMENTS",
         "= None",
         "A leader deletes only the keys that were attached during its term.",
@@ -62,7 +62,7 @@ MUTANTS = (
     Mutant(
         "write-overtakes-pin",
         "order",
-        "kv/clerk/shards.py",
+        "kv/clerk/sharded/shard_router.py",
         "if needed:",
         "if False:",
         "A write overtakes an earlier one that has a lease.",

@@ -20,7 +20,7 @@ MUTANTS = (
     Mutant(
         "old-generation-accepted",
         "generations",
-        "kv/state/regions.py",
+        "kv/state/sharded/region_catalog.py",
         "generation not in (0, record.generation) or ",
         "",
         "A decision of the controller undoes a later change.",
@@ -38,7 +38,7 @@ MUTANTS = (
     Mutant(
         "write-in-doubt-resubmitted",
         "exactly once",
-        "kv/clerk/shards.py",
+        "kv/clerk/sharded/shard_router.py",
         "if isinstance(outcome, Failed) and call.token is not None:",
         "if call.token is not None:",
         "A child executes a write that its dropped parent has already executed.",
@@ -74,7 +74,7 @@ MUTANTS = (
     Mutant(
         "route-replaced-before-it-drains",
         "write order",
-        "kv/clerk/routes.py",
+        "kv/clerk/sharded/routes.py",
         "route.is_closed and not route.writes",
         "route.is_closed",
         "A write reaches a child before an earlier one that is still sent to the parent.",
@@ -110,7 +110,7 @@ MUTANTS = (
     Mutant(
         "merged-child-takes-later-clock",
         "split copy",
-        "kv/state/regions.py",
+        "kv/state/sharded/region_catalog.py",
         "return min(with_ttls), shifts",
         "return max(with_ttls), shifts",
         "Keys expire early by as much as the parents' clocks drifted during the copy.",

@@ -37,7 +37,7 @@ MUTANTS = (
     Mutant(
         "rollback-stops-early",
         "atomicity",
-        "kv/state/base_txn.py",
+        "kv/state/key_writer.py",
         "while keyspace.undo(",
         "if keyspace.undo(",
         "Only the last batch of a rejected transaction's changes is undone.",

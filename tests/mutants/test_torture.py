@@ -77,7 +77,7 @@ MUTANTS = [
     Mutant(
         "transactions-ignore-locks",
         "atomicity",
-        "kv/state/transactions.py",
+        "kv/state/sharded/two_phase_commit.py",
         "if ahead := self._queue(transaction, account, footprint, now_ms):",
         "if ahead := 0:",
         "A read of all accounts sees half of a transfer.",

@@ -3,7 +3,7 @@
 from tests.mutants.mutant import Mutant
 
 TESTS = "tests/sim/test_transactions.py::"
-STATE = "kv/state/transactions.py"
+STATE = "kv/state/sharded/two_phase_commit.py"
 WAIT_TEST = f"{TESTS}test_writes_and_expiry_wait_for_a_lock_but_other_keys_do_not"
 
 MUTANTS = (

@@ -6,7 +6,7 @@ from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.results import Event
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands.regions import MergeRegions, MovePeer
-from kvorum.kv.state.regions import DRIFT_MS_MAX, CatalogEditor
+from kvorum.kv.state.sharded.region_catalog import DRIFT_MS_MAX, CatalogEditor
 from kvorum.messages.regions import RegionState
 from kvorum.sim.invariants.keys import ShardCall
 from kvorum.sim.nodes.network import RegionFault

@@ -11,7 +11,7 @@ import pytest
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
 from kvorum.kv.clerk.router import Router
-from kvorum.kv.clerk.routes import Routes
+from kvorum.kv.clerk.sharded.routes import Routes
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Name

@@ -13,7 +13,7 @@ from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.regions import MergeRegions, SetClosed, SetRegionLeader
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare
-from kvorum.kv.state import transactions
+from kvorum.kv.state.sharded import two_phase_commit
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
@@ -87,7 +87,7 @@ def test_the_regions_finish_the_transaction_of_a_dead_clerk(scenario, step, valu
 
 @pytest.mark.parametrize("aborts_max", [1, 256])
 def test_a_slow_clerk_starts_again_after_an_abort(scenario, monkeypatch, aborts_max):
-    monkeypatch.setattr(transactions, "ABORTS_MAX", aborts_max)
+    monkeypatch.setattr(two_phase_commit, "ABORTS_MAX", aborts_max)
     call = scenario.stop_before(Decide)
     scenario.wait_until_unlocked()
     scenario.proceed()
@@ -161,7 +161,8 @@ def test_nothing_is_locked_for_a_decider_that_is_already_down(scenario):
 
 
 def test_overlapping_readers_do_not_starve_a_writer(scenario, monkeypatch):
-    monkeypatch.setattr("kvorum.kv.state.locks.OVERDUE_MS", 10**9)  # the queue alone must suffice
+    # The queue alone must suffice.
+    monkeypatch.setattr("kvorum.kv.state.sharded.two_phase_locks.OVERDUE_MS", 10**9)
     reads, write = [], None
     while write is None or write.outcome is None:
         reads.append(scenario.other.get_many([b"a/n", b"c/n"]))

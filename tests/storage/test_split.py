@@ -9,7 +9,7 @@ from kvorum.kv.commands.put import Put, PutWithOptions
 from kvorum.kv.commands.regions import Seal
 from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state.machine import StateMachine
-from kvorum.kv.state.regions import initial_state
+from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages.local import (
     ChildCopy,
     CopyPrepared,

@@ -5,7 +5,7 @@ import pytest
 from kvorum.cluster.recovery.salvage import plan_regions
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.regions import AdvanceRegion, DropPeer, RecoverRegion
-from kvorum.kv.state.regions import CatalogEditor
+from kvorum.kv.state.sharded.region_catalog import CatalogEditor
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import (
     NO_REGIONS,

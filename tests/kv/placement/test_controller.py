@@ -25,7 +25,7 @@ from kvorum.kv.commands.regions import (
 from kvorum.kv.placement.balance import Move, Placed, leader_moves
 from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Cluster, Controller
 from kvorum.kv.placement.settings import PlacementSettings
-from kvorum.kv.state.regions import RECOVERY_REVISIONS, CatalogEditor
+from kvorum.kv.state.sharded.region_catalog import RECOVERY_REVISIONS, CatalogEditor
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.peer import Membership

@@ -18,7 +18,7 @@ from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.kv.region.replica import LeaderClock, RegionSetup
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
-from kvorum.kv.state.regions import initial_state
+from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,

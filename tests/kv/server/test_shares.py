@@ -24,8 +24,9 @@ from kvorum.kv.server import admin
 from kvorum.kv.server import server as server_module
 from kvorum.kv.server.server import Server
 from kvorum.kv.shares import watch_bytes
-from kvorum.kv.state import leases, locks, machine, sessions, transactions
-from kvorum.kv.state.regions import initial_state
+from kvorum.kv.state import leases, machine, sessions
+from kvorum.kv.state.sharded import two_phase_commit, two_phase_locks
+from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages import access
 from kvorum.messages.client import (
     RENEW,
@@ -179,7 +180,7 @@ def test_a_transaction_may_involve_only_distinct_regions_of_the_users_spaces():
 
 
 def test_decisions_are_shared_and_their_notices_are_sent_a_few_at_a_time(monkeypatch):
-    monkeypatch.setattr(transactions, "DECISIONS_MAX", 4_000)
+    monkeypatch.setattr(two_phase_commit, "DECISIONS_MAX", 4_000)
     node = Sharded()
 
     assert Counter(node.decide(b"reader", OTHERS) for _ in range(30)) == {OK: 20, REFUSED: 10}
@@ -198,7 +199,7 @@ def test_large_parts_leave_room_for_the_locks_of_others(has_auth):
 
 
 def test_many_parts_leave_room_for_the_locks_of_others(monkeypatch):
-    monkeypatch.setattr(transactions, "LOCKS_MAX", 16)
+    monkeypatch.setattr(two_phase_commit, "LOCKS_MAX", 16)
     node = Sharded()
 
     assert [node.prepare(b"reader", op.get("a")) for _ in range(16)].count(OK) == 8
@@ -275,7 +276,7 @@ def test_an_overdue_lock_bars_its_user_only_from_the_disputed_keys_and_only_for_
 
     assert node.prepare(b"reader", op.get("k")) == REFUSED
     assert node.prepare(b"reader", op.get("other")) == node.prepare(b"writer", op.get("k")) == OK
-    node.run(locks.ABANDONED_BAN_FACTOR * transactions.STUCK_MS)
+    node.run(two_phase_locks.ABANDONED_BAN_FACTOR * two_phase_commit.STUCK_MS)
     assert node.prepare(b"reader", op.get("k")) == OK
 
 
@@ -361,7 +362,7 @@ def test_waiting_barriers_and_locks_do_not_multiply_the_cost_of_an_entry(monkeyp
         )
     visits = count()
     counted = property(lambda lock: (next(visits), lock[0])[1])
-    monkeypatch.setattr(locks.Lock, "footprint", counted)
+    monkeypatch.setattr(two_phase_locks.Lock, "footprint", counted)
 
     assert node.put() == OK
     assert 30 <= next(visits) < 10 * 30
@@ -378,7 +379,7 @@ def test_waiters_that_never_take_their_turn_do_not_block_a_key_for_long():
         if node.prepare(b"writer", op.put("k", ""), transaction=1_002) == OK:
             break
 
-    assert transactions.PLACE_MS <= node.now_ms - started_ms < 2 * transactions.PLACE_MS
+    assert two_phase_commit.PLACE_MS <= node.now_ms - started_ms < 2 * two_phase_commit.PLACE_MS
 
 
 def test_the_state_of_shares_and_bans_survives_a_restart():

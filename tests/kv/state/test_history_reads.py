@@ -8,7 +8,7 @@ from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.state.machine import StateMachine
-from kvorum.kv.state.txn import WriteTxn
+from kvorum.kv.state.write_txn import WriteTxn
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import Payload, SessionOpen, encode_payload
 from kvorum.messages.peer import COMMAND, Entry

@@ -20,11 +20,11 @@ from operator import attrgetter, itemgetter
 from random import Random
 from typing import Any, NamedTuple, Protocol
 
-from ...messages.client import LINEARIZABLE, STALE, Operation
-from ...messages.errors import ErrorCode
-from ...messages.history import KeyRange
-from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import (
+from ....messages.client import LINEARIZABLE, STALE, Operation
+from ....messages.errors import ErrorCode
+from ....messages.history import KeyRange
+from ....messages.peer import SYSTEM_REGION
+from ....messages.regions import (
     RegionRecord,
     RegionState,
     ShardedSpace,
@@ -34,12 +34,12 @@ from ...messages.regions import (
     decode_space,
     intersection,
 )
-from ..commands import OPCODE, SPACE, TRANSACTION, decode, encode
-from ..commands.command import Command, Name
-from ..commands.delete import DeleteRange
-from ..commands.pins import PinLease
-from ..commands.regions import ListRegions
-from ..commands.scan import (
+from ...commands import OPCODE, SPACE, TRANSACTION, decode, encode
+from ...commands.command import Command, Name
+from ...commands.delete import DeleteRange
+from ...commands.pins import PinLease
+from ...commands.regions import ListRegions
+from ...commands.scan import (
     PINNED,
     REVERSE,
     SORT_BITS,
@@ -47,8 +47,8 @@ from ..commands.scan import (
     Count,
     Scan,
 )
-from ..commands.sequences import SEQUENCE_COMMANDS
-from ..commands.spans import (
+from ...commands.sequences import SEQUENCE_COMMANDS
+from ...commands.spans import (
     COMPACT,
     LIST_PINNED,
     RANGE_OPCODES,
@@ -57,15 +57,15 @@ from ..commands.spans import (
     sharding_error,
     spans_of,
 )
-from ..commands.transaction import COUNT, PINNED_RELATION, UNCHANGED, Transaction
-from ..commands.watch import Changes
+from ...commands.transaction import COUNT, PINNED_RELATION, UNCHANGED, Transaction
+from ...commands.watch import Changes
+from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
+from ..reads import ReadCall
 from .coordinator import Coordinator, ShardKey, StepToken
 from .fan_out import combine_results, for_each_region
-from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
-from .pins import ATTACHING_OPCODES, pins_for, with_pins
-from .reads import ReadCall
+from .lease_pins import ATTACHING_OPCODES, pins_for, with_pins
 from .routes import Route, RoutedCall, Routes
-from .two_phase import TURN_S, Send, find_sharded, sleep
+from .two_phase_commit import TURN_S, Send, find_sharded, sleep
 
 LIST_INTERVAL_S = 0.02
 """The pause before a space's regions are listed again."""

@@ -5,14 +5,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from ...messages.history import KeyRange
-from ...messages.regions import intersection
-from ..commands import encode
-from ..commands.command import Command
-from ..commands.spans import spans_of
-from ..commands.transaction import UNCHANGED, VERSION, Compare, Transaction
+from ....messages.history import KeyRange
+from ....messages.regions import intersection
+from ...commands import encode
+from ...commands.command import Command
+from ...commands.spans import spans_of
+from ...commands.transaction import UNCHANGED, VERSION, Compare, Transaction
+from ..op.compares import NOT_EQUAL
 from .fan_out import combine_results, for_each_region
-from .op.compares import NOT_EQUAL
 from .routes import Route
 
 SpanRoutes = Mapping[tuple[bytes | None, KeyRange], list[Route]]

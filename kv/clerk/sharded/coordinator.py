@@ -8,12 +8,12 @@ from operator import attrgetter
 from random import Random
 from typing import Any, NamedTuple
 
-from ...messages.errors import ErrorCode
-from ..commands.transaction import Transaction
-from .outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
+from ....messages.errors import ErrorCode
+from ...commands.transaction import Transaction
+from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .routes import RoutedCall
-from .two_phase import CONTACT_S, Contact, Send, Steps, TwoPhaseCommit
-from .txn_plan import SpanRoutes
+from .two_phase_commit import CONTACT_S, Contact, Send, Steps, TwoPhaseCommit
+from .two_phase_plan import SpanRoutes
 
 RUNNING_MAX = 64
 """The most transactions in progress. More would only hold their locks for longer."""
@@ -53,7 +53,7 @@ class _Queued(NamedTuple):
 
 
 class Coordinator:
-    """Drives the generators of kv/clerk/two_phase.py.
+    """Drives the generators of kv/clerk/sharded/two_phase_commit.py.
 
     Args:
         random: The source of IDs and of jitter.

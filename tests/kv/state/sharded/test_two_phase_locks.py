@@ -6,8 +6,8 @@ from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.footprint import Footprint
-from kvorum.kv.state.locks import Lock
-from kvorum.kv.state.transactions import Transactions
+from kvorum.kv.state.sharded.two_phase_commit import Transactions
+from kvorum.kv.state.sharded.two_phase_locks import Lock
 from kvorum.messages.access import READ, Permission
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.kv.clerk.op import Request, create_space, delete, get, in_space, put
 from kvorum.kv.clerk.op.admin import compact
-from kvorum.kv.clerk.txn import Steps, TxnBuffer
+from kvorum.kv.clerk.txn_buffer import Steps, TxnBuffer
 from kvorum.kv.commands.command import Key, Rejected, Signed, Value
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment

@@ -2,7 +2,7 @@
 
 A write stores its changes directly, under the next revision, while reads use the last committed
 revision. A read therefore never sees a partial write, even if it runs between the steps of a long
-one. txn.py adds leases and administration, which are built on this module.
+one. write_txn.py adds leases and administration, which are built on this module.
 """
 
 from abc import ABC, abstractmethod

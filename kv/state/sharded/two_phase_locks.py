@@ -9,10 +9,10 @@ these rules needs a new feature level.
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from ...messages.client import Operation
-from ..commands.command import approximate_size
-from ..commands.footprint import Footprint
-from ..commands.two_phase import REVOCABLE
+from ....messages.client import Operation
+from ...commands.command import approximate_size
+from ...commands.footprint import Footprint
+from ...commands.two_phase import REVOCABLE
 
 OVERDUE_MS = 50
 """The age from which a lock can be *overdue*, which gets its account banned."""

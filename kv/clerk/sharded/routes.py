@@ -4,14 +4,14 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ...messages.client import Operation
-from ...messages.errors import ErrorCode
-from ...messages.history import KeyRange
-from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, intersection
-from .outcomes import Failed, Token
-from .reads import ReadCall
-from .stream import Stream
+from ....messages.client import Operation
+from ....messages.errors import ErrorCode
+from ....messages.history import KeyRange
+from ....messages.peer import SYSTEM_REGION
+from ....messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding, intersection
+from ..outcomes import Failed, Token
+from ..reads import ReadCall
+from ..stream import Stream
 
 ALL_KEYS = b"", b""
 

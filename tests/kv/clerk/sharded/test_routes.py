@@ -1,7 +1,7 @@
 """The routing table of a sharded space."""
 
-from kvorum.kv.clerk.routes import Routes
-from kvorum.kv.state.regions import CatalogEditor
+from kvorum.kv.clerk.sharded.routes import Routes
+from kvorum.kv.state.sharded.region_catalog import CatalogEditor
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import NO_REGIONS, RegionState, ShardedSpace, Sharding
 

@@ -5,12 +5,12 @@ Pins are not cached, so that the system region checks the lease and the permissi
 
 from collections.abc import Iterator, Mapping
 
-from ...messages.client import Operation
-from ..commands import OPCODE, OPCODES, TRANSACTION
-from ..commands.command import Command
-from ..commands.pins import PinLease, PutPinned
-from ..commands.put import PutWithOptions
-from ..commands.transaction import Transaction
+from ....messages.client import Operation
+from ...commands import OPCODE, OPCODES, TRANSACTION
+from ...commands.command import Command
+from ...commands.pins import PinLease, PutPinned
+from ...commands.put import PutWithOptions
+from ...commands.transaction import Transaction
 
 _PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
 

@@ -5,17 +5,17 @@ from itertools import islice
 
 from msgspec import msgpack
 
-from ...messages.errors import ErrorCode
-from ...messages.history import KEY, VALUE, KeyRange
-from ...messages.meta import expiry_key
-from ...messages.regions import SHARD_SPACE_ID
-from ..commands.command import Rejected, Sliced, complete
-from ..commands.leases import PAGE_BYTES, PAGE_KEYS
-from ..commands.pins import DeletePinned, ListPinned
-from . import index
-from .leases import LeaseTable, PinnedLease
-from .txn import WriteTxn
-from .view import ReadView
+from ....messages.errors import ErrorCode
+from ....messages.history import KEY, VALUE, KeyRange
+from ....messages.meta import expiry_key
+from ....messages.regions import SHARD_SPACE_ID
+from ...commands.command import Rejected, Sliced, complete
+from ...commands.leases import PAGE_BYTES, PAGE_KEYS
+from ...commands.pins import DeletePinned, ListPinned
+from .. import index
+from ..leases import LeaseTable, PinnedLease
+from ..view import ReadView
+from ..write_txn import WriteTxn
 
 CHECKS_MAX = 500
 """The most leases that one call of `find_ended` looks at."""

@@ -7,20 +7,20 @@ it has neither, so a split or a merge copies none of this state.
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from ...messages.client import Operation
-from ...messages.codec import INTEGER_MAX
-from ...messages.errors import ErrorCode
-from ...messages.notices import Notice, NoticeKind
-from ..commands import OPCODE, TWO_PHASE_OPCODES, decode, encode
-from ..commands.backups import BARRIER_GAP_MS
-from ..commands.command import Rejected, Sliced, approximate_size, execute
-from ..commands.footprint import Footprint, footprint_of, footprint_of_part
-from ..commands.transaction import Transaction
-from ..commands.two_phase import REVOCABLE, Decide, Finish, HandleNotice, Prepare, Vote
-from ..shares import Shares
-from .locks import Bans, Lock
-from .system import Revisions
-from .txn import WriteTxn
+from ....messages.client import Operation
+from ....messages.codec import INTEGER_MAX
+from ....messages.errors import ErrorCode
+from ....messages.notices import Notice, NoticeKind
+from ...commands import OPCODE, TWO_PHASE_OPCODES, decode, encode
+from ...commands.backups import BARRIER_GAP_MS
+from ...commands.command import Rejected, Sliced, approximate_size, execute
+from ...commands.footprint import Footprint, footprint_of, footprint_of_part
+from ...commands.transaction import Transaction
+from ...commands.two_phase import REVOCABLE, Decide, Finish, HandleNotice, Prepare, Vote
+from ...shares import Shares
+from ..system import Revisions
+from ..write_txn import WriteTxn
+from .two_phase_locks import Bans, Lock
 
 LOCKS_MAX = 1_024
 WAITERS_MAX = 1_024

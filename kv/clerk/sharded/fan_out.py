@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from ...messages.history import KEY, Row
-from ..commands.backups import Cut
-from ..commands.command import Command
-from ..commands.scan import (
+from ....messages.history import KEY, Row
+from ...commands.backups import Cut
+from ...commands.command import Command
+from ...commands.scan import (
     KEYS_ONLY,
     PAGE_KEYS,
     REVERSE,

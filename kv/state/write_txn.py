@@ -7,8 +7,8 @@ from ..commands.command import (
     Rejected,
 )
 from .admin_writer import AdminWriter
-from .base_txn import BaseTxn
 from .imports import Importer
+from .key_writer import BaseTxn
 from .lease_writer import LeaseWriter
 from .leases import LeaseState
 

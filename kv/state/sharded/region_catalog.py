@@ -9,13 +9,13 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 from zlib import crc32
 
-from ...messages.errors import ErrorCode
-from ...messages.hello import node_of
-from ...messages.history import position_of
-from ...messages.local import InitialState
-from ...messages.meta import INDEX_DATABASE, INITIAL_REVISION, Meta, Space, encode_meta
-from ...messages.peer import Membership, Snapshot
-from ...messages.regions import (
+from ....messages.errors import ErrorCode
+from ....messages.hello import node_of
+from ....messages.history import position_of
+from ....messages.local import InitialState
+from ....messages.meta import INDEX_DATABASE, INITIAL_REVISION, Meta, Space, encode_meta
+from ....messages.peer import Membership, Snapshot
+from ....messages.regions import (
     REGION_DATABASE,
     SHARD_SPACE_ID,
     STORE_PEERS_MAX,
@@ -29,12 +29,12 @@ from ...messages.regions import (
     ShardedSpace,
     peer_id,
 )
-from ..commands.backups import SKIP_MAX
-from ..commands.command import Rejected
-from ..commands.compact import REVISION_MAX
-from .interface import Machine
-from .leases import NO_LEASES
-from .sessions import empty_sessions
+from ...commands.backups import SKIP_MAX
+from ...commands.command import Rejected
+from ...commands.compact import REVISION_MAX
+from ..interface import Machine
+from ..leases import NO_LEASES
+from ..sessions import empty_sessions
 
 SPACE_REVISIONS = 2**40
 """Each new sharded space starts this many revisions above the previously created one.

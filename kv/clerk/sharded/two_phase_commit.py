@@ -9,21 +9,21 @@ from collections.abc import Generator, Iterable
 from random import Random
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ...messages.codec import INTEGER_MAX
-from ...messages.errors import ErrorCode
-from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import decode_space
-from ..commands import encode, is_read_only
-from ..commands.backups import BARRIER_GAP_MS
-from ..commands.command import Command, Name, Noop
-from ..commands.footprint import is_barrier
-from ..commands.regions import ListRegions
-from ..commands.transaction import Transaction
-from ..commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote
-from .follow_up import follow_up
-from .outcomes import Failed, Ok, Outcome, Unknown, rejected
-from .txn_plan import Condition, Part, Plan, SpanRoutes
-from .writer import SESSION_BITS
+from ....messages.codec import INTEGER_MAX
+from ....messages.errors import ErrorCode
+from ....messages.peer import SYSTEM_REGION
+from ....messages.regions import decode_space
+from ...commands import encode, is_read_only
+from ...commands.backups import BARRIER_GAP_MS
+from ...commands.command import Command, Name, Noop
+from ...commands.footprint import is_barrier
+from ...commands.regions import ListRegions
+from ...commands.transaction import Transaction
+from ...commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote
+from ..follow_up import follow_up
+from ..outcomes import Failed, Ok, Outcome, Unknown, rejected
+from ..writer import SESSION_BITS
+from .two_phase_plan import Condition, Part, Plan, SpanRoutes
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ import pytest
 from kvorum.kv.auth import Guard
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
-from kvorum.kv.clerk.routes import ALL_KEYS, Route
-from kvorum.kv.clerk.two_phase import TwoPhaseCommit, find_sharded
+from kvorum.kv.clerk.sharded.routes import ALL_KEYS, Route
+from kvorum.kv.clerk.sharded.two_phase_commit import TwoPhaseCommit, find_sharded
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
