@@ -1,1 +1,4 @@
-"""Decides what the audit log records (decision 0031). host/audit.py writes it."""
+"""Decides what the audit log records (decision 0031). host/audit.py writes it.
+
+Read records.py first.
+"""

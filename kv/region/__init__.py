@@ -1,1 +1,4 @@
-"""The request path of one region: proposals, reads, watches and compaction."""
+"""The request path of one region: proposals, reads, watches and compaction.
+
+Read region.py first.
+"""

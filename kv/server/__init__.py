@@ -1,1 +1,4 @@
-"""The node-wide logic of the KVServer actor, which all regions (Raft groups) on a node share."""
+"""The node-wide logic of the KVServer actor, which all regions (Raft groups) on a node share.
+
+Read server.py first.
+"""

@@ -6,7 +6,8 @@ space and codec. The `Clerk` methods of the same names document the arguments.
 
 Compares are the conditions of a transaction: `op.version("a") == 0`, `op.exists("a")`.
 
-`__all__` lists what applications can use. The rest of this package's modules is internal.
+`__all__` lists what applications can use. The rest of this package's modules is internal; read
+requests.py first.
 """
 
 from ...commands.transaction import Compare
