@@ -8,13 +8,11 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from functools import cache
 from operator import itemgetter
-from typing import Any
 
 from ..messages.access import (
     ADMIN,
     AUTH_ENABLED,
     OPERATOR,
-    READ,
     ROLE_PREFIX,
     USER_PREFIX,
     USERS,
@@ -27,17 +25,10 @@ from ..messages.access import (
 from ..messages.codec import CodecError
 from ..messages.errors import ErrorCode
 from ..messages.regions import union
-from .commands import COMMANDS, OPCODES, Kind
-from .commands.backups import Cut
-from .commands.command import Bound, Command, Rejected
-from .commands.delete import DeleteRange
-from .commands.increment import Increment
-from .commands.pins import ListPinned, PinLease
-from .commands.scan import Count, Scan
-from .commands.sequences import SEQUENCE_COMMANDS
+from .commands import COMMANDS, OPCODES
+from .commands.command import Command, Rejected
+from .commands.spec import Scope, accesses_of
 from .commands.transaction import Transaction
-from .commands.ttl import Expire
-from .commands.two_phase import Decide, Prepare
 
 Ranges = tuple[tuple[bytes, bytes], ...]
 """Sorted, disjoint ranges `[start, end)`. An empty end is unbounded."""
@@ -85,38 +76,23 @@ class Guard:
         """Return whether the user's permissions allow a command, judging only by its arguments.
 
         Checks that need stored data, such as the keys attached to a lease, happen when it runs. As
-        in etcd, a transaction needs permission for all its compares and for both branches.
+        in etcd, a transaction needs permission for all its compares and for both branches. A
+        command without a declaration is never allowed.
         """
-        if type(command) is Transaction:
-            return all(
-                self.allows(READ, compare.space or b"", compare.start, compare.end)
-                for compare in command.compares
-            ) and all(map(self.allows_command, (*command.then, *command.otherwise)))
+        if type(command) not in OPCODES:
+            return False
         spec = COMMANDS[OPCODES[type(command)]]
-        fields: Any = command
-        action = WRITE if spec.kind is Kind.WRITE else READ
-        if type(command) is Cut:  # whatever its range, it pauses transactions on all keys
-            command = command._replace(start=Bound(b""), end=Bound(b""))
-        if isinstance(command, DeleteRange | Scan | Count | Cut | ListPinned):
-            return self.allows(action, command.space or b"", command.start, command.end)
-        if isinstance(command, SEQUENCE_COMMANDS):
-            return all(
-                self.allows(WRITE, command.space or b"", *keys)
-                and (not is_read or self.allows(READ, command.space or b"", *keys))
-                for keys, is_read in command.accesses
-            )
-        if isinstance(command, Prepare | Decide):
-            return self.allows_command(command.part)
-        if not spec.single_key:
-            is_pin = type(command) is PinLease
-            return (
-                self.allows_key(WRITE, fields.name, fields.key) if is_pin else not spec.needs_admin
-            )
-        space, key = fields.space or b"", fields.key
-        also_reads = isinstance(command, Increment | Expire)
-        return self.allows_key(action, space, key) and (
-            not also_reads or self.allows_key(READ, space, key)
-        )
+        if spec.needs_admin:
+            return False
+        for action, space, keys in accesses_of(command):
+            if not self.allows(action, space or b"", *keys):
+                return False
+        if type(command) is Transaction:
+            return all(map(self.allows_command, (*command.then, *command.otherwise)))
+        if spec.scope is Scope.NESTED:
+            *_, part = command
+            return self.allows_command(part)
+        return True
 
     def check(self, action: int, space: bytes, start: bytes, end: bytes) -> None:
         """Reject the current command unless `action` is allowed on all of `[start, end)`."""

@@ -8,7 +8,7 @@ from ...messages import access
 from ...messages.client import Operation
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
-from ..commands import AUDITED, COMMANDS, OPCODE, decode
+from ..commands import COMMANDS, OPCODE, OPCODES, decode
 from ..commands.command import Command
 from ..commands.spans import spans_of
 from ..commands.transaction import Transaction
@@ -68,7 +68,7 @@ def describe_executed(command: Command, result: Any) -> Iterator[Action]:  # noq
             yield from describe_executed(nested, its_result)
     elif type(command) is Decide and result.result:
         yield from describe_executed(command.part, result.result)
-    elif type(command) in AUDITED and result is not False:
+    elif COMMANDS[OPCODES[type(command)]].audit and result is not False:
         yield _describe_audited(command)
 
 
@@ -76,8 +76,9 @@ def describe_attempt(operation: Operation) -> Action:
     """Describe a validated operation that was refused, by its first key if it has any."""
     if operation[OPCODE] not in COMMANDS:
         return "read", {}
-    kind = COMMANDS[operation[OPCODE]].command
-    if kind in AUDITED:
+    spec = COMMANDS[operation[OPCODE]]
+    kind = spec.command
+    if spec.audit:
         return _describe_audited(decode(operation))
     action = "watch" if kind is Changes else re.sub(r"\B([A-Z])", r"_\1", kind.__name__).lower()
     for space, (start, _), _ in spans_of(operation):
@@ -101,7 +102,7 @@ def describe_users_change(key: bytes, old: bytes | None, new: bytes | None) -> A
 
 
 def _describe_audited(command: Command) -> Action:
-    action, *names = AUDITED[type(command)]
+    action, *names = COMMANDS[OPCODES[type(command)]].audit
     fields = {name: getattr(command, name) for name in names}
     return action, {name: text(v) if isinstance(v, bytes) else v for name, v in fields.items()}
 

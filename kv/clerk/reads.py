@@ -11,9 +11,10 @@ from ...messages.client import RENEW, STALE, Operation, ReadRequest, ReadRespons
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, Cost, revision_of
+from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, revision_of
 from ..commands.leases import Renew
 from ..commands.scan import Count, Scan
+from ..commands.spec import Cost, Scope
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
 from .stream import Stream
 
@@ -31,7 +32,7 @@ _HEAVY_OPCODES = {TRANSACTION} | {
     opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY
 }
 _RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
-_SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.single_key}
+_SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.scope is Scope.KEY}
 
 
 class ReadCall(Struct, eq=False):

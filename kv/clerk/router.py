@@ -23,8 +23,8 @@ from ...messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import OPCODE, SPACE, TWO_PHASE_OPCODES, encode, is_write
-from ..commands.spans import LIST_PINNED
+from ..commands import OPCODE, OPCODES, SPACE, TWO_PHASE_OPCODES, encode, is_write
+from ..commands.pins import ListPinned
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
@@ -404,7 +404,7 @@ class Router:
         if read.idle_timeout_s:
             read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True
-        if operation[OPCODE] == LIST_PINNED:
+        if operation[OPCODE] == OPCODES[ListPinned]:
             self.read(call.consistency, read)
         else:
             self.send_read(call.consistency, read, call.region)

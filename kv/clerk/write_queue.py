@@ -17,8 +17,10 @@ from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, LARGE_RESULTS_MAX, OPCODE, TRANSACTION, Cost, cost_of, encode
-from ..commands.command import Noop, approximate_size
+from ..commands import COMMANDS, LARGE_RESULTS_MAX, OPCODE, TRANSACTION, cost_of, encode
+from ..commands.command import approximate_size
+from ..commands.noop import Noop
+from ..commands.spec import Cost
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, Unknown, new_ok, rejected
 
 REQUEST_BYTES = 256 * 1024

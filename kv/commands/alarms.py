@@ -4,8 +4,10 @@ from typing import NamedTuple
 
 from ...messages.meta import Alarm
 from .command import Signed, Txn, View
+from .spec import Kind, Scope, declare
 
 
+@declare(19, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class SetAlarm(NamedTuple):
     """Raise or disarm an alarm. Returns False if it was already in that state."""
 
@@ -17,6 +19,7 @@ class SetAlarm(NamedTuple):
         return txn.admin().set_alarm(Alarm(self.kind, self.member), active=bool(self.active))
 
 
+@declare(28, Kind.READ, Scope.CLUSTER, on_full_disk=True)
 class ListAlarms(NamedTuple):
     """Return the active alarms."""
 

@@ -4,8 +4,17 @@ from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
 from .command import Name, Rejected, Txn, Value, View
+from .spec import Cost, Kind, Scope, declare
 
 
+@declare(
+    62,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    audit=("backup.etcd_snapshot", "revision"),
+)
 class RecordExport(NamedTuple):
     """Record that the default space was saved as an etcd snapshot. The user must be its reader."""
 
@@ -16,6 +25,7 @@ class RecordExport(NamedTuple):
         return True
 
 
+@declare(63, Kind.WRITE, Scope.CLUSTER, audit=("backup.restore_region", "name", "region"))
 class RecordRegionRestore(NamedTuple):
     """Record that the missing keys of a region are about to be restored from a backup."""
 
@@ -26,6 +36,7 @@ class RecordRegionRestore(NamedTuple):
         return bool(txn.sharded_spaces(self.name))
 
 
+@declare(64, Kind.WRITE, Scope.CLUSTER, needs_admin=True, audit=("cluster.recover", "node"))
 class RecordRecovery(NamedTuple):
     """Record that `kvorum recover` has built this cluster from the data of one node."""
 
@@ -36,6 +47,7 @@ class RecordRecovery(NamedTuple):
         return True
 
 
+@declare(65, Kind.READ, Scope.CLUSTER, on_full_disk=True)
 class RecordDenial(NamedTuple):
     """Stands for a call that a gateway has denied. It is a read, and is always denied itself.
 

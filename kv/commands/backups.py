@@ -2,10 +2,12 @@
 
 from typing import NamedTuple
 
+from ...messages.access import READ
 from ...messages.errors import ErrorCode
 from ...messages.meta import BackupRecord
 from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
 from .internal import InternalTxn
+from .spec import Access, Cost, Kind, Scope, declare
 
 SKIP_MAX = 2**53
 """The most revisions or IDs that a recovery may skip on request."""
@@ -14,6 +16,15 @@ BARRIER_GAP_MS = 500
 """For how long a region refuses new barriers after one has delayed a transaction."""
 
 
+@declare(
+    76,
+    Kind.READ,
+    Scope.RANGE,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    reads_history=True,
+    pays_for_range=True,
+)
 class Cut(NamedTuple):
     """Return `(start, end, revision, clock)` for each region of a range, and retain the revisions.
 
@@ -27,6 +38,11 @@ class Cut(NamedTuple):
     offset: int = 0
     space: SpaceName = None
 
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        """Whatever its range, it pauses the transactions on all keys."""
+        return (Access(READ, self.space, (b"", b"")),)
+
     def apply(self, view: View) -> tuple[tuple[bytes, bytes, int, int]]:
         keys = view.keys(self.space)
         view.authorize(self)
@@ -37,6 +53,7 @@ class Cut(NamedTuple):
         return ((self.start, self.end, revision, view.now_ms),)
 
 
+@declare(44, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, audit=("backup.create",))
 class RecordBackup(NamedTuple):
     """Record when the latest successful backup was started, in Unix milliseconds.
 
@@ -50,6 +67,13 @@ class RecordBackup(NamedTuple):
         return True
 
 
+@declare(
+    45,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    needs_admin=True,
+    audit=("backup.restore", "revision", "is_finished"),
+)
 class RecordRestore(NamedTuple):
     """Record that a restore has begun or finished, so that an interrupted one can be resumed.
 
@@ -67,6 +91,7 @@ class RecordRestore(NamedTuple):
         return True
 
 
+@declare(90, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True)
 class RestoreLease(NamedTuple):
     """Create a lease of a backup under the new ID `lease`, or restart it with this TTL.
 
@@ -86,6 +111,7 @@ class RestoreLease(NamedTuple):
         return True
 
 
+@declare(91, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
 class SkipIds(NamedTuple):
     """Skip the lease IDs, epochs and revisions of sharded spaces that lost writes may have used."""
 
@@ -98,6 +124,7 @@ class SkipIds(NamedTuple):
         return True
 
 
+@declare(92, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True)
 class ReissueLeases(NamedTuple):
     """Give every lease a new ID. A lost write may have ended it, and made another client owner."""
 
@@ -108,6 +135,7 @@ class ReissueLeases(NamedTuple):
         return True
 
 
+@declare(46, Kind.READ, Scope.CLUSTER, on_full_disk=True)
 class GetBackupRecord(NamedTuple):
     """Return when the cluster was last backed up, and the progress of the last restore."""
 

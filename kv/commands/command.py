@@ -10,7 +10,7 @@ each chunk. The node can then do other work before it resumes the command (decis
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import GeneratorType
-from typing import Any, NamedTuple, NewType, Protocol, TypeVar
+from typing import Any, NewType, Protocol, TypeVar
 
 from ...messages.errors import ErrorCode
 from ...messages.history import KEY, Chunk, EventChunk, KeyRange, Record, rows_bytes
@@ -365,17 +365,6 @@ class Command(Protocol):
 
         If a write command returns None, its client receives the new revision as the result.
         """
-
-
-class Noop(NamedTuple):
-    """A write that does nothing. A client sends it in place of a write that it has abandoned.
-
-    A session executes its writes in order, so a missing sequence number would block all later
-    writes.
-    """
-
-    def apply(self, txn: Txn) -> None:
-        pass
 
 
 class Rejected(Exception):  # noqa: N818 - an expected outcome, not a fault

@@ -3,11 +3,13 @@
 from typing import NamedTuple
 
 from .command import SpaceName, Txn
+from .spec import Kind, Scope, declare
 
 REVISION_MAX = 2**62
 """The highest revision that RaiseRevision accepts, so that later writes cannot overflow int64."""
 
 
+@declare(5, Kind.WRITE, Scope.SPACE, on_full_disk=True, needs_admin=True)
 class Compact(NamedTuple):
     """Discard the key versions that are older than `revision`.
 
@@ -27,6 +29,7 @@ class Compact(NamedTuple):
         return True
 
 
+@declare(14, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
 class RaiseRevision(NamedTuple):
     """Increase the store's revision to `revision`, and compact all history.
 

@@ -6,11 +6,12 @@ from typing import NamedTuple
 
 from ...messages.history import KeyRange
 from ...messages.regions import Sharding, intersection, union
-from . import COMMANDS, OPCODES, Kind, encode
+from . import COMMANDS, OPCODES, encode
 from .backups import Cut
 from .command import Command
 from .scan import Scan
 from .spans import spans_of
+from .spec import Kind
 from .transaction import Transaction
 
 

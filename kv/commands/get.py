@@ -4,8 +4,10 @@ from typing import NamedTuple
 
 from ...messages.history import Record
 from .command import Key, SpaceName, View
+from .spec import Kind, Scope, declare
 
 
+@declare(20, Kind.READ, Scope.KEY, on_full_disk=True, reads_history=True, is_deferrable=True)
 class Get(NamedTuple):
     """Return a key's value, or None if the key does not exist."""
 
@@ -22,6 +24,7 @@ class Get(NamedTuple):
         return record.value if record else None
 
 
+@declare(21, Kind.READ, Scope.KEY, on_full_disk=True, reads_history=True, is_deferrable=True)
 class Lookup(NamedTuple):
     """Return a key's value and metadata, or None if the key does not exist."""
 

@@ -12,8 +12,17 @@ from msgspec import msgpack
 from ...messages.history import Record, Row
 from .command import Key, Sliced, Txn, Value
 from .internal import InternalView
+from .spec import Cost, Kind, Scope, declare
 
 
+@declare(
+    51,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    needs_admin=True,
+    is_nestable=False,
+    audit=("import.begin", "revision"),
+)
 class BeginImport(NamedTuple):
     """Raise the store's revision to `revision`, and close the store to clients.
 
@@ -28,6 +37,7 @@ class BeginImport(NamedTuple):
         return True
 
 
+@declare(52, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True, is_nestable=False)
 class ImportLease(NamedTuple):
     """Store a lease that has no owner. Returns False if it was already imported."""
 
@@ -38,6 +48,7 @@ class ImportLease(NamedTuple):
         return txn.admin().importer().add_lease(self.lease, self.ttl_ms)
 
 
+@declare(53, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True, is_nestable=False)
 class ImportKey(NamedTuple):
     """Store a key in the default space. Returns False if it was already imported."""
 
@@ -55,6 +66,7 @@ class ImportKey(NamedTuple):
         return txn.admin().importer().add_key(self.key, record)
 
 
+@declare(56, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True, is_nestable=False)
 class ImportEvent(NamedTuple):
     """Record that the imported revision wrote a key, or deleted it if it was not imported.
 
@@ -68,6 +80,15 @@ class ImportEvent(NamedTuple):
         return txn.admin().importer().add_event(self.key, self.offset)
 
 
+@declare(
+    54,
+    Kind.READ,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    needs_admin=True,
+    is_nestable=False,
+)
 class HashImport(NamedTuple):
     """Read all leases and keys back, and return their `ImportHash`."""
 
@@ -75,6 +96,9 @@ class HashImport(NamedTuple):
         return view.import_hash()
 
 
+@declare(
+    55, Kind.WRITE, Scope.CLUSTER, needs_admin=True, is_nestable=False, audit=("import.finish",)
+)
 class FinishImport(NamedTuple):
     """Open the store to clients, and start the TTLs of all leases.
 
@@ -86,9 +110,6 @@ class FinishImport(NamedTuple):
     def apply(self, txn: Txn) -> bool:
         txn.admin().importer().finish(self.event_count)
         return True
-
-
-IMPORT_COMMANDS = BeginImport, ImportLease, ImportKey, ImportEvent, HashImport, FinishImport
 
 
 class ImportHash:

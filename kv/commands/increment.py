@@ -5,11 +5,13 @@ from typing import NamedTuple
 from ...messages.codec import INTEGER_MAX
 from ...messages.errors import ErrorCode
 from .command import Key, Rejected, Signed, SpaceName, Txn, expiry_after
+from .spec import Kind, Scope, declare
 
 DIGITS_MAX = 19
 """The most decimal digits in a signed 64-bit integer."""
 
 
+@declare(4, Kind.WRITE, Scope.KEY, adds_data=True, also_reads=True)
 class Increment(NamedTuple):
     """Add to a decimal integer value and return the sum.
 

@@ -3,6 +3,8 @@
 from typing import Any, NamedTuple
 
 from .command import Bound, Sliced, Txn, View
+from .put import NO_HEADROOM
+from .spec import Cost, Kind, Scope, always, declare
 
 PAGE_LEASES = 1_000
 """The most lease IDs that one ListLeases returns."""
@@ -16,6 +18,15 @@ ALL_KEYS, UNSHARDED_KEYS = 1, 2
 LeaseIds = tuple[int, ...]
 
 
+@declare(
+    8,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    adds_data=True,
+    runs_while_paused=True,
+    is_leased=always,
+    refuses_headroom=lambda grant: bool(grant.options & NO_HEADROOM),
+)
 class Grant(NamedTuple):
     """Grant a lease and return its ID, or 0 if the requested ID is taken."""
 
@@ -27,6 +38,7 @@ class Grant(NamedTuple):
         return txn.leases().grant(self.lease, self.ttl_ms)
 
 
+@declare(9, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, runs_while_paused=True)
 class Renew(NamedTuple):
     """Renew leases. Returns the TTL of each in milliseconds, or 0 if it does not exist."""
 
@@ -37,6 +49,15 @@ class Renew(NamedTuple):
         return tuple(map(txn.leases().renew, self.leases))
 
 
+@declare(
+    18,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    makes_room=True,
+    pays_for_keys=False,
+)
 class Revoke(NamedTuple):
     """Revoke a lease and delete its keys. Returns whether the lease existed."""
 
@@ -46,6 +67,7 @@ class Revoke(NamedTuple):
         return txn.leases().revoke(self.lease)
 
 
+@declare(26, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
 class TimeToLive(NamedTuple):
     """Return a lease's TTL and one page of its keys, or None if the lease does not exist.
 
@@ -80,6 +102,7 @@ class TimeToLive(NamedTuple):
         return *times, tuple(keys), ()
 
 
+@declare(27, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
 class ListLeases(NamedTuple):
     """Return the first PAGE_LEASES lease IDs above `after`, in ascending order."""
 

@@ -9,11 +9,21 @@ from typing import NamedTuple
 from ...messages.errors import ErrorCode
 from ...messages.meta import MemberAddress
 from .command import Rejected, Txn, Value
+from .spec import Kind, Scope, declare
 
 ADDRESS_BYTES_MAX = 300
 """The longest node name or host:port address."""
 
 
+@declare(
+    11,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    changes_members=True,
+    audit=("member.set", "node", "name", "client", "peer", "is_new", "force"),
+)
 class SetMember(NamedTuple):
     """Add a node or update its addresses. It becomes a voter once it has caught up."""
 
@@ -28,6 +38,15 @@ class SetMember(NamedTuple):
         return _set_member(txn, self, votes=True)
 
 
+@declare(
+    15,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    changes_members=True,
+    audit=("member.set_learner", "node", "name", "client", "peer", "is_new", "force"),
+)
 class SetLearner(NamedTuple):
     """Add a node as a learner (non-voting member), or update a learner's addresses.
 
@@ -45,6 +64,15 @@ class SetLearner(NamedTuple):
         return _set_member(txn, self, votes=False)
 
 
+@declare(
+    12,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    changes_members=True,
+    audit=("member.remove", "node", "force"),
+)
 class RemoveMember(NamedTuple):
     """Remove a node from the cluster."""
 
@@ -57,6 +85,15 @@ class RemoveMember(NamedTuple):
         return True
 
 
+@declare(
+    47,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    changes_members=True,
+    audit=("member.outage", "node", "active", "force"),
+)
 class SetOutage(NamedTuple):
     """Announce that a node is about to be restarted or wiped, or withdraw the announcement.
 
@@ -77,6 +114,14 @@ class SetOutage(NamedTuple):
         return True
 
 
+@declare(
+    13,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    audit=("member.move_leader", "node"),
+)
 class MoveLeader(NamedTuple):
     """Ask the leader to transfer leadership to another voter."""
 

@@ -6,12 +6,15 @@ grant of a lease ID from another, and whether a replica of the system region has
 
 from typing import NamedTuple
 
+from ...messages.access import WRITE
 from ...messages.errors import ErrorCode
 from .command import Bound, Key, Name, Rejected, Sliced, SpaceName, Txn, Value
 from .internal import InternalTxn, InternalView
-from .put import PutWithOptions
+from .put import KEEP_VALUE, PutWithOptions
+from .spec import Access, Cost, Kind, Scope, always, declare
 
 
+@declare(80, Kind.WRITE, Scope.CLUSTER, adds_data=True, is_leased=always)
 class PinLease(NamedTuple):
     """Announce a sharded key of a lease. Returns the pin, or 0 if the lease does not exist."""
 
@@ -19,10 +22,23 @@ class PinLease(NamedTuple):
     key: Key
     name: Name  # of the key's space
 
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        return (Access(WRITE, self.name, (self.key, self.key + b"\0")),)
+
     def apply(self, txn: Txn) -> int:
         return txn.leases().pin(self.lease, self.name, self.key)
 
 
+@declare(
+    81,
+    Kind.WRITE,
+    Scope.KEY,
+    adds_data=True,
+    returns_revision=True,
+    is_leased=always,
+    rewrites=lambda put: bool(put.options & KEEP_VALUE),
+)
 class PutPinned(NamedTuple):
     """A `PutWithOptions` with a lease, and with the result of its `PinLease`."""
 
@@ -40,6 +56,7 @@ class PutPinned(NamedTuple):
         PutWithOptions(key, value, lease, 0, options, space).apply(txn, pin)
 
 
+@declare(82, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True, needs_admin=True)
 class DeletePinned(NamedTuple):
     """Delete a region's unlocked keys of an ended lease. Only its leader proposes this command.
 
@@ -56,6 +73,7 @@ class DeletePinned(NamedTuple):
         return txn.machine.pinned.delete(self, txn)
 
 
+@declare(83, Kind.READ, Scope.PAGE, cost=Cost.HEAVY, on_full_disk=True)
 class ListPinned(NamedTuple):
     """Return one page of a lease's keys in `[start, end)`, from the region that holds `start`.
 

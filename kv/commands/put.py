@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
 from .command import Key, Rejected, SpaceName, Txn, Value, expiry_after
+from .spec import Kind, Scope, always, declare
 
 KEEP_VALUE, KEEP_LEASE, MUST_EXIST = 1, 2, 4
 """The option bits of PutWithOptions. KEEP_VALUE implies MUST_EXIST; KEEP_LEASE also keeps a TTL."""
@@ -15,6 +16,7 @@ KEEP_EARLIER = 16
 """An option bit of PutWithOptions: the key keeps a TTL that ends before the new one."""
 
 
+@declare(1, Kind.WRITE, Scope.KEY, adds_data=True, runs_while_paused=True, returns_revision=True)
 class Put(NamedTuple):
     """Set a key's value and clear its lease or TTL."""
 
@@ -26,6 +28,22 @@ class Put(NamedTuple):
         txn.keys(self.space).put(self.key, self.value)
 
 
+def _is_leased(put: "PutWithOptions") -> bool:
+    sets_lease = put.lease != 0 and not put.ttl_ms
+    return sets_lease or bool(put.options & KEEP_LEASE)
+
+
+@declare(
+    10,
+    Kind.WRITE,
+    Scope.KEY,
+    adds_data=True,
+    returns_revision=True,
+    is_leased=_is_leased,
+    refuses_headroom=lambda put: bool(put.options & NO_HEADROOM),
+    rewrites=lambda put: bool(put.options & KEEP_VALUE),
+    needs_pin=lambda put: put.lease != 0,
+)
 class PutWithOptions(NamedTuple):
     """Set a key's value, its lease or TTL, or both."""
 
@@ -55,6 +73,7 @@ class PutWithOptions(NamedTuple):
         keys.put(key, value, expiry, pin)
 
 
+@declare(2, Kind.WRITE, Scope.KEY, adds_data=True, returns_revision=True, rewrites=always)
 class Append(NamedTuple):
     """Append to a key's value, creating the key if it does not exist."""
 

@@ -21,6 +21,7 @@ from ...messages.regions import (
 )
 from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
 from .internal import InternalTxn
+from .spec import Cost, Kind, Scope, declare
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -28,6 +29,9 @@ PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 NodeIds = tuple[int, ...]
 
 
+@declare(
+    32, Kind.WRITE, Scope.CLUSTER, needs_admin=True, audit=("space.create", "name", "replicas")
+)
 class CreateShardedSpace(NamedTuple):
     """Create a space that is divided into regions. Returns False if the name is taken."""
 
@@ -48,6 +52,7 @@ class CreateShardedSpace(NamedTuple):
         return txn.admin().create_sharded_space(space, revision)
 
 
+@declare(33, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
 class ListRegions(NamedTuple):
     """List the regions of the sharded keyspace `name`, or of all of them if `name` is empty.
 
@@ -72,6 +77,7 @@ class ListRegions(NamedTuple):
         return tuple(spaces.values()), tuple(records), False
 
 
+@declare(34, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
 class SplitRegion(NamedTuple):
     """Start splitting the region that contains `key` in the sharded space `name`.
 
@@ -90,6 +96,7 @@ class SplitRegion(NamedTuple):
             return catalog.split(*self)
 
 
+@declare(66, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
 class MergeRegions(NamedTuple):
     """Ask the controller to merge two neighboring regions. Returns the key at which they meet."""
 
@@ -101,6 +108,7 @@ class MergeRegions(NamedTuple):
             return catalog.request_merge(*self)
 
 
+@declare(67, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
 class StartMerge(NamedTuple):
     """Start copying two neighboring regions, which are on the same stores, to one child."""
 
@@ -121,6 +129,7 @@ class StartMerge(NamedTuple):
             )
 
 
+@declare(35, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class MovePeer(NamedTuple):
     """Start moving a region's replica from node `source` to node `target`.
 
@@ -138,6 +147,7 @@ class MovePeer(NamedTuple):
             return catalog.move(*self)
 
 
+@declare(48, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class CancelMove(NamedTuple):
     """Keep a region's leaving replica on node `source`, and remove the one on `failed` instead."""
 
@@ -151,6 +161,7 @@ class CancelMove(NamedTuple):
             catalog.cancel_move(*self)
 
 
+@declare(36, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class SetRegionLeader(NamedTuple):
     """Choose the node that should lead a region."""
 
@@ -164,6 +175,14 @@ class SetRegionLeader(NamedTuple):
         return True
 
 
+@declare(
+    37,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    audit=("region.recover", "region", "node", "is_empty"),
+)
 class RecoverRegion(NamedTuple):
     """Replace a region that has lost its quorum with a new one, and return the new region's ID.
 
@@ -197,6 +216,7 @@ class RecoverRegion(NamedTuple):
         return successor
 
 
+@declare(38, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class PlaceRegion(NamedTuple):
     """Assign the first region of a new sharded space to `nodes`, with one replica on each."""
 
@@ -209,6 +229,7 @@ class PlaceRegion(NamedTuple):
             catalog.place(*self)
 
 
+@declare(39, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class AdvanceRegion(NamedTuple):
     """Record in the catalog that a split, a merge or a deletion has reached `state`.
 
@@ -225,6 +246,7 @@ class AdvanceRegion(NamedTuple):
             catalog.advance(*self)
 
 
+@declare(40, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class DropPeer(NamedTuple):
     """Remove a region's replica from the cluster's metadata, so that its node deletes it."""
 
@@ -236,6 +258,7 @@ class DropPeer(NamedTuple):
             catalog.drop_peer(*self)
 
 
+@declare(41, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class DropRegion(NamedTuple):
     """Remove a sealed region from the catalog, so that nodes delete its replicas."""
 
@@ -246,6 +269,7 @@ class DropRegion(NamedTuple):
             catalog.drop_region(self.region)
 
 
+@declare(42, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class SetSpaceFull(NamedTuple):
     """Record whether a sharded space exceeds its quota."""
 
@@ -257,6 +281,7 @@ class SetSpaceFull(NamedTuple):
             catalog.set_full(self.name, is_full=bool(self.is_full))
 
 
+@declare(68, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class SetClosed(NamedTuple):
     """Make a region refuse or accept new transactions, as version `generation` of its record says.
 
@@ -273,6 +298,7 @@ class SetClosed(NamedTuple):
         txn.defer(lambda: txn.machine.transactions.set_closed(*self))
 
 
+@declare(43, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
 class Seal(NamedTuple):
     """Seal a region, so that it executes no more writes, before it is replaced or dropped.
 

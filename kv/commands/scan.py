@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 
 from ...messages.history import CREATE_REVISION, KEY, MOD_REVISION, VALUE, KeyRange, Row, rows_bytes
 from .command import STEP_BYTES, Bound, KeyReader, Sliced, SpaceName, View
+from .spec import Cost, Kind, Scope, declare
 
 PAGE_KEYS = 1_000
 """The most keys in one page."""
@@ -43,6 +44,30 @@ _Page = tuple[bytes, list[Row], int]
 """The first key of the next page or b"", the rows of this page, and their size in bytes."""
 
 
+def _uses_revisions(scan: "Scan") -> bool:
+    filters_by_revision = (
+        scan.min_create_revision
+        or scan.max_create_revision
+        or scan.min_mod_revision
+        or scan.max_mod_revision
+    )
+    revision_sorts = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
+    sorts_by_revision = scan.options & revision_sorts
+    reads_at_revision = scan.revision and not scan.options & PINNED
+    return bool(filters_by_revision or sorts_by_revision or reads_at_revision)
+
+
+@declare(
+    22,
+    Kind.READ,
+    Scope.RANGE,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    reads_history=True,
+    is_deferrable=True,
+    pays_for_range=True,
+    needs_common_revision=_uses_revisions,
+)
 class Scan(NamedTuple):
     """Read one page of the keys in `[start, end)`.
 
@@ -190,6 +215,16 @@ class Scan(NamedTuple):
         )
 
 
+@declare(
+    23,
+    Kind.READ,
+    Scope.RANGE,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    reads_history=True,
+    pays_for_range=True,
+    needs_common_revision=lambda count: count.revision > 0,
+)
 class Count(NamedTuple):
     """Count the keys in `[start, end)` and return (revision, count)."""
 

@@ -5,9 +5,11 @@ All keys of such a command must have the same shard key.
 
 from typing import NamedTuple
 
+from ...messages.access import READ, WRITE
 from ...messages.history import KEY, VALUE, KeyRange, Row, prefix_end
 from .command import Bound, Key, KeyReader, Sliced, SpaceName, Txn, Value
 from .scan import PAGE_KEYS
+from .spec import Access, Cost, Kind, Scope, always, declare
 
 STAMP = b"%012x%016x%012x"
 """The part of a key that the server fills in, which consists of three hexadecimal numbers.
@@ -24,10 +26,8 @@ MOVED_BYTES_MAX = 131_072
 StampedEntries = tuple[tuple[Bound, Bound, Value, int], ...]
 """For each key: what precedes its stamp, what follows it, its value, and its delay in ms."""
 
-Access = tuple[KeyRange, bool]
-"""A range of keys that a command writes, and whether it also reads them."""
 
-
+@declare(57, Kind.WRITE, Scope.SHARD, cost=Cost.HEAVY, adds_data=True, pays_for_keys=False)
 class PutStamped(NamedTuple):
     """Put keys below `prefix` whose names contain a `STAMP`. Returns whether it did.
 
@@ -42,7 +42,9 @@ class PutStamped(NamedTuple):
 
     @property
     def accesses(self) -> tuple[Access, ...]:
-        return (((self.prefix, prefix_end(self.prefix)), bool(self.unless)),)
+        keys = self.prefix, prefix_end(self.prefix)
+        actions = (WRITE, READ) if self.unless else (WRITE,)
+        return tuple(Access(action, self.space, keys) for action in actions)
 
     def apply(self, txn: Txn) -> Sliced[bool]:
         txn.authorize(self)
@@ -60,6 +62,16 @@ class PutStamped(NamedTuple):
         return True
 
 
+@declare(
+    49,
+    Kind.WRITE,
+    Scope.SHARD,
+    cost=Cost.HEAVY,
+    adds_data=True,
+    makes_room=True,
+    pays_for_range=True,
+    rewrites=always,
+)
 class MoveFirst(NamedTuple):
     """Rename the first `limit` keys in `[start, end)`, by overwriting their start with `target`.
 
@@ -77,8 +89,13 @@ class MoveFirst(NamedTuple):
 
     @property
     def accesses(self) -> tuple[Access, ...]:
+        sources = self.start, self.end
         targets = self.target, prefix_end(self.target)
-        return ((self.start, self.end), True), (targets, False)
+        return (
+            Access(READ, self.space, sources),
+            Access(WRITE, self.space, sources),
+            Access(WRITE, self.space, targets),
+        )
 
     def apply(self, txn: Txn) -> Sliced[tuple[tuple[bytes, bytes | None], ...]]:
         txn.authorize(self)
@@ -101,6 +118,15 @@ class MoveFirst(NamedTuple):
         return tuple(moved)
 
 
+@declare(
+    58,
+    Kind.WRITE,
+    Scope.SHARD,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    pays_for_range=True,
+    pays_for_keys=False,
+)
 class DeleteFirst(NamedTuple):
     """Delete the first `limit` keys in `[start, end)`, and return how many there were."""
 
@@ -111,7 +137,7 @@ class DeleteFirst(NamedTuple):
 
     @property
     def accesses(self) -> tuple[Access, ...]:
-        return (((self.start, self.end), False),)
+        return (Access(WRITE, self.space, (self.start, self.end)),)
 
     def apply(self, txn: Txn) -> Sliced[int]:
         txn.authorize(self)
@@ -124,9 +150,6 @@ class DeleteFirst(NamedTuple):
             yield work
         txn.steps += count
         return count
-
-
-SEQUENCE_COMMANDS = PutStamped, MoveFirst, DeleteFirst
 
 
 def first_rows(

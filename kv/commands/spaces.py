@@ -3,8 +3,10 @@
 from typing import Any, NamedTuple
 
 from .command import Name, Txn, View
+from .spec import Kind, Scope, declare
 
 
+@declare(6, Kind.WRITE, Scope.CLUSTER, needs_admin=True, audit=("space.create", "name"))
 class CreateSpace(NamedTuple):
     """Create an empty keyspace. Returns False if it already exists."""
 
@@ -16,6 +18,9 @@ class CreateSpace(NamedTuple):
         return txn.admin().create_space(*self)
 
 
+@declare(
+    7, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, audit=("space.drop", "name")
+)
 class DropSpace(NamedTuple):
     """Delete a space and all of its keys. Returns False if it does not exist.
 
@@ -30,6 +35,7 @@ class DropSpace(NamedTuple):
         return bool(self.name) and txn.admin().drop_space(self.name)
 
 
+@declare(25, Kind.READ, Scope.CLUSTER, on_full_disk=True)
 class ListSpaces(NamedTuple):
     """List all keyspaces except the default one.
 

@@ -3,33 +3,19 @@
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from ...messages.access import WRITE
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
-from . import COMMANDS, OPCODE, OPCODES, PART, PART_OPCODES, TRANSACTION, decode
-from .backups import Cut
-from .command import Noop
-from .compact import Compact
-from .delete import DeleteRange
-from .pins import ListPinned
-from .put import PutWithOptions
-from .scan import Count, Scan
-from .sequences import SEQUENCE_COMMANDS
-from .ttl import Clock, WallClock
-from .two_phase import Finish, GetEpoch, GetFinished
-from .watch import Changes
+from . import COMMANDS, OPCODE, PART, PART_OPCODES, TRANSACTION, decode
+from .spec import Kind, Scope, never, opcodes_where
 
-RANGE_OPCODES = frozenset(OPCODES[command] for command in (DeleteRange, Scan, Count, Changes, Cut))
-SINGLE_KEY_OPCODES = frozenset(opcode for opcode, spec in COMMANDS.items() if spec.single_key)
-SEQUENCE_OPCODES = frozenset(OPCODES[command] for command in SEQUENCE_COMMANDS)
-COMPACT = OPCODES[Compact]
-LIST_PINNED = OPCODES[ListPinned]
+RANGE_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.RANGE)
 
-_KEYLESS_OPCODES = {
-    OPCODES[each] for each in (Noop, Clock, WallClock, Finish, GetEpoch, GetFinished)
-}
-_PUT_WITH_OPTIONS, _DELETE_RANGE = OPCODES[PutWithOptions], OPCODES[DeleteRange]
+_RANGE_WRITES = RANGE_OPCODES & opcodes_where(lambda spec: spec.kind is Kind.WRITE)
+_ONE_SHARD_OPCODES = opcodes_where(lambda spec: spec.scope in (Scope.SHARD, Scope.SPACE))
+_PLAIN_KEY_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.KEY and spec.needs_pin is never)
 
 
 class Span(NamedTuple):
@@ -54,20 +40,28 @@ def spans_of(operation: Operation) -> Iterator[Span]:
         for nested in (*then, *otherwise):
             yield from spans_of(nested)
         return
-    command: Any = decode(operation) if opcode in COMMANDS else None
-    if opcode in SINGLE_KEY_OPCODES:
-        has_lease = opcode == _PUT_WITH_OPTIONS and command.lease != 0
-        yield Span(command.space or b"", (command.key, command.key + b"\0"), has_lease)
-    elif opcode in RANGE_OPCODES:
-        yield Span(command.space or b"", (command.start, command.end))
-    elif opcode in SEQUENCE_OPCODES:
-        yield from [Span(command.space or b"", keys) for keys, _ in command.accesses]
-    elif opcode == LIST_PINNED:
-        yield Span(command.space or b"", (command.start, command.start + b"\0"))
-    elif opcode == COMPACT:
-        yield Span(command.space or b"", (b"", b""))
-    elif opcode not in _KEYLESS_OPCODES:
+    spec = COMMANDS.get(opcode)
+    if spec is None or spec.scope is Scope.CLUSTER:
         yield Span(None, (b"", b""))
+    elif spec.scope is not Scope.REGION:
+        command: Any = decode(operation)
+        for keys in _ranges_of(command, spec.scope):
+            yield Span(command.space or b"", keys, spec.needs_pin(command))
+
+
+def _ranges_of(command: Any, scope: Scope) -> list[KeyRange]:  # noqa: ANN401 - any command
+    if scope is Scope.KEY:
+        return [(command.key, command.key + b"\0")]
+    if scope is Scope.RANGE:
+        return [(command.start, command.end)]
+    if scope is Scope.PAGE:
+        return [(command.start, command.start + b"\0")]
+    if scope is Scope.SPACE:
+        return [(b"", b"")]
+    assert scope is Scope.SHARD, scope
+    written = [access.keys for access in command.accesses if access.action == WRITE]
+    only_read = [access.keys for access in command.accesses if access.keys not in written]
+    return written + only_read
 
 
 def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> ErrorCode | None:
@@ -77,7 +71,7 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
     Being in the same region is not enough, because a later split could separate them.
     """
     shard: KeyRange | None = None
-    needs_one_shard = operation[OPCODE] == COMPACT or operation[OPCODE] in SEQUENCE_OPCODES
+    needs_one_shard = operation[OPCODE] in _ONE_SHARD_OPCODES
     for span in spans_of(operation):
         if span.has_lease:
             return ErrorCode.LEASE_NOT_PINNED
@@ -91,19 +85,19 @@ def sharding_error(operation: Operation, space: bytes, sharding: Sharding) -> Er
 def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
     """Return the error with which a region must reject an operation, or None if it may run.
 
-    The operation's keys must lie in the region's range, except that a DeleteRange need only overlap
+    The operation's keys must lie in the region's range, except that a range write need only overlap
     it. Each region can then check the user's permission for the whole range before it deletes its
     own part.
     """
     space, start, end, sharding, _, _ = shard
     opcode = operation[OPCODE]
-    if opcode in SINGLE_KEY_OPCODES and opcode != _PUT_WITH_OPTIONS:  # the common case
+    if opcode in _PLAIN_KEY_OPCODES:  # the common case
         _, key, *_, its_space = operation
         is_inside = its_space == space and start <= key and (not end or key < end)
         return None if is_inside else ErrorCode.WRONG_REGION
     is_inside = all(
         contains((start, end), keys)
-        or (opcode == _DELETE_RANGE and intersection((start, end), keys))
+        or (opcode in _RANGE_WRITES and intersection((start, end), keys))
         for _, keys, _ in spans_of(operation)
     )
     return sharding_error(operation, space, sharding) or (

@@ -5,9 +5,9 @@ from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, NamedTuple
 
 from ...messages import history
+from ...messages.access import READ
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record, Row, split_position
-from .backups import Cut
 from .command import (
     STEP_BYTES,
     Command,
@@ -18,13 +18,8 @@ from .command import (
     approximate_size,
     execute,
 )
-from .delete import DeleteRange
-from .get import Get, Lookup
-from .leases import Revoke
-from .pins import PutPinned
-from .put import Append, Put, PutWithOptions
-from .scan import Count, Scan
-from .sequences import DeleteFirst, MoveFirst, PutStamped, first_rows
+from .sequences import first_rows
+from .spec import COMMANDS, OPCODES, Access, Kind, Scope, Spec, declare
 from .work import range_steps
 
 RESULT_BYTES_MAX = 262_144
@@ -61,12 +56,6 @@ _OPERANDS: dict[int, Callable[[Row], Any]] = {
     LEASE: lambda row: max(0, row[history.EXPIRY]),
 }
 _MISSING = (b"", 0, 0, 0, b"", 0)
-_RETURN_REVISION = (Put, PutWithOptions, PutPinned, Append)
-_RANGE_READS = frozenset({Scan, Count, Cut})
-_RANGE_WRITES = frozenset({DeleteRange, DeleteFirst, MoveFirst})
-
-_UNREPEATABLE = frozenset({DeleteRange, DeleteFirst, Revoke, PutStamped})
-"""Their keys are free: a key can be deleted only once, and the request carries each new key."""
 
 
 class Compare(NamedTuple):
@@ -152,6 +141,7 @@ def _is_unchanged(keys: KeyReader, key_range: KeyRange, since: int) -> Sliced[bo
         yield chunk.work
 
 
+@declare(16, Kind.WRITE, Scope.NESTED)
 class Transaction(NamedTuple):
     """Run `then` if all compares hold, and `otherwise` if not. Returns (succeeded, results).
 
@@ -167,6 +157,10 @@ class Transaction(NamedTuple):
     compares: tuple[Compare, ...]
     then: tuple[Command, ...]
     otherwise: tuple[Command, ...]
+
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        return tuple(Access(READ, each.space, (each.start, each.end)) for each in self.compares)
 
     def apply(self, txn: View) -> Sliced[tuple[Any, ...]]:
         txn.authorize(self)
@@ -211,11 +205,12 @@ class _Branch(NamedTuple):
                 nested_result, size = yield from command.run(txn, size)
                 results.append(nested_result)
                 continue
+            spec = COMMANDS[OPCODES[type(command)]]
             result = yield from execute(command, txn)
             steps = txn.steps - steps_before
-            if work := _work_of(command, steps):
+            if work := _work_of(command, spec, steps):
                 txn.charge_work(work)
-            if type(command) in _RETURN_REVISION:
+            if spec.returns_revision:
                 result = txn.keys(command.space).revision + 1
             result_size = approximate_size(result)
             is_too_large = result_size > max(SMALL_RESULT_BYTES, RESULT_BYTES_MAX - size)
@@ -232,26 +227,24 @@ class _Branch(NamedTuple):
         return (self.succeeded, tuple(results)), size
 
 
-def _work_of(command: Any, steps: int) -> int:  # noqa: ANN401 - any command
+def _work_of(command: Any, spec: Spec, steps: int) -> int:  # noqa: ANN401 - any command
     """Return what a command that took `steps` counts towards the bound of its write."""
-    kind = type(command)
-    if kind in _UNREPEATABLE:
+    if not spec.pays_for_keys:
         steps = 0
-    if kind in _RANGE_READS:
-        steps += range_steps((command.start, command.end), command.revision)
-    if kind in _RANGE_WRITES:
-        steps += range_steps((command.start, command.end))
+    if spec.pays_for_range:
+        revision = command.revision if spec.reads_history else 0
+        steps += range_steps((command.start, command.end), revision)
     return steps
 
 
-def _position_of_read(command: Command, txn: View) -> tuple[int, int] | None:
+def _position_of_read(command: Any, txn: View) -> tuple[int, int] | None:  # noqa: ANN401
     """Return the (revision, offset) at which a read in a transaction saw the keys.
 
     If the read's result is too large for the response, the client uses this to fetch it separately.
     `offset` is the number of changes after `revision` that the read saw. Return None if the command
     is not a repeatable read, or its keyspace keeps no history.
     """
-    if not isinstance(command, Get | Lookup | Scan):
+    if not COMMANDS[OPCODES[type(command)]].is_deferrable:
         return None
     keys = txn.keys(command.space)
     if not keys.has_history:

@@ -7,8 +7,10 @@ through log entries, so that all replicas agree on when a key expires.
 from typing import NamedTuple
 
 from .command import Key, SpaceName, Txn, View, expiry_after
+from .spec import Kind, Scope, always, declare
 
 
+@declare(29, Kind.WRITE, Scope.KEY, adds_data=True, also_reads=True, rewrites=always)
 class Expire(NamedTuple):
     """Set or clear the TTL of a key without changing its value. This counts as a write to the key.
 
@@ -30,6 +32,7 @@ class Expire(NamedTuple):
         return True
 
 
+@declare(30, Kind.READ, Scope.KEY, on_full_disk=True)
 class Ttl(NamedTuple):
     """Return the milliseconds until a key expires, or None if it has no TTL or does not exist."""
 
@@ -43,6 +46,7 @@ class Ttl(NamedTuple):
         return max(0, record.deadline_ms - view.now_ms)
 
 
+@declare(31, Kind.READ, Scope.REGION, on_full_disk=True)
 class Clock(NamedTuple):
     """Return the time, in milliseconds, on the clock by which keys expire.
 
@@ -53,6 +57,7 @@ class Clock(NamedTuple):
         return view.now_ms
 
 
+@declare(50, Kind.READ, Scope.REGION, on_full_disk=True)
 class WallClock(NamedTuple):
     """Return the Unix time in milliseconds. In a write, it is when the leader logged it."""
 

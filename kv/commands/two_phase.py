@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, NewType
 
 from .command import Sliced
 from .internal import InternalTxn, InternalView
+from .spec import Cost, Kind, Scope, declare
 from .transaction import Transaction
 
 RegionIds = NewType("RegionIds", tuple[int, ...])
@@ -29,6 +30,7 @@ class Vote(NamedTuple):
     result: Any = None  # of Decide: the part's result; of Prepare: True if the lock is revocable
 
 
+@declare(70, Kind.WRITE, Scope.NESTED, cost=Cost.HEAVY, is_nestable=False, is_two_phase=True)
 class Prepare(NamedTuple):
     """Lock a part's keys until its transaction is decided, and return a `Vote`."""
 
@@ -42,6 +44,7 @@ class Prepare(NamedTuple):
         return txn.machine.transactions.prepare(self, txn)
 
 
+@declare(71, Kind.WRITE, Scope.NESTED, cost=Cost.HEAVY, is_nestable=False, is_two_phase=True)
 class Decide(NamedTuple):
     """Apply a part and record that the transaction has committed. Returns a `Vote`.
 
@@ -58,6 +61,16 @@ class Decide(NamedTuple):
         return txn.machine.transactions.decide(self, txn)
 
 
+@declare(
+    72,
+    Kind.WRITE,
+    Scope.REGION,
+    cost=Cost.LARGE_RESULT,
+    on_full_disk=True,
+    runs_while_paused=True,
+    is_nestable=False,
+    is_two_phase=True,
+)
 class Finish(NamedTuple):
     """Apply or discard a prepared part, and unlock its keys.
 
@@ -71,6 +84,15 @@ class Finish(NamedTuple):
         return txn.machine.transactions.finish(self, txn)
 
 
+@declare(
+    73,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    is_nestable=False,
+    is_two_phase=True,
+)
 class HandleNotice(NamedTuple):
     """Apply a `Notice` from another region. Only a region's leader proposes this command."""
 
@@ -84,6 +106,7 @@ class HandleNotice(NamedTuple):
         return txn.machine.transactions.on_notice(self, txn)
 
 
+@declare(74, Kind.READ, Scope.REGION, on_full_disk=True, is_nestable=False, is_two_phase=True)
 class GetEpoch(NamedTuple):
     """Return the epoch that a transaction must name for this region to decide it."""
 
@@ -91,6 +114,7 @@ class GetEpoch(NamedTuple):
         return view.machine.transactions.epoch
 
 
+@declare(75, Kind.READ, Scope.REGION, on_full_disk=True, is_nestable=False, is_two_phase=True)
 class GetFinished(NamedTuple):
     """Return what `Finish` would have, for a part that was applied without its clerk, or None."""
 

@@ -10,7 +10,6 @@ from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import ARRAY_LENGTH_MAX, REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
 from . import (
-    AUDITED,
     COMMANDS,
     LARGE_RESULTS_MAX,
     OPCODE,
@@ -19,9 +18,6 @@ from . import (
     PART_OPCODES,
     SPACE,
     TRANSACTION,
-    TWO_PHASE_OPCODES,
-    Cost,
-    Kind,
     cost_of,
 )
 from .command import (
@@ -35,11 +31,10 @@ from .command import (
     Value,
     approximate_size,
 )
-from .imports import IMPORT_COMMANDS
 from .leases import LeaseIds
-from .members import RemoveMember, SetLearner, SetMember, SetOutage
 from .scan import PAGE_KEYS
 from .sequences import STAMP_BYTES, PutStamped, StampedEntries
+from .spec import Cost, Kind, opcodes_where
 from .transaction import COUNT, RELATIONS, UNCHANGED, VALUE, Compare, Transaction
 from .two_phase import RegionIds
 
@@ -49,13 +44,12 @@ LIST_LENGTH_MAX = 1_024
 NESTING_MAX = 16
 """How deeply transactions may be nested."""
 
-_MEMBER_CHANGES = {OPCODES[each] for each in (SetMember, SetLearner, RemoveMember, SetOutage)}
-_AUDITED = {OPCODES[each] for each in AUDITED}
-_COSTLY = {TRANSACTION} | {code for code, spec in COMMANDS.items() if spec.cost is not Cost.LIGHT}
-_WRITES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WRITE}
-_READS = {TRANSACTION} | (COMMANDS.keys() - _WRITES)
-_WATCHES = {opcode for opcode, spec in COMMANDS.items() if spec.kind is Kind.WATCH}
-_IMPORTS = {OPCODES[each] for each in IMPORT_COMMANDS}
+_MEMBER_CHANGES = opcodes_where(lambda spec: spec.changes_members)
+_AUDITED = opcodes_where(lambda spec: spec.audit)
+_COSTLY = opcodes_where(lambda spec: spec.cost is not Cost.LIGHT) | {TRANSACTION}
+_WRITES = opcodes_where(lambda spec: spec.kind is Kind.WRITE)
+_READS = opcodes_where(lambda spec: spec.kind is not Kind.WRITE) | {TRANSACTION}
+_NESTABLE = opcodes_where(lambda spec: spec.is_nestable)
 _COMPOUND = {TRANSACTION, OPCODES[PutStamped], *PART_OPCODES}
 _NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
@@ -132,9 +126,7 @@ class Validator:
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
         self._allowed = _READS if reads else _WRITES
-        self._nestable = (
-            (_READS if reads else COMMANDS.keys()) - _WATCHES - _IMPORTS - TWO_PHASE_OPCODES
-        )
+        self._nestable = _NESTABLE & _READS if reads else _NESTABLE
 
     def first_too_large(self, operations: tuple[Operation, ...], depth: int = 0) -> int | None:
         """Validate a request, and return the index of its first oversized operation, or None.

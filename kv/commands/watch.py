@@ -8,6 +8,8 @@ from typing import NamedTuple
 from ...messages.codec import INTEGER_MAX
 from ...messages.history import MOD_REVISION, VERSION, Row, rows_bytes, split_position
 from .command import Bound, SpaceName, View
+from .scan import PINNED
+from .spec import Access, Cost, Kind, Scope, declare
 
 PAGE_EVENTS, PAGE_BYTES = 1_000, 524_288
 """Soft limits on the number of events and bytes in one watch response."""
@@ -31,6 +33,14 @@ NOW = INTEGER_MAX
 ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
 
 
+@declare(
+    24,
+    Kind.WATCH,
+    Scope.RANGE,
+    cost=Cost.HEAVY,
+    is_nestable=False,
+    needs_common_revision=lambda changes: not changes.options & PINNED,
+)
 class Changes(NamedTuple):
     """Read the changes to the keys in `[start, end)` that happened after revision `after`.
 
@@ -47,6 +57,11 @@ class Changes(NamedTuple):
     options: int
     offset: int = 0  # skip this many changes of the revision that follows `after`
     space: SpaceName = None
+
+    @property
+    def accesses(self) -> tuple[Access, ...]:
+        """A watch is not authorized in advance. `KeyReader.events` checks each of its reads."""
+        return ()
 
     def apply(self, view: View) -> ChangesResult:
         start, end, after, options, offset, space = self

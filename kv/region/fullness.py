@@ -10,9 +10,10 @@ from ...messages.errors import ErrorCode
 from ...messages.meta import QUOTA_ALARM
 from ...messages.payload import LogRequest, SessionOpen, SessionWrite
 from ...messages.peer import NOBODY, FullDisk
-from ..commands import COMMANDS, OPCODE, Kind, decode, operations_in, specs_in
+from ..commands import COMMANDS, OPCODE, decode, operations_in, specs_in
 from ..commands.command import approximate_size
 from ..commands.delete import DeleteRange
+from ..commands.spec import Kind, Scope
 from ..commands.when_full import fits_full_disk, may_rewrite
 from ..state.headroom import LEASE_BYTES_MAX
 from .host import Host
@@ -126,7 +127,7 @@ class Fullness:
             spec = COMMANDS[each[OPCODE]]
             if spec.command is DeleteRange:
                 return False
-            if spec.single_key and spec.kind is Kind.WRITE:
+            if spec.scope is Scope.KEY and spec.kind is Kind.WRITE:
                 command: Any = decode(each)
                 growth += len(getattr(command, "value", b""))
                 if space := machine.catalog.spaces.get(command.space or b""):

@@ -9,12 +9,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 
 from ...messages.client import Operation
-from ..commands import OPCODE, OPCODES
-from ..commands.command import Noop
-from ..commands.delete import Delete
-from ..commands.leases import Grant, Renew
-from ..commands.put import Put
-from ..commands.two_phase import Finish
+from ..commands import OPCODE
+from ..commands.spec import opcodes_where
 from .applier import EntryCost
 from .proposals import Batch
 
@@ -28,7 +24,7 @@ Others should keep at least half of the time. A factor of 1 would leave them les
 also takes time to decode, replicate and flush.
 """
 
-_EXEMPT_OPCODES = frozenset(OPCODES[each] for each in (Noop, Put, Delete, Grant, Renew, Finish))
+_EXEMPT_OPCODES = opcodes_where(lambda spec: spec.runs_while_paused)
 """A paused account may still send writes that read no stored value, and release its locks."""
 
 

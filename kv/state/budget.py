@@ -5,7 +5,8 @@ from msgspec import Struct, field
 from ...messages.client import (
     Operation,
 )
-from ..commands import Cost, cost_of
+from ..commands import cost_of
+from ..commands.spec import Cost
 
 SESSION_STEPS_MAX = 20_000
 """The most work that one session may do in one log entry, roughly in keys visited.

@@ -32,10 +32,10 @@ from ..commands.command import (
     REWRITTEN_BYTES_MAX,
     REWRITTEN_BYTES_PER_STEP,
     STEP_BYTES,
-    Noop,
     Rejected,
     Sliced,
 )
+from ..commands.noop import Noop
 from ..commands.when_full import deletes_keys, may_run_when_full
 from ..commands.work import BOUNDED_WORK_LEVEL, WorkBound, history_steps
 from . import index

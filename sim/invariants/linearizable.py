@@ -15,9 +15,10 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from ...kv.clerk.txn_buffer import OneKey
-from ...kv.commands import COMMANDS, Kind
+from ...kv.commands import COMMANDS
 from ...kv.commands.command import Rejected
 from ...kv.commands.increment import Increment
+from ...kv.commands.spec import Kind
 
 NEVER = float("inf")
 """The return time of an operation that got no response."""

@@ -13,7 +13,7 @@ from ...kv.clerk.op import Request, in_space, previous
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.watch import WatchCall
-from ...kv.commands import COMMANDS, Kind
+from ...kv.commands import COMMANDS
 from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
@@ -26,18 +26,27 @@ from ...kv.commands.backups import (
     RestoreLease,
     SkipIds,
 )
-from ...kv.commands.command import Bound, Command, Key, Name, Noop, Signed, SpaceName, Value
+from ...kv.commands.command import Bound, Command, Key, Name, Signed, SpaceName, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
-from ...kv.commands.imports import IMPORT_COMMANDS
+from ...kv.commands.imports import (
+    BeginImport,
+    FinishImport,
+    HashImport,
+    ImportEvent,
+    ImportKey,
+    ImportLease,
+)
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
 from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
+from ...kv.commands.noop import Noop
 from ...kv.commands.pins import PinLease
 from ...kv.commands.put import Append, Put
 from ...kv.commands.regions import ListRegions
 from ...kv.commands.scan import Scan
 from ...kv.commands.sequences import StampedEntries
+from ...kv.commands.spec import Kind, Scope
 from ...kv.commands.transaction import (
     COUNT,
     MOD_REVISION,
@@ -83,7 +92,12 @@ OPERATOR_COMMANDS = (
     RecordRestore,
     GetBackupRecord,
     *(RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore),
-    *IMPORT_COMMANDS,
+    BeginImport,
+    ImportLease,
+    ImportKey,
+    ImportEvent,
+    HashImport,
+    FinishImport,
     RestoreLease,
     SkipIds,
     ReissueLeases,
@@ -93,7 +107,7 @@ _SHARDED_MODULES = {each.__module__ for each in (ListRegions, PinLease, Prepare)
 
 UNSHARDED_COMMANDS = [
     spec
-    for spec in COMMANDS.values()
+    for _, spec in sorted(COMMANDS.items())
     if spec.command.__module__ not in _SHARDED_MODULES and spec.command is not Cut
 ]
 """The commands that work without a sharded space. sim/regions/ covers the other commands."""
@@ -120,7 +134,7 @@ TRANSACTION_COMMANDS = [
     for spec in UNSHARDED_COMMANDS
     if spec.command not in (Noop, Transaction, Changes, *OPERATOR_COMMANDS)
 ]
-SINGLE_KEY_COMMANDS = [spec.command for spec in UNSHARDED_COMMANDS if spec.single_key]
+SINGLE_KEY_COMMANDS = [spec.command for spec in UNSHARDED_COMMANDS if spec.scope is Scope.KEY]
 """The commands that access one key. Clients batch a transaction that uses only these commands."""
 
 SPACES = (b"one", b"two")

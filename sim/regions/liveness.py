@@ -6,7 +6,8 @@ Only the keys that are locked for a transaction with a region that has no quorum
 from collections.abc import Iterator
 
 from ...kv.clerk import op
-from ...kv.commands.command import Key, Name, Noop
+from ...kv.commands.command import Key, Name
+from ...kv.commands.noop import Noop
 from ...kv.commands.regions import MergeRegions, SplitRegion
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import SERVING, RegionRecord, RegionState, contains

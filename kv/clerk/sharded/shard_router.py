@@ -34,29 +34,13 @@ from ....messages.regions import (
     decode_space,
     intersection,
 )
-from ...commands import OPCODE, SPACE, TRANSACTION, decode, encode
+from ...commands import COMMANDS, OPCODE, OPCODES, SPACE, TRANSACTION, decode, encode, is_write
 from ...commands.command import Command, Name
-from ...commands.delete import DeleteRange
 from ...commands.pins import PinLease
 from ...commands.regions import ListRegions
-from ...commands.scan import (
-    PINNED,
-    REVERSE,
-    SORT_BITS,
-    SORT_OPTIONS,
-    Count,
-    Scan,
-)
-from ...commands.sequences import SEQUENCE_COMMANDS
-from ...commands.spans import (
-    COMPACT,
-    LIST_PINNED,
-    RANGE_OPCODES,
-    SEQUENCE_OPCODES,
-    SINGLE_KEY_OPCODES,
-    sharding_error,
-    spans_of,
-)
+from ...commands.scan import REVERSE, SORT_BITS, Scan
+from ...commands.spans import RANGE_OPCODES, sharding_error, spans_of
+from ...commands.spec import KEY_FIELDS, Scope, opcodes_where
 from ...commands.transaction import COUNT, PINNED_RELATION, UNCHANGED, Transaction
 from ...commands.watch import Changes
 from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
@@ -87,9 +71,8 @@ _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 
 _ROUTING_ERRORS = _REROUTED | _MISROUTED
 _TRANSIENT = {ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.QUEUE_FULL}
-_SPACE_OPCODES = RANGE_OPCODES | SINGLE_KEY_OPCODES | SEQUENCE_OPCODES | {COMPACT, LIST_PINNED}
+_SPACE_OPCODES = opcodes_where(lambda spec: spec.scope in KEY_FIELDS)
 _SPACE = itemgetter(SPACE)
-_REVISION_SORTS = SORT_OPTIONS["create_revision"] | SORT_OPTIONS["mod_revision"]
 
 
 def named_space(operation: Operation) -> bytes | None:
@@ -416,8 +399,8 @@ class ShardRouter:
                 if needs_one_shard and self.is_cross_shard([(compare.space or b"", keys)]):
                     return True
             return any(map(self._misuses_revisions, (*command.then, *command.otherwise)))
-        is_scan_by_revision = type(command) is Scan and _needs_common_revision(command)
-        if is_scan_by_revision or isinstance(command, SEQUENCE_COMMANDS):
+        spec = COMMANDS[OPCODES[type(command)]]
+        if spec.scope is Scope.SHARD or spec.needs_common_revision(command):
             spans = spans_of(encode(command))
             if self.is_cross_shard((span.space or b"", span.keys) for span in spans):
                 return True
@@ -483,7 +466,7 @@ class ShardRouter:
         command: Any = decode(call.operation)
         keys: KeyRange = command.start, command.end
         covering = routes.of_range(keys)
-        if _needs_common_revision(command):
+        if COMMANDS[call.operation[OPCODE]].needs_common_revision(command):
             self._refuse(call, routes, ErrorCode.CROSS_SHARD)
         elif isinstance(command, Changes) and len(covering) > 1:
             # Waiting here would hide the other regions' events, so the watch must divide its range.
@@ -735,27 +718,6 @@ def _with_region(outcome: Failed | Unknown, region: int) -> Outcome:
     return outcome._replace(region=region) if outcome.code is ErrorCode.UNAVAILABLE else outcome
 
 
-def _needs_common_revision(command: Scan | Count | Changes | DeleteRange) -> bool:
-    """Return whether a command would need one revision counter for its whole key range.
-
-    A range that spans several shards has no such counter, because each region counts its own
-    revisions.
-    """
-    if isinstance(command, Scan):
-        filters_by_revision = (
-            command.min_create_revision
-            or command.max_create_revision
-            or command.min_mod_revision
-            or command.max_mod_revision
-        )
-        sorts_by_revision = command.options & _REVISION_SORTS
-        reads_at_revision = command.revision and not command.options & PINNED
-        return bool(filters_by_revision or sorts_by_revision or reads_at_revision)
-    if isinstance(command, Changes):
-        return not command.options & PINNED
-    return isinstance(command, Count) and command.revision > 0
-
-
 def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
     """Combine the outcomes of a count, a sort or a deletion in several regions."""
     command = decode(operation)
@@ -763,7 +725,7 @@ def _combine(operation: Operation, outcomes: list[Outcome]) -> Outcome:
     failures = [outcome for outcome in outcomes if not isinstance(outcome, Ok)]
     if failures:
         has_effect = results or any(isinstance(outcome, Unknown) for outcome in failures)
-        is_partial = isinstance(command, DeleteRange) and has_effect
+        is_partial = is_write(operation) and has_effect
         return Unknown(failures[0].code) if is_partial else failures[0]
     revision = max(result.revision for result in results)
     return Ok(combine_results(command, [result.value for result in results]), revision)

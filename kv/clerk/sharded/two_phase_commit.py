@@ -15,8 +15,9 @@ from ....messages.peer import SYSTEM_REGION
 from ....messages.regions import decode_space
 from ...commands import encode, is_read_only
 from ...commands.backups import BARRIER_GAP_MS
-from ...commands.command import Command, Name, Noop
+from ...commands.command import Command, Name
 from ...commands.footprint import is_barrier
+from ...commands.noop import Noop
 from ...commands.regions import ListRegions
 from ...commands.transaction import Transaction
 from ...commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote

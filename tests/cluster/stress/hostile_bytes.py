@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any, get_args, get_origin, get_type_hints
 
-from kvorum.kv.commands import COMMANDS, TRANSACTION, Kind
+from kvorum.kv.commands import COMMANDS, TRANSACTION
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, SpaceName, Value
 from kvorum.kv.commands.imports import BeginImport
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
+from kvorum.kv.commands.spec import Kind
 from kvorum.messages.client import (
     ClientReply,
     ClientRequest,

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from kvorum.kv import commands
 from kvorum.kv.commands.command import Key, SpaceName, Txn
+from kvorum.kv.commands.spec import Kind, Scope, declare
 
 NEWER = commands.FEATURE_LEVEL + 1
 OPCODE = 120
@@ -28,10 +29,8 @@ class Reverse(NamedTuple):
 def become_newer() -> None:
     """Change this process. It must not have imported anything else from Kvorum yet."""
     assert "kvorum.kv.commands.validate" not in sys.modules
-    commands.FEATURE_LEVEL, commands.OPCODES[Reverse] = NEWER, OPCODE
-    commands.COMMANDS[OPCODE] = commands.Spec(
-        Reverse, commands.Kind.WRITE, single_key=True, adds_data=True, feature_level=NEWER
-    )
+    commands.FEATURE_LEVEL = NEWER
+    declare(OPCODE, Kind.WRITE, Scope.KEY, adds_data=True, feature_level=NEWER)(Reverse)
 
 
 if __name__ == "__main__":

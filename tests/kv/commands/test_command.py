@@ -32,7 +32,8 @@ from kvorum.kv.commands import (
     two_phase,
 )
 from kvorum.kv.commands.backups import Cut, ReissueLeases, RestoreLease, SkipIds
-from kvorum.kv.commands.command import Bound, Key, Name, Noop, Signed, Value
+from kvorum.kv.commands.command import Bound, Key, Name, Signed, Value
+from kvorum.kv.commands.noop import Noop
 from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator

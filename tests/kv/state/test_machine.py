@@ -10,11 +10,12 @@ from kvorum.kv.clerk.op.admin import compact, remove_member, set_member
 from kvorum.kv.clerk.op.pagination import Paginator
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.commands.alarms import SetAlarm
-from kvorum.kv.commands.command import Bound, Key, Name, Noop, Rejected, Signed, Value
+from kvorum.kv.commands.command import Bound, Key, Name, Rejected, Signed, Value
 from kvorum.kv.commands.compact import Compact, RaiseRevision
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.leases import Grant, Renew, Revoke
 from kvorum.kv.commands.members import MoveLeader, RemoveMember
+from kvorum.kv.commands.noop import Noop
 from kvorum.kv.commands.put import Append, PutWithOptions
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.spaces import CreateSpace, DropSpace
