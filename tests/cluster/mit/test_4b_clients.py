@@ -20,6 +20,7 @@ from tests.cluster.harness.generic import generic
 
 
 def test_basic_4b(make_cluster):
+    """Also covers TinyKV's TestBasic2B."""
     generic(make_cluster, clients=1, nodes=3, rounds=1)
 
 
@@ -41,10 +42,12 @@ def test_speed_4b(make_cluster):
 
 
 def test_concurrent_4b(make_cluster):
+    """Also covers TinyKV's TestConcurrent2B."""
     generic(make_cluster, clients=5, nodes=3, rounds=1, writes=300, shared_keys=True)
 
 
 def test_unreliable_4b(make_cluster):
+    """Also covers TinyKV's TestUnreliable2B."""
     generic(make_cluster, clients=5, unreliable=True, rounds=2)
 
 
@@ -74,30 +77,37 @@ def test_one_partition_4b(make_cluster):
 
 
 def test_many_partitions_one_client_4b(make_cluster):
+    """Also covers TinyKV's TestManyPartitionsOneClient2B."""
     generic(make_cluster, clients=1, partitions=True)
 
 
 def test_many_partitions_many_clients_4b(make_cluster):
+    """Also covers TinyKV's TestManyPartitionsManyClients2B."""
     generic(make_cluster, clients=5, partitions=True)
 
 
 def test_persist_one_client_4b(make_cluster):
+    """Also covers TinyKV's TestPersistOneClient2B."""
     generic(make_cluster, clients=1, nodes=3, crash=True)
 
 
 def test_persist_concurrent_4b(make_cluster):
+    """Also covers TinyKV's TestPersistConcurrent2B."""
     generic(make_cluster, clients=5, nodes=3, crash=True)
 
 
 def test_persist_concurrent_unreliable_4b(make_cluster):
+    """Also covers TinyKV's TestPersistConcurrentUnreliable2B."""
     generic(make_cluster, clients=5, nodes=3, crash=True, unreliable=True, rounds=2)
 
 
 def test_persist_partition_4b(make_cluster):
+    """Also covers TinyKV's TestPersistPartition2B."""
     generic(make_cluster, clients=5, crash=True, partitions=True, rounds=2)
 
 
 def test_persist_partition_unreliable_4b(make_cluster):
+    """Also covers TinyKV's TestPersistPartitionUnreliable2B."""
     generic(make_cluster, clients=5, crash=True, partitions=True, unreliable=True, rounds=2)
 
 

@@ -62,22 +62,27 @@ def test_speed_4c(make_cluster):
 
 
 def test_snapshot_recover_4c(make_cluster):
+    """Also covers TinyKV's TestSnapshotRecover2C."""
     generic(make_cluster, clients=1, nodes=3, crash=True, snapshots=True)
 
 
 def test_snapshot_recover_many_clients_4c(make_cluster):
+    """Also covers TinyKV's TestSnapshotRecoverManyClients2C."""
     generic(make_cluster, clients=20, nodes=3, crash=True, snapshots=True, writes=200, rounds=2)
 
 
 def test_snapshot_unreliable_4c(make_cluster):
+    """Also covers TinyKV's TestSnapshotUnreliable2C."""
     generic(make_cluster, clients=5, unreliable=True, snapshots=True, rounds=2)
 
 
 def test_snapshot_unreliable_recover_4c(make_cluster):
+    """Also covers TinyKV's TestSnapshotUnreliableRecover2C."""
     generic(make_cluster, clients=5, nodes=3, unreliable=True, crash=True, snapshots=True, rounds=2)
 
 
 def test_snapshot_unreliable_recover_concurrent_partition_4c(make_cluster):
+    """Also covers TinyKV's TestSnapshotUnreliableRecoverConcurrentPartition2C."""
     generic(
         make_cluster,
         clients=5,

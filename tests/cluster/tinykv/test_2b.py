@@ -1,24 +1,13 @@
 """TinyKV, part 2B of test_raftstore: a cluster of five stores without snapshots.
 
-TinyKV's generic client verifies its writes with a scan. Here it reads its own key.
+The other tests of this part inject the same faults as MIT's lab 4B, so they are in
+tests/cluster/mit/test_4b_clients.py. TinyKV's generic client verifies its writes with a scan,
+whereas ours reads its own key.
 """
 
 from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import Cluster, stays
-from tests.cluster.harness.generic import generic
-
-
-def test_basic_2b(make_cluster):
-    generic(make_cluster, clients=1, rounds=1)
-
-
-def test_concurrent_2b(make_cluster):
-    generic(make_cluster, clients=5, rounds=1, writes=200)
-
-
-def test_unreliable_2b(make_cluster):
-    generic(make_cluster, clients=5, unreliable=True, rounds=2)
 
 
 def test_one_partition_2b(make_cluster):
@@ -47,34 +36,6 @@ def test_one_partition_2b(make_cluster):
     cluster.heal()
     assert get(cluster, b"k1") == b"v2"
     assert_agreed(cluster, b"k1", b"v2")
-
-
-def test_many_partitions_one_client_2b(make_cluster):
-    generic(make_cluster, clients=1, partitions=True, rounds=2)
-
-
-def test_many_partitions_many_clients_2b(make_cluster):
-    generic(make_cluster, clients=5, partitions=True, rounds=2)
-
-
-def test_persist_one_client_2b(make_cluster):
-    generic(make_cluster, clients=1, crash=True, rounds=2)
-
-
-def test_persist_concurrent_2b(make_cluster):
-    generic(make_cluster, clients=5, crash=True, rounds=2)
-
-
-def test_persist_concurrent_unreliable_2b(make_cluster):
-    generic(make_cluster, clients=5, crash=True, unreliable=True, rounds=2)
-
-
-def test_persist_partition_2b(make_cluster):
-    generic(make_cluster, clients=5, crash=True, partitions=True, rounds=2)
-
-
-def test_persist_partition_unreliable_2b(make_cluster):
-    generic(make_cluster, clients=5, crash=True, partitions=True, unreliable=True, rounds=2)
 
 
 def stale_reads(cluster: Cluster, key: bytes, *ids: int) -> dict[int, bytes | None]:

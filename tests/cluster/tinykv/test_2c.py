@@ -1,9 +1,13 @@
-"""TinyKV, part 2C of test_raftstore: snapshots and log truncation."""
+"""TinyKV, part 2C of test_raftstore: snapshots and log truncation.
+
+The other tests of this part inject the same faults as MIT's lab 4C, so they are in
+tests/cluster/mit/test_4c_snapshots.py.
+"""
 
 from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import until
-from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short, generic
+from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short
 from tests.cluster.harness.lagging import INSTALLED
 
 
@@ -38,31 +42,3 @@ def test_one_snapshot_2c(make_cluster):
     assert_agreed(cluster, b"k1", b"v2")
     assert_log_is_short(cluster)
     assert get(cluster, b"k1") == b"v2"
-
-
-def test_snapshot_recover_2c(make_cluster):
-    generic(make_cluster, clients=1, crash=True, snapshots=True, rounds=2)
-
-
-def test_snapshot_recover_many_clients_2c(make_cluster):
-    generic(make_cluster, clients=20, crash=True, snapshots=True, rounds=2, writes=200)
-
-
-def test_snapshot_unreliable_2c(make_cluster):
-    generic(make_cluster, clients=5, unreliable=True, snapshots=True, rounds=2)
-
-
-def test_snapshot_unreliable_recover_2c(make_cluster):
-    generic(make_cluster, clients=5, unreliable=True, crash=True, snapshots=True, rounds=2)
-
-
-def test_snapshot_unreliable_recover_concurrent_partition_2c(make_cluster):
-    generic(
-        make_cluster,
-        clients=5,
-        unreliable=True,
-        crash=True,
-        partitions=True,
-        snapshots=True,
-        rounds=2,
-    )
