@@ -13,12 +13,14 @@ NODES := .venv/.nodes
 TESTERS := .venv/.testers
 TOOLS := .venv/.tools
 TOOZ := build/compat/tooz
+# Without Go, the gateway is compared only with the installed etcd, which may be older than 3.7.
+REFERENCE := $(if $(shell command -v go),etcd-reference)
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check wheel clean
+.PHONY: help env up test sim lint coverage docs check check-all exhaustive wheel clean
 .PHONY: needs-go etcd-reference compat
 
 help:
@@ -30,6 +32,8 @@ help:
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
 	@echo 'make check     Run test, lint, docs and coverage, then the slow tests (what CI runs)'
+	@echo 'make check-all Run check, then the mutants, long simulations, fault matrices and benchmarks'
+	@echo 'make exhaustive  Run only the tests that check-all adds to check'
 	@echo 'make wheel     Build a wheel into build/wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
 	@echo 'make compat    Run the tests of etcd, Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
@@ -72,7 +76,7 @@ lint: env
 
 # A run of its own, because tracing doubles the run time of every test in the same process.
 coverage: env
-	@$(PYTEST) --quiet --cov --cov-report=term -m 'not slow' \
+	@$(PYTEST) --quiet --cov --cov-report=term --tier=fast \
 		tests/messages tests/paper tests/raft tests/raftstore tests/scenarios
 
 docs: env
@@ -82,7 +86,13 @@ docs: env
 # Simulations and mutants run inside pytest, so that its summary is the last line of output.
 # `test` comes first, so that a clean checkout runs it without the development tools.
 check: test lint docs coverage
-	@$(PYTEST) --slow -m slow --seeds=$(SEEDS)
+	@$(PYTEST) --tier=slow
+
+check-all: test lint docs coverage $(REFERENCE)
+	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)
+
+exhaustive: env $(REFERENCE)
+	@$(PYTEST) --tier=exhaustive --seeds=$(SEEDS)
 
 wheel: $(NODES)
 	@rm -rf build/wheel

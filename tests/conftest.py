@@ -4,10 +4,9 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import chdir
 from importlib.util import find_spec
-from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
@@ -51,72 +50,8 @@ sys.dont_write_bytecode = False
 settings.register_profile("reproducible", derandomize=True, deadline=None, database=None)
 settings.load_profile("reproducible")
 
-SLOW = (
-    "tests/bench/",
-    "tests/cli/clerk/test_sharded.py",
-    "tests/cli/kvorum/test_hosts_and_keys.py",
-    "tests/cli/kvorum/test_members.py",
-    "tests/cli/kvorum/test_waiting.py",
-    "tests/client/faults/",
-    "tests/client/test_admin.py",
-    "tests/client/test_pytest_plugin.py",
-    "tests/client/test_sharded.py",
-    "tests/client/test_target.py",
-    "tests/client/test_temporary_cluster.py",
-    "tests/client/test_transactions_across_regions.py",
-    "tests/cluster/backup/",
-    "tests/cluster/coordination/",
-    "tests/cluster/examples/test_client_page.py",
-    "tests/cluster/faults/test_damage.py",
-    "tests/cluster/faults/test_kill_leader.py",
-    "tests/cluster/faults/test_machine_faults.py",
-    "tests/cluster/machines/",
-    "tests/cluster/members/",
-    "tests/cluster/mit/",
-    "tests/cluster/operations/test_doctor.py",
-    "tests/cluster/operations/test_incidents.py",
-    "tests/cluster/operations/test_node_logs.py",
-    "tests/cluster/operations/test_systemd.py",
-    "tests/cluster/regions/test_clients.py",
-    "tests/cluster/regions/test_commands.py",
-    "tests/cluster/regions/test_faults.py",
-    "tests/cluster/regions/test_leases.py",
-    "tests/cluster/regions/test_limits.py",
-    "tests/cluster/security/",
-    "tests/cluster/tinykv/",
-    "tests/cluster/upgrades/",
-    "tests/contrib/",
-    "tests/etcd/differential/",
-    "tests/etcd/gateway/test_auth.py",
-    "tests/etcd/gateway/test_gateway.py",
-    "tests/etcd/gateway/test_members.py",
-    "tests/etcd/gateway/test_watch.py",
-    "tests/etcd/test_",
-    "tests/fuzz/",
-    "tests/gateways/test_jobs_in_browser.py",
-    "tests/gateways/test_page_in_browser.py",
-    "tests/gateways/test_regions_in_browser.py",
-    "tests/gateways/web/test_real_cluster.py",
-    "tests/kv/state/test_machine_against_model.py",
-    "tests/recipes/test_examples.py",
-    "tests/recipes/test_lock_costs.py",
-    "tests/rules/test_packaging.py",
-    "tests/sim/test_core.py",
-    "tests/sim/test_member_changes.py",
-    "tests/sim/test_merges.py",
-    "tests/sim/test_nodes.py",
-    "tests/sim/test_reading_alone.py",
-    "tests/sim/test_regions.py",
-    "tests/sim/test_seeds.py",
-    "tests/sim/test_transactions.py",
-    "tests/storage/crashes/",
-    "tests/storage/mvcc/test_model.py",
-    "tests/storage/test_snapshot.py",
-    "tests/test_budgets.py",
-    "tests/test_site.py",
-    "tests/tutorials/",
-)
-"""The suites that run only with --slow. Individual tests can be marked `slow` as well."""
+TIERS = ("fast", "slow", "exhaustive")
+"""`make test` runs the first tier, `make check` the first two, and `make check-all` all three."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -151,30 +86,30 @@ def _forbid_default_ports() -> Iterator[None]:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("kvorum")
-    group.addoption("--slow", action="store_true", help="also run the slow suites and the mutants")
+    group.addoption("--tier", action="append", choices=TIERS, help="run only this tier; repeatable")
+    group.addoption("--slow", action="store_true", help="also run the slow and exhaustive tiers")
     group.addoption("--seeds", type=int, default=300, help="number of simulation seeds to run")
     group.addoption("--upgrade-from", metavar="COMMIT", help="the old version in the upgrade test")
     group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")
 
 
-def _runs_only_fast_tests(config: pytest.Config) -> bool:
-    return not config.getoption("--slow") and config.args_source is not config.ArgsSource.ARGS
+def _tier_of(item: pytest.Item) -> str:
+    """Return the tier of the closest marker, so that a test's own overrides its module's."""
+    return next((marker.name for marker in item.iter_markers() if marker.name in TIERS), "fast")
 
 
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Do not even import the slow suites, whose tools `make test` does not install."""
-    path = f"{os.path.relpath(collection_path, config.rootpath)}/"
-    return (path.startswith(SLOW) and _runs_only_fast_tests(config)) or None
+def _selected_tiers(config: pytest.Config) -> Sequence[str]:
+    requested: list[str] | None = config.getoption("--tier")
+    if requested:
+        return requested
+    has_paths = config.args_source is config.ArgsSource.ARGS
+    return TIERS if has_paths or config.getoption("--slow") else ["fast"]
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the slow tests unless --slow is given or paths were named on the command line."""
-    for item in items:
-        if item.nodeid.startswith(SLOW):
-            item.add_marker("slow")
-    if _runs_only_fast_tests(config):
-        config.hook.pytest_deselected(items=[it for it in items if it.get_closest_marker("slow")])
-        items[:] = [item for item in items if not item.get_closest_marker("slow")]
+    tiers = _selected_tiers(config)
+    config.hook.pytest_deselected(items=[item for item in items if _tier_of(item) not in tiers])
+    items[:] = [item for item in items if _tier_of(item) in tiers]
 
 
 def pytest_collection_finish() -> None:

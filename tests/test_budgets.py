@@ -8,6 +8,8 @@ import pytest
 
 from kvorum.bench.work import ROWS, Work, measure
 
+pytestmark = pytest.mark.slow
+
 TOLERANCE = 1.1
 
 BUDGETS = {

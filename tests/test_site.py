@@ -5,10 +5,15 @@ import subprocess
 import sys
 
 import pytest
+
+pytest.importorskip("playwright")
+
 from playwright.sync_api import expect
 
 from tests import ROOT
 from tests.gateways.browser import CHROMIUM, chromium
+
+pytestmark = pytest.mark.exhaustive
 
 OPEN_SHADOW_ROOTS = """
 const attach = Element.prototype.attachShadow;

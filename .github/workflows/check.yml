@@ -32,8 +32,6 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends etcd-server etcd-client prometheus redis-server
           sudo systemctl stop etcd prometheus redis-server
-      - name: Build etcd 3.7, with which the gateway is compared
-        run: make etcd-reference
       - name: Run make check
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
@@ -53,7 +51,7 @@ jobs:
         run: make env PYTHON="$(command -v python)"
       - name: Test the system calls and real clusters
         run: >-
-          .venv/bin/pytest --slow tests/test_platforms.py tests/actors/test_resources.py
+          .venv/bin/pytest tests/test_platforms.py tests/actors/test_resources.py
           tests/cluster/operations/test_platforms.py tests/cluster/faults/test_kill_leader.py
       - name: Check the guarantees under faults
         run: .venv/bin/kvorum torture --minutes 2

@@ -1,5 +1,9 @@
 """Smoke test for `bench.core`."""
 
+import pytest
+
+pytestmark = pytest.mark.exhaustive
+
 
 def test_core_prints_both_tables(run):
     code, output, errors = run("kvorum.bench.core", "--quick")

@@ -13,6 +13,8 @@ from kvorum import Clerk
 from kvorum.bench.systems.base import Load
 from kvorum.bench.systems.kvorum import Kvorum
 
+pytestmark = pytest.mark.exhaustive
+
 FIGURES = {
     *("op", "conns", "clients", "ops", "failed"),
     *("per_s", "p50_ms", "p99_ms", "p999_ms", "max_ms"),

@@ -2,7 +2,11 @@
 
 from collections import Counter
 
+import pytest
+
 from kvorum.bench.measurements import Measurement, merge, percentile_ms, summarize
+
+pytestmark = pytest.mark.slow
 
 
 def test_percentiles_index_the_sorted_latencies():

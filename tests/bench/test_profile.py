@@ -7,6 +7,8 @@ import pytest
 from kvorum.bench.figures.stages import STAGES, compute_stages, node_cost
 from kvorum.bench.profile import read_counters
 
+pytestmark = pytest.mark.exhaustive
+
 COUNTERS = {
     "kvserver_turns": 30,
     "kvserver_busy_ns": 5_000_000,

@@ -1,8 +1,12 @@
 """The tables of `bench.versus`."""
 
+import pytest
+
 from kvorum.bench.measurements import LoadResult
 from kvorum.bench.report import HEADLINES, results_table, summary_table
 from kvorum.bench.workloads import FRESH_ROWS, LOADS
+
+pytestmark = pytest.mark.slow
 
 
 def load_result(

@@ -8,6 +8,8 @@ import pytest
 from kvorum.bench.latency.systems import install_hint
 from kvorum.bench.systems.etcd import PROGRAMS, Etcd
 
+pytestmark = pytest.mark.exhaustive
+
 needs_etcd = pytest.mark.skipif(
     bool(Etcd.install_hint()) or not (PROGRAMS / "etcdload").exists(),
     reason="building etcd and its client takes minutes; run bench.versus once",

@@ -1,5 +1,9 @@
 """Smoke test for `bench.storage`."""
 
+import pytest
+
+pytestmark = pytest.mark.exhaustive
+
 
 def test_storage_prints_its_table(run, tmp_path):
     code, output, errors = run("kvorum.bench.storage", "--quick", "--directory", str(tmp_path))

@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from kvorum.bench.systems.base import Load
 from kvorum.bench.systems.kvorum import Kvorum
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_another_checkout_uses_its_own_load_generator(tmp_path):

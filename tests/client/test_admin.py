@@ -13,6 +13,8 @@ from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 30
 
 

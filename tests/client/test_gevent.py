@@ -14,7 +14,7 @@ from kvorum.cluster.local.data_directory import ATTACH_LOCK
 from tests.cluster.harness.cluster import until
 
 pytest.importorskip("gevent")
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 APP = """
 import os, kvorum, green_app
@@ -65,6 +65,7 @@ def test_calls_block_only_their_own_greenlet(steps):
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
 
 
+@pytest.mark.slow
 def test_gunicorn_preloads_an_application_for_gevent_workers(db):
     pytest.importorskip("gunicorn")
     Path("app.py").write_text(APP)

@@ -3,7 +3,11 @@
 import subprocess
 import sys
 
+import pytest
+
 from kvorum.cluster.local.data_directory import ATTACH_LOCK
+
+pytestmark = pytest.mark.slow
 
 APPLICATION_TESTS = """
 from kvorum import Clerk

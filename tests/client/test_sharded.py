@@ -17,6 +17,8 @@ from kvorum import (
 from kvorum.client import region_admin
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.exhaustive
+
 KEYS = [b"%04d/k" % number for number in range(2_500)]
 
 
@@ -35,6 +37,7 @@ def clerk(cluster):
         clerk.drop_space("plain")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["", "plain", "sharded"])
 def test_a_transaction_can_combine_a_sharded_space_with_another(clerk, first):
     clerk.create_space("plain")
@@ -86,6 +89,7 @@ def test_a_clerk_notices_that_another_has_replaced_the_space(cluster, clerk):
     assert space.count() == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reverse", [False, True])
 def test_a_scan_keeps_its_revision_when_regions_split_and_merge_between_two_pages(clerk, reverse):
     space = clerk.space("sharded")
@@ -104,6 +108,7 @@ def test_a_scan_keeps_its_revision_when_regions_split_and_merge_between_two_page
     assert {item.value for item in items} == {b"old"}
 
 
+@pytest.mark.slow
 def test_range_operations_combine_the_regions(clerk):
     space = clerk.space("sharded")
     space.batch(op.put(key, b"%d" % (9 - number)) for number, key in enumerate(KEYS[:9]))

@@ -27,6 +27,8 @@ from kvorum.sim.nodes.rejections import REJECTED
 from tests.client.conftest import operator_clerk
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.slow
+
 KEY = 64 * "7"
 
 

@@ -12,6 +12,8 @@ import pytest
 from kvorum import Cluster, ClusterFailed
 from kvorum.cluster import testing
 
+pytestmark = pytest.mark.slow
+
 DEADLINE_S = 20.0
 
 

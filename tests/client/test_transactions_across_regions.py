@@ -8,6 +8,8 @@ import pytest
 
 from kvorum import Cluster, Conflict, NotApplied, op
 
+pytestmark = pytest.mark.slow
+
 KEYS = [f"{shard}/{name}" for shard in "abcd" for name in "xy"]
 
 

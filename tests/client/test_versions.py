@@ -58,7 +58,7 @@ def test_clerk_names_both_versions(future_node):
             assert f"{future_node} {BOTH}" in str(raised.value)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("command", ["status", "doctor", "member list"])
 def test_command_names_both_versions(future_node, command, tmp_path, capsys):
     host, port = future_node.split(":")
@@ -73,7 +73,7 @@ def test_command_names_both_versions(future_node, command, tmp_path, capsys):
         assert "firewall" not in output
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_command_finds_a_cluster_that_another_version_started(future_node, tmp_path, capsys):
     """That version's record of its options has a field that this one lacks, and lacks others."""
     base_port = int(future_node.split(":")[1]) - 1

@@ -20,6 +20,8 @@ from kvorum import Compacted, Unavailable, Watch
 from kvorum.contrib.apscheduler import KvorumJobStore
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.slow
+
 
 def work(*_args: object):
     pass

@@ -15,6 +15,8 @@ from celery.schedules import crontab, schedule, solar
 from kvorum import AsyncClerk, Clerk, OutcomeUnknown, Unavailable
 from kvorum.contrib.celery import KvorumScheduler
 
+pytestmark = pytest.mark.slow
+
 START = "2030-03-30T12:00+01:00"  # the day before daylight saving time
 HOUR_LATER = "2030-03-30T13:00+01:00"
 ACTIVE = "celery/shop/active"

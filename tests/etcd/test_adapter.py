@@ -3,11 +3,15 @@
 import subprocess
 from contextlib import ExitStack, closing
 
+import pytest
+
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.cluster.harness.cluster import until
 from tests.etcd.compat import adapter
 from tests.etcd.differential.client import EtcdConnection
 from tests.ports import reserve_base_port
+
+pytestmark = pytest.mark.exhaustive
 
 READY = "ready to serve client requests"
 

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 TRANSCRIPT = Path(__file__).parent / "etcdctl.txt"
 PROMPT = "$ "
 

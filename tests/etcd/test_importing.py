@@ -38,7 +38,7 @@ from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
 from tests.ports import reserve_base_port
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 LONG_PASSWORD = "p" * 72
 LEASES = {7: 600, 2**63 - 1: 700, 9: 800}  # the last one has no keys
@@ -168,6 +168,7 @@ def opened(data, *, needs_hash=True):
     return open_snapshot(BytesIO(data), "file", lambda *_: None, needs_hash=needs_hash)
 
 
+@pytest.mark.slow
 def test_revisions_keys_and_leases_are_preserved(source, imported, capsys):
     assert contents(imported.gateway, log_in(imported.gateway).token) == source.contents
 
@@ -200,6 +201,7 @@ def test_a_new_password_revokes_the_imported_one(imported):
     assert log_in(imported.gateway, "bob", "new").token
 
 
+@pytest.mark.slow
 def test_etcd_restores_an_export(source, imported, tmp_path, capsys):
     assert imported.kvorum("etcd", "export", tmp_path / "back.db") == 0
     assert "need a new password in etcd: robot\n" in capsys.readouterr().out

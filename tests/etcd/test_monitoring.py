@@ -13,7 +13,7 @@ from tests.cluster.harness.cluster import Ports, until
 from tests.etcd.gateway.test_gateway import call
 
 pytestmark = [
-    pytest.mark.slow,
+    pytest.mark.exhaustive,
     pytest.mark.skipif(
         not (shutil.which("prometheus") and shutil.which("etcdctl")),
         reason="needs prometheus and etcdctl",

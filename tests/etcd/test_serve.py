@@ -25,6 +25,8 @@ from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.gateway.test_gateway import COMMAND, call, free_port
 from tests.etcd.gateway.transport.test_tls import certificate, crl
 
+pytestmark = pytest.mark.slow
+
 ANY_PORT = "--listen-client-urls=http://127.0.0.1:0"
 AUTO_TLS = "--listen-client-urls=https://127.0.0.1:0 --auto-tls"
 CONFIG = Path("data/kvorum/config.yaml")
@@ -145,7 +147,7 @@ def test_dashboards_see_puts_deletes_and_keys(kvorum_etcd):
         assert expected <= set(response.read().decode().splitlines())
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_jwt_lifetime_ends_although_the_token_is_in_use():
     jwt = "--auth-token=jwt,pub-key=a,priv-key=b,sign-method=RS256,ttl=1s"
     with (
@@ -160,7 +162,6 @@ def test_a_jwt_lifetime_ends_although_the_token_is_in_use():
         until(lambda: etcd.unary("KV/Range", read, token) == INVALID_TOKEN, what="it expires")
 
 
-@pytest.mark.slow
 def test_both_processes_exit_together_and_the_data_survives(capsys):
     with serving(f"{ANY_PORT},http://localhost:0", "--max-txn-ops=1") as (process, ports):
         assert "header" in call(ports[0], "/v3/kv/put", key="YQ==")
@@ -182,7 +183,6 @@ def test_both_processes_exit_together_and_the_data_survives(capsys):
         assert process.wait(60) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(
     not (shutil.which("etcdctl") and shutil.which("openssl")), reason="needs etcdctl and openssl"
 )

@@ -9,6 +9,8 @@ import pytest
 
 from tests import ROOT
 
+pytestmark = pytest.mark.exhaustive
+
 HERE = Path(__file__).parent
 
 HARNESS = Path(os.environ.get("ETCDTESTS", "nowhere")).absolute()

@@ -69,6 +69,8 @@ from tests.etcd.gateway.transport.test_http2 import receive
 from tests.fuzz.operations import EVE, SET_UP, AuthNode, execute
 from tests.storage.fakes import position
 
+pytestmark = pytest.mark.exhaustive
+
 CORPUS = Path(__file__).with_name("corpus.msgpack.xz")
 
 WRITE = commands.encode(op.txn([op.exists("a")], [op.in_space("x", op.put("a", "1"))]).command)
@@ -239,6 +241,7 @@ def test_mutated_input_raises_only_documented_errors(name, changes):
     decoder.feed(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DECODERS)
 def test_corpus_raises_only_documented_errors(name):
     """The corpus reaches code that random mutation rarely does, and replays without atheris."""
@@ -255,6 +258,7 @@ REGRESSIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", REGRESSIONS)
 def test_past_fuzzer_findings_stay_fixed(name):
     """They are listed here because each fuzzing run thins out the corpus."""

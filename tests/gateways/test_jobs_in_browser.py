@@ -6,6 +6,9 @@ import sys
 from contextlib import contextmanager
 
 import pytest
+
+pytest.importorskip("playwright")
+
 from playwright.sync_api import expect
 
 import kvorum
@@ -14,7 +17,10 @@ from kvorum.gateways.web.jobs import DEAD_LETTERS_MAX
 from tests import ROOT
 from tests.gateways.browser import CHROMIUM, chromium
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
+]
 
 HOSTILE = "<img src=x onerror=document.title='stolen'>"
 

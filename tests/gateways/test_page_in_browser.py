@@ -7,6 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
+pytest.importorskip("playwright")
+
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
 from kvorum import Clerk
@@ -14,7 +17,10 @@ from kvorum.cli.kvorum import main as launcher
 from tests.gateways.browser import CHROMIUM, chromium
 from tests.ports import reserve_base_port
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
+]
 
 WAIT_MS = 20_000
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
@@ -171,6 +177,7 @@ def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
     page.close()
 
 
+@pytest.mark.exhaustive
 def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_closed(
     cluster, tmp_path
 ):

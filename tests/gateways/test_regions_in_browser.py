@@ -5,6 +5,9 @@ from contextlib import contextmanager
 from urllib.request import urlopen
 
 import pytest
+
+pytest.importorskip("playwright")
+
 from playwright.sync_api import expect
 
 from kvorum import op
@@ -15,7 +18,10 @@ from tests.gateways.test_metrics import REGION_NAMES
 from tests.gateways.test_page_in_browser import BrowserCluster
 from tests.gateways.web.test_real_cluster import Page
 
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
+]
 
 NODES = (1, 2, 3, 4)
 HOSTILE = "m<img src=x>/"
@@ -163,6 +169,7 @@ def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     assert f"region change region={region.id} change=seal it because=no transaction" in logs
 
 
+@pytest.mark.exhaustive
 def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, clerk, page):
     regions = clerk.admin.regions()
     first, second = [node for node in hosts(regions[0]) if node != 1][:2]

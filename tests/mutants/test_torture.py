@@ -95,7 +95,7 @@ def test_mutant_matches_the_source(mutant):
     assert mutate(mutant, source) != source
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @each_mutant
 def test_torture_catches(mutant, tmp_path):
     tree = tmp_path / "tree"

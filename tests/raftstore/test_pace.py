@@ -31,7 +31,7 @@ from kvorum.raftstore.store import Store
 SECOND = 100  # in ticks
 WINDOW = (PERIODS + 2) * PERIOD_TICKS
 REGION = 7
-SEEDS = 0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2))
+SEEDS = 0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (1, 2))
 
 
 class Cluster:

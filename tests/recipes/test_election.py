@@ -11,7 +11,7 @@ FAULT_POINTS = range(1, 4)
 """The `lead` program makes three requests: campaign, proclaim and resign."""
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_another_candidate_takes_over_wherever_the_leader_fails(clerk, run, fault):
     programs = {

@@ -17,6 +17,8 @@ from kvorum import Cluster
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.exhaustive
+
 Start = Callable[..., "subprocess.Popen[str]"]
 
 
@@ -60,6 +62,7 @@ def fetch(url: str, method: str = "GET"):
             return error.code
 
 
+@pytest.mark.slow
 def test_fastapi_service_survives_a_leader_kill(start, cluster, clerk):
     url = serve(start, "-m uvicorn --log-level warning --fd {} web_service:app")
     session = fetch(f"{url}/login/ann", "POST")
@@ -128,6 +131,7 @@ def test_cron_continues_on_another_host(start, tmp_path):
         host.kill()
 
 
+@pytest.mark.slow
 def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):
     start("job_queue.py", "add", "resize", "picture=cat.png", "width=wide").wait()
     start("job_queue.py", "add", "resize", "picture=cat.png", "width=200").wait()

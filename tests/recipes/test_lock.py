@@ -31,7 +31,7 @@ def test_fence_stops_the_write_of_a_paused_holder(clerk, run):
     assert written == b"" and int(lost_token) < lock.token
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_next_client_gets_the_lock_wherever_the_holder_fails(clerk, run, fault):
     programs = {
@@ -50,7 +50,7 @@ def test_next_client_gets_the_lock_wherever_the_holder_fails(clerk, run, fault):
         assert tokens == sorted(set(tokens))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_no_increment_is_lost_while_holders_and_the_leader_fail(cluster, clerk, run):
     random = Random(17)
     programs = [run("count", "count") for _ in range(3)]

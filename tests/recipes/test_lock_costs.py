@@ -13,6 +13,8 @@ from kvorum.kv.commands import decode
 from kvorum.kv.commands.backups import ReissueLeases
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.exhaustive
+
 TTL_S = 3_600
 
 RECIPES = {

@@ -22,7 +22,7 @@ from kvorum.cluster.doctor.jobs import check_jobs
 from tests.cluster.harness.cluster import until
 from tests.gateways.test_metrics import promtool
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 RARELY = "0 0 29 2 *"
 
@@ -74,6 +74,7 @@ def run_once(scheduler):
     until(has_finished)
 
 
+@pytest.mark.slow
 @also_sharded
 def test_a_scrape_reports_the_queues_and_schedules_that_it_finds(db):
     queue = db.queue("mails", max_attempts=1)
@@ -167,6 +168,7 @@ def test_keys_that_only_resemble_jobs_do_not_break_a_scrape(db):
     assert samples["kvorum_queue_jobs", "mails", "ready"] == 1
 
 
+@pytest.mark.slow
 @also_sharded
 def test_each_running_job_shows_its_worker_and_its_own_claim_time(db):
     queue = db.queue("mails")

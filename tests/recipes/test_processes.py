@@ -15,7 +15,7 @@ from kvorum.platforms import command_line
 from tests.cluster.harness.cluster import until
 from tests.recipes import handlers
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 NEVER = "0 0 29 2 *"
 
@@ -43,6 +43,7 @@ def wait_until_gone(pid_file: Path) -> None:
     until(lambda: not any(map(command_line, pids)))
 
 
+@pytest.mark.slow
 def test_a_child_can_use_its_job_and_its_log_reaches_the_parent(clerk, caplog):
     caplog.set_level(logging.INFO)
     clerk.create_space("child")
@@ -56,6 +57,7 @@ def test_a_child_can_use_its_job_and_its_log_reaches_the_parent(clerk, caplog):
     assert not any(queue.counts())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "value", "key"),
     [(handlers.await_the_job, "awaited", "awaited"), (handlers.obey, "pid blocking", "blocking")],
@@ -71,6 +73,7 @@ def test_an_async_clerk_runs_both_kinds_of_handler(cluster, clerk, handler, valu
     assert not any(clerk.queue(key).counts())
 
 
+@pytest.mark.slow
 def test_a_crash_fails_only_its_own_job(clerk):
     queue = clerk.queue("crashes", max_attempts=3, backoff=0)
     queue.put_many(["fine"] * 100 + ["exit", "kill", "raise"] + ["fine"] * 100 + ["pools"])
@@ -114,6 +117,7 @@ def test_jobs_and_runs_may_hold_the_gil_for_longer_than_their_ttl(clerk):
     assert not any(queue.counts())
 
 
+@pytest.mark.slow
 def test_the_time_limit_kills_a_child_and_its_processes(clerk, tmp_path):
     queue = clerk.queue("limit", max_attempts=1, time_limit=2)
     queue.put_many([f"hang {tmp_path}/pids", "fine"])

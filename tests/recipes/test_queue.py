@@ -19,7 +19,7 @@ FAULT_POINTS = range(1, 5)
 """A worker begins with a read, and then makes two writes for each job."""
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
 def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
     workers = {}
@@ -306,7 +306,7 @@ def test_values_of_the_largest_size_need_no_history(clerk):
         assert job.value == value
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     queue, value = clerk.queue("heavy", max_attempts=1), bytes(1_536 * 1024)
     ids = [queue.put(value) for _ in range(9)]

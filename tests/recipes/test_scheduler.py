@@ -38,8 +38,8 @@ def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
         assert ticks == later.coalesced + 1 if ticks else later.attempt > earlier.attempt
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("name", "attempt"), [("again", 2), ("once", 1)])
-@pytest.mark.slow
 def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
     paused = run("schedule", name)
     paused.wait()

@@ -51,9 +51,9 @@ def sharded(cluster):
         clerk.create_space("sharded", sharded=True)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.usefixtures("sharded")
 @pytest.mark.parametrize(("space", "delay"), [("", 0), ("sharded", 0), ("", 0.01)])
-@pytest.mark.slow
 def test_a_job_costs_the_same_however_many_workers_are_idle(
     cluster, clerk, monkeypatch, space, delay
 ):
@@ -214,7 +214,7 @@ def test_work_warns_that_another_thread_gets_no_signals(cluster, caplog):
     assert "main thread" in caplog.text
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk, run):
     def is_drained():
         if workers[-1].exit_code is not None:
@@ -229,7 +229,7 @@ def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk
     assert (letter.value, letter.attempts) == (b"exit", 3) and "worker was lost" in letter.error
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_paused_idle_workers_delay_a_job_by_less_than_a_second(clerk, run):
     queue, delays, started = clerk.queue("paused"), [], threading.Semaphore(0)
     with queue.work(lambda _: started.release(), background=True):
@@ -258,7 +258,7 @@ def test_the_jobs_of_a_killed_worker_run_together_again(clerk, run):
         until(lambda: not any(queue.counts()))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_job_that_was_claimed_ahead_survives_the_death_of_its_worker(clerk, run):
     queue = clerk.queue("ahead", max_attempts=1)
     queue.put_many(["fast"] * 40 + ["last", "ahead"])
@@ -297,7 +297,7 @@ def test_a_second_worker_in_the_process_repeats_no_job_of_the_first(clerk):
     assert sorted(ran) == sorted(ids)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_completion_that_is_always_rejected_holds_up_no_other(cluster, clerk):
     def reject(request):
         if b"id/cursed" in repr(request.command).encode():
@@ -315,7 +315,7 @@ def test_a_completion_that_is_always_rejected_holds_up_no_other(cluster, clerk):
             until(lambda: queue.counts() == (0, 0, 1, 0))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
     def on_read(surveys, result):
         has_listed.append(result.succeeded)
@@ -412,7 +412,7 @@ def test_the_block_of_an_overdue_coroutine_does_not_requeue_its_job(cluster, cle
     assert attempts == [1, 2]
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
     with clerk.lease(0.5):
         handlers.hold_the_gil(2)
@@ -513,7 +513,7 @@ def test_a_child_that_a_coroutine_forks_can_exit(clerk, run):
     assert until(lambda: clerk.get("forks/exit code")) == b"3"
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_further_signal_ends_a_worker_that_waits_for_the_cluster(clerk, run):
     clerk.queue("cut off").put("job")
     worker = run("serve_cut_off", "cut off")

@@ -13,6 +13,8 @@ from packaging.version import Version
 from tests import ROOT
 from tests.rules.test_layers import SHIPPED, files
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
@@ -68,6 +70,7 @@ def test_init_works_from_the_wheel(checkout, tmp_path):
     subprocess.run([sys.executable, launcher, "init", "--hosts", "a,b,c"], cwd=tmp_path, check=True)
 
 
+@pytest.mark.exhaustive
 def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
     first = build_wheel(checkout)
     build_wheel(checkout, "build_editable")
@@ -76,6 +79,7 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
     assert build_wheel(checkout) == first
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path):
     git(checkout, "init")
@@ -98,6 +102,7 @@ def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path)
     assert built_version(checkout) == Version(second.public)
 
 
+@pytest.mark.exhaustive
 def test_different_sources_without_history_get_different_versions(checkout):
     first = built_version(checkout)
     with (checkout / "platforms.py").open("a") as file:

@@ -36,6 +36,8 @@ from kvorum.sim.core.snapshots import SnapshotTransfers
 from kvorum.sim.swarm import draw, without_faults
 from kvorum.sim.transcript import Transcript, describe
 
+pytestmark = pytest.mark.exhaustive
+
 TRIO = Membership((1, 2, 3))
 
 
@@ -57,6 +59,7 @@ def test_reports_any_exception_as_a_failure(monkeypatch):
     assert "failed: KeyError(1)" in first_failure()
 
 
+@pytest.mark.slow
 def test_failure_prints_a_replay_command(monkeypatch, capsys):
     monkeypatch.setattr(election, "on_tick", raise_key_error)
 
@@ -68,6 +71,7 @@ def test_failure_prints_a_replay_command(monkeypatch, capsys):
     assert "S1 follower in term 0" in output
 
 
+@pytest.mark.slow
 def test_successful_run_prints_event_counts(capsys):
     code = runner.main(["--seeds", "2", "--jobs", "1"])
 
@@ -93,6 +97,7 @@ def test_trace_prints_every_event(capsys):
     assert any(re.fullmatch(r" +\d+\.\d{3}   S\d  is now SoftState\(.*\)", line) for line in lines)
 
 
+@pytest.mark.slow
 def test_same_seed_gives_the_same_transcript():
     """This must hold whatever PYTHONHASHSEED is."""
     assert len({transcript_digest(seed=5, hash_seed=item) for item in "017"}) == 1

@@ -122,7 +122,7 @@ def test_search_agrees_with_brute_force(seed):
     assert (check(history).verdict is Verdict.LINEARIZABLE) == brute_force(history)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_long_history_is_checked_quickly():
     """Check 2,000 operations on a register, with about ten overlapping at any time."""
     random = Random(4)

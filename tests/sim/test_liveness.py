@@ -15,7 +15,7 @@ from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.regions.swarm import draw_for_liveness
 from kvorum.sim.transcript import Transcript
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 
 def assert_progress(simulation, seeds):

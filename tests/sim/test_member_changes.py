@@ -19,6 +19,8 @@ from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
 
+pytestmark = pytest.mark.slow
+
 TICKS_MAX = 3_000
 RETRY_TICKS = 100
 """The retry interval. A request can be lost along with the leader that accepted it."""

@@ -15,6 +15,8 @@ from kvorum.sim.transcript import TICK
 from kvorum.storage.split import StateCopy
 from tests.sim.test_regions import Scenario
 
+pytestmark = pytest.mark.exhaustive
+
 LEFT, RIGHT = 2, 3
 
 
@@ -41,6 +43,7 @@ class Neighbors(Scenario):
         self.leader(region).server.regions[region].replica.clock.unlogged_ms += milliseconds
 
 
+@pytest.mark.slow
 def test_regions_on_different_stores_merge_under_load(monkeypatch):
     scenario = Neighbors(monkeypatch, nodes=4)
     (spare,) = {1, 2, 3, 4} - scenario.invariants.catalog.regions.nodes()

@@ -34,6 +34,8 @@ from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
 
+pytestmark = pytest.mark.exhaustive
+
 SEEDS_MAX = 100
 
 

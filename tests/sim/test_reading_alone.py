@@ -16,6 +16,8 @@ from kvorum.sim.transcript import TICK, Transcript
 from tests.sim.test_member_changes import Changes, disable_faults
 from tests.sim.test_nodes import override
 
+pytestmark = pytest.mark.exhaustive
+
 LAG_TICKS = 150
 
 
@@ -96,7 +98,6 @@ def test_only_member_restarts(monkeypatch):
     assert {"crashes", "turns without a read index"} <= events(NodeSimulation, range(4))
 
 
-@pytest.mark.slow
 def test_cluster_shrinks_and_grows_under_faults(monkeypatch):
     faults = RESIZE_FAULTS | {"crash": 100, "transfer": 20, "partition_link": 100}
     override(monkeypatch, {"voters": 3, "faults": faults, "fault_ticks": RESIZE_TICKS})
@@ -104,7 +105,6 @@ def test_cluster_shrinks_and_grows_under_faults(monkeypatch):
     assert "clusters shrunk to one node" in events(NodeSimulation, range(5))
 
 
-@pytest.mark.slow
 def test_regions_with_one_replica_move_split_and_merge(monkeypatch):
     def draw(random):
         swarm, nodes, plan = draw_regions(random)

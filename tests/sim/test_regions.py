@@ -39,6 +39,8 @@ from kvorum.sim.transcript import TICK, Transcript
 from kvorum.storage.log_writer import LogWriter
 from tests.sim.test_nodes import transcript_digest
 
+pytestmark = pytest.mark.exhaustive
+
 SEEDS_MAX = 40
 TURN_UNITS = 10
 FIRST_REGION = 1
@@ -116,6 +118,7 @@ class Scenario:
 # Directed scenarios
 
 
+@pytest.mark.slow
 def test_a_split_under_load_keeps_every_write_until_the_children_have_them(monkeypatch):
     scenario = Scenario(monkeypatch, history_ms=10)
     scenario.timeline.swarm = scenario.timeline.swarm._replace(write_units=1_000, save_units=2_000)

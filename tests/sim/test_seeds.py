@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.exhaustive
+
 SLICES = 6  # enough to share among pytest workers; each costs one interpreter start
 
 RARE_EVENTS = (
@@ -52,6 +54,12 @@ LASTING_FAULTS = (
 )
 
 LIVENESS_SEEDS_MIN = 30
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", ["--seeds=30", "--nodes --seeds=15", "--regions --seeds=6"])
+def test_short_simulation(options: str) -> None:
+    run("kvorum.sim", *options.split())
 
 
 @pytest.mark.parametrize("piece", range(SLICES))

@@ -22,6 +22,8 @@ from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.transcript import TICK
 from tests.sim.test_regions import Scenario
 
+pytestmark = pytest.mark.exhaustive
+
 DECIDER, PARTICIPANT = 2, 3
 TRANSFER = op.txn(then=[op.increment("a/n", -1), op.increment("c/n")])
 
@@ -76,6 +78,7 @@ def scenario(monkeypatch):
     return TwoRegions(monkeypatch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("step", "values"), [(Decide, (None, None)), (Finish, (b"-1", b"1"))])
 def test_the_regions_finish_the_transaction_of_a_dead_clerk(scenario, step, values):
     scenario.stop_before(step)

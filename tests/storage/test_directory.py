@@ -300,7 +300,7 @@ def test_no_write_follows_a_failed_write(directory):
     environment.close()
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_opening_a_million_keys_is_fast(tmp_path):
     opened = open_node(tmp_path / "n1", IDENTITY)
     state = StateStore(opened.state)

@@ -25,6 +25,8 @@ from kvorum.storage.snapshot import (
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import IDENTITY, fill, pairs, position
 
+pytestmark = pytest.mark.slow
+
 SMALL = 100
 """A block size that turns a few records into many chunks, and splits some records."""
 

@@ -291,7 +291,7 @@ def test_a_run_that_proves_too_little_does_not_pass(change, reason):
     assert verdict.result == "incomplete" and reason in verdict.summary
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_100_000_operations_are_checked_in_seconds():
     large, started = puts_and_gets(34_000), time.thread_time()
     assert check(large).result == "passed"

@@ -15,7 +15,7 @@ from kvorum.torture.history import read_history
 from tests.cluster.harness.cluster import until
 from tests.torture.command import TIMEOUT_S, command, torture
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 
 def processes_using(directory):
@@ -50,6 +50,7 @@ def test_every_guarantee_holds_under_every_fault(tmp_path):
     assert {fault.kind for fault in read_history(Path(result["history"])).faults} == set(FAULTS)
 
 
+@pytest.mark.slow
 def test_ctrl_c_checks_the_history_and_leaves_the_surroundings_as_they_were(tmp_path, monkeypatch):
     for name in ("CONFIG", "DATA", "ENDPOINTS", "NODES", "RAFT_HEARTBEAT_MS", "PUBLIC_KEY"):
         monkeypatch.setenv(f"KVORUM_{name}", "nonsense")

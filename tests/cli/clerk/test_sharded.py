@@ -10,6 +10,8 @@ from kvorum import Clerk
 from kvorum.cli.output import ExitCode
 from tests.cluster.harness.cluster import until
 
+pytestmark = pytest.mark.slow
+
 ORDERS = ("--space", "orders")
 
 

@@ -88,7 +88,7 @@ def test_down_leaves_no_process_and_is_idempotent(sandbox, capsys):
     assert "no cluster is running" in capsys.readouterr().out
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_down_stops_a_suspended_supervisor(sandbox):
     """Ctrl-Z suspends only the supervisor. Its nodes keep running."""
     assert sandbox.up() == 0
@@ -176,7 +176,7 @@ def test_paused_node_does_not_respond_until_resumed(sandbox, capsys):
     assert status(sandbox, capsys)["nodes"][0]["alive"]
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_paused_node_can_be_stopped(sandbox):
     assert sandbox.up() == 0
     assert sandbox.run("fault", "pause", "node1") == 0
@@ -195,7 +195,7 @@ def test_impossible_action_is_reported_without_a_traceback(sandbox, capsys):
     assert "cannot kill node2: it is stopped" in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_node_that_refuses_to_start_is_reported_and_not_retried(sandbox, capsys):
     sandbox.set_behaviour("node3", "refuse port 7103 is taken")
     assert sandbox.up(nodes=3) == 0
@@ -207,7 +207,7 @@ def test_node_that_refuses_to_start_is_reported_and_not_retried(sandbox, capsys)
     assert sandbox.run("node", "start", "node3") == 0
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_up_fails_fast_with_the_nodes_reasons_if_no_quorum_can_start(sandbox, capsys):
     sandbox.set_behaviour("node1", "refuse port 1 is taken")
     sandbox.set_behaviour("node2", "refuse the data is of cluster x")
@@ -218,7 +218,7 @@ def test_up_fails_fast_with_the_nodes_reasons_if_no_quorum_can_start(sandbox, ca
     assert sandbox.processes() == []
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_up_times_out_and_stops_unresponsive_nodes(sandbox, capsys):
     sandbox.set_behaviour("node1", "silent")
     assert sandbox.up("--timeout", "0.5") == 1
@@ -226,7 +226,7 @@ def test_up_times_out_and_stops_unresponsive_nodes(sandbox, capsys):
     assert sandbox.processes() == []
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_crashing_node_is_restarted_with_backoff(sandbox):
     sandbox.set_behaviour("node3", "die")
     assert sandbox.up(nodes=3) == 0
@@ -358,7 +358,7 @@ def test_up_without_a_terminal_prints_events_until_ctrl_c(sandbox):
     assert all(f"node{node} stopped" in out for node in (1, 2, 3))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_node_that_ignores_sigterm_is_killed_after_the_stop_timeout(sandbox):
     (sandbox.data.parent / "config.yaml").write_text("supervisor: {stop_timeout_ms: 300}")
     sandbox.set_behaviour("node1", "ignore SIGTERM")
@@ -395,7 +395,7 @@ def test_up_on_a_terminal_shows_a_live_view(sandbox):
     os.close(terminal)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_final_frame_shows_which_nodes_refused_to_start(sandbox):
     for name in ("node1", "node2"):
         sandbox.set_behaviour(name, "refuse port 1 is taken")

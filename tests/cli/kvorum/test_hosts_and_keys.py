@@ -5,6 +5,7 @@ import json
 import shutil
 import sys
 
+import pytest
 import zmq
 
 from kvorum.cli.kvorum import main as launcher
@@ -18,6 +19,8 @@ from tests.cli.kvorum.sandbox import DEADLINE_S, until
 from tests.cli.kvorum.test_commands import status
 from tests.cli.kvorum.test_members import listed, set_members
 
+pytestmark = pytest.mark.exhaustive
+
 
 def spread_over_hosts(sandbox):
     """Write a config with one node on this host and two on others."""
@@ -29,6 +32,7 @@ nodes:
 """)
 
 
+@pytest.mark.slow
 def test_up_creates_the_key_once_and_wipe_deletes_it(sandbox, capsys):
     assert sandbox.up() == 0
     first = read_key(sandbox.data)
@@ -82,6 +86,7 @@ def test_corrupt_key_is_rejected(sandbox, capsys):
         assert "cluster.key is damaged: copy it from another host\n" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_up_starts_only_the_nodes_of_this_machine(sandbox, capsys):
     spread_over_hosts(sandbox)
     assert sandbox.run("key", "create") == 0

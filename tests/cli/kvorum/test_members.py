@@ -19,6 +19,8 @@ from kvorum.messages.client import ListedMember, Status
 from kvorum.net.keys import make_key
 from tests.cli.kvorum.sandbox import Sandbox, until
 
+pytestmark = pytest.mark.slow
+
 INITIAL = local_nodes(7100, 3)
 NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
 

@@ -1,7 +1,11 @@
 """`status` and `up` explain why nodes are not participating."""
 
+import pytest
+
 from tests.cli.kvorum.sandbox import until
 from tests.cli.kvorum.test_commands import status
+
+pytestmark = pytest.mark.exhaustive
 
 REASON = "bootstrap is waiting for node3"
 

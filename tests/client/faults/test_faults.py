@@ -13,6 +13,8 @@ from tests import unasync
 from tests.client.faults import scenarios
 from tests.client.faults.harness import FAULTS, WAIT_S, Fault, Trial
 
+pytestmark = pytest.mark.exhaustive
+
 BLOCKING: dict[str, Any] = {}
 exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, "exec"), BLOCKING)
 

@@ -21,10 +21,13 @@ from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.harness.cluster import Cluster, until
 
+pytestmark = pytest.mark.exhaustive
+
 KEYS = 20_000
 DYING = "tests.cluster.backup.dying_restore"
 
 
+@pytest.mark.slow
 def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys):
     old, new = make_cluster(3), make_cluster(1)
     with (
@@ -58,7 +61,6 @@ def test_backup_is_consistent_while_clients_write(make_cluster, tmp_path, capsys
     assert json.loads(capsys.readouterr().out)["leased"] == 1
 
 
-@pytest.mark.slow
 def test_a_new_leader_keeps_the_history_that_a_backup_needs(make_cluster):
     cluster = make_cluster(3, history_ms=500)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
@@ -97,6 +99,7 @@ def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
         assert "has already been restored" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_non_empty_cluster_is_overwritten_only_with_force(make_cluster, tmp_path, capsys):
     cluster = make_cluster(1)
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
@@ -146,6 +149,7 @@ def test_space_without_history_can_be_excluded(make_cluster, tmp_path, capsys):
         assert run("verify", cluster, tmp_path) == 0
 
 
+@pytest.mark.slow
 def test_ttls_are_restored_with_their_remaining_time(make_cluster, tmp_path):
     old, new = make_cluster(1), make_cluster(1)
     with (

@@ -18,7 +18,7 @@ from tests.cluster.harness.cluster import DEADLINE_S, until
 TTL_S, DAY_S = 3, 86_400
 SPACES = "", "sharded"
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.fixture

@@ -14,6 +14,8 @@ from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.formats.contents import opened_node
 
+pytestmark = pytest.mark.exhaustive
+
 
 def test_revisions_of_all_earlier_clusters_are_compacted(make_cluster, tmp_path):
     """The third restore goes back to the first backup, after a restore of a backup of a restore."""

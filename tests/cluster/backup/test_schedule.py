@@ -14,11 +14,14 @@ from kvorum.kv.clerk.op.admin import backup_record, record_backup
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
+pytestmark = pytest.mark.exhaustive
+
 
 def selected(cluster):
     return ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
 
 
+@pytest.mark.slow
 def test_a_backup_is_recorded_invisibly_and_the_record_is_not_restored(make_cluster, tmp_path):
     old, new = make_cluster(1), make_cluster(1)
     with (

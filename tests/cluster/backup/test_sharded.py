@@ -14,6 +14,8 @@ from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, shard
 
+pytestmark = pytest.mark.exhaustive
+
 SHARDS = 3 * BLOCK_KEYS + 500
 
 
@@ -49,6 +51,7 @@ def test_a_region_is_read_at_one_revision_although_it_splits_twice(make_cluster)
     ] == expected
 
 
+@pytest.mark.slow
 def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_path, capsys):
     old, new = make_cluster(1), make_cluster(1)
     with (

@@ -5,6 +5,8 @@ import pytest
 from kvorum import Clerk, LeaseExpired, op
 from tests.cluster.harness.cluster import stays, until
 
+pytestmark = pytest.mark.exhaustive
+
 TTL_S = 4.0
 
 
@@ -24,6 +26,7 @@ def test_leases_and_ttls_survive_a_loss_of_quorum(make_cluster):
         until(lambda: clerk.get("with ttl", None) is None, what="the TTL expires")
 
 
+@pytest.mark.slow
 def test_a_kept_alive_lease_survives_a_leader_change(make_cluster):
     """Leaving the `with` block revokes the lease and deletes its keys."""
     cluster = make_cluster(3)

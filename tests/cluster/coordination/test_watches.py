@@ -2,12 +2,16 @@
 
 from contextlib import ExitStack
 
+import pytest
+
 from kvorum import Clerk
 from kvorum.sim.invariants.watches import check_watch
 from tests.cluster.coordination.watchers import Watcher, Writer, poll_nodes, poll_with_clerk
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import SNAPSHOTS
 from tests.cluster.harness.lagging import INSTALLED
+
+pytestmark = pytest.mark.slow
 
 NODES = 5
 WRITES = 100

@@ -31,7 +31,7 @@ from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 from tests.rules.test_layers import SHIPPED
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 APP = """
 import os, subprocess, sys, kvorum
@@ -82,6 +82,7 @@ def release(path: Path) -> Path:
     return path / "bin" / "python"
 
 
+@pytest.mark.slow
 def test_a_release_replaces_the_supervisor_and_the_node(stack, tmp_path):
     data = tmp_path / "data"
     first, second, third = (release(tmp_path / name) for name in ("first", "second", "third"))
@@ -234,6 +235,7 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
     shut_down(startup.load(data))
 
 
+@pytest.mark.slow
 def test_commands_run_the_node_while_its_application_is_stopped(stack, tmp_path):
     data, old, backup = tmp_path / "data", tmp_path / "old", str(tmp_path / "backup")
     stack.callback(shutil.rmtree, old)

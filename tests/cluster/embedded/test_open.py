@@ -244,7 +244,7 @@ def test_the_node_lives_as_long_as_an_attached_process(data):
         assert db.get("k") == b"from the child"
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
 def test_gunicorn_workers_share_one_node_across_a_reload(data, tmp_path, options):
     (tmp_path / "app.py").write_text(APP)
@@ -308,7 +308,7 @@ def test_a_node_grows_into_a_cluster_that_restarts_one_host_at_a_time(data, tmp_
         assert kinds(db) == 2 * ["voter"]
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_an_old_image_is_avoided_and_stays_stopped_once_a_member_reaches_it(data, tmp_path):
     base = reserve_base_port()
     addresses = [f"127.0.0.1:{base + number}" for number in (1, 2, 3)]

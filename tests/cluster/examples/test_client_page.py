@@ -11,6 +11,8 @@ import yaml
 from kvorum import AsyncClerk, Clerk, Cluster
 from tests import ROOT
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def namespace(tmp_path, monkeypatch):

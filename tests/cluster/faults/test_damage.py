@@ -23,6 +23,8 @@ from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.storage import fakes
 from tests.storage.pages import PAGE_BYTES, hide_rows
 
+pytestmark = pytest.mark.exhaustive
+
 REFUSED_CODE = 2
 VALUES = {b"key%04d" % number: b"value%d" % number for number in range(600)}
 
@@ -222,6 +224,7 @@ def test_a_node_whose_log_is_complete_rebuilds_its_state_alone(make_cluster):
     assert get(cluster, b"key") == b"value"
 
 
+@pytest.mark.slow
 def test_a_node_with_diverged_state_replaces_it(make_cluster):
     """The altered value has valid checksums, and no later write replaces it."""
     cluster = make_cluster(3, flush_ms=100)

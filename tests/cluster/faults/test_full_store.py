@@ -22,7 +22,7 @@ from kvorum.cluster.local.handle import LAUNCHER
 from tests.cluster.harness.cluster import until
 from tests.smalldisk import mounted
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 MIB = 2**20
 RESERVE_BYTES = 16 * MIB

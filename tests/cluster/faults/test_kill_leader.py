@@ -6,6 +6,8 @@ allows for a busy machine; `python -m kvorum.bench.failover` measures the actual
 
 import time
 
+import pytest
+
 from tests.cluster.harness.clients import (
     Workload,
     append_in_pipelines,
@@ -14,6 +16,8 @@ from tests.cluster.harness.clients import (
     replicas,
 )
 from tests.cluster.harness.cluster import until
+
+pytestmark = pytest.mark.slow
 
 KILLS = 20
 CLIENTS = 3

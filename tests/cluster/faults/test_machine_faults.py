@@ -32,6 +32,8 @@ from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.smalldisk import mounted
 
+pytestmark = pytest.mark.exhaustive
+
 REFUSED_CODE = 2
 FAILED_CODE = 1
 DISK_BYTES = 256 << 20
@@ -170,6 +172,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         yield disk
 
 
+@pytest.mark.slow
 def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_disk):
     """Reads and elections keep working in the meantime."""
     cluster = make_cluster(3, directory=small_disk, **SMALL_DISK)
@@ -330,6 +333,7 @@ def test_writes_continue_in_one_way_and_partial_partitions(make_cluster):
     assert_nothing_lost(cluster, workload)
 
 
+@pytest.mark.slow
 def test_sigterm_under_load_stops_cleanly_and_loses_nothing(make_cluster):
     cluster = make_cluster(3)
     cluster.caught_up()

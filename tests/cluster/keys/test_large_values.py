@@ -11,7 +11,7 @@ from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from tests.cluster.backup.test_backup import run as run_backup
 from tests.cluster.harness.cluster import SLOW_ELECTIONS, until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 KEY = b"k" * KEY_BYTES_LIMIT
 

@@ -22,6 +22,8 @@ from tests.cluster.harness.containers import (
     wait_for,
 )
 
+pytestmark = pytest.mark.exhaustive
+
 WRITER = """
 import sys, kvorum
 with kvorum.Clerk("/var/lib/kvorum/config.yaml", timeout=float(sys.argv[1])) as clerk:

@@ -31,6 +31,8 @@ from tests.cluster.harness.containers import (
     wait_for,
 )
 
+pytestmark = pytest.mark.exhaustive
+
 DEPLOY = ROOT / "deploy"
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
 OBJECTS = {
@@ -65,20 +67,24 @@ def lint(*command: object) -> None:
     assert (done.returncode, done.stderr) == (0, ""), done.stdout
 
 
+@pytest.mark.slow
 def test_dockerfile_passes_hadolint():
     lint("hadolint", DEPLOY / "Dockerfile")
 
 
+@pytest.mark.slow
 def test_compose_file_is_valid():
     lint("docker-compose", "--file", DEPLOY / "compose.yaml", "--profile", "admin", "config")
 
 
+@pytest.mark.slow
 def test_prometheus_accepts_the_mounted_files(tmp_path):
     for target, source in mounted_files("prometheus").items():
         shutil.copy(source, tmp_path / Path(target).name)
     lint("promtool", "check", "config", tmp_path / "prometheus.yml")
 
 
+@pytest.mark.slow
 def test_grafana_finds_the_dashboard_and_prometheus():
     files = {
         path: yaml.safe_load(file.read_text()) for path, file in mounted_files("grafana").items()
@@ -90,6 +96,7 @@ def test_grafana_finds_the_dashboard_and_prometheus():
     assert files[f"{provider['options']['path']}/kvorum.json"]["panels"]
 
 
+@pytest.mark.slow
 def test_compose_publishes_ports_only_on_loopback():
     ports = [port for service in COMPOSE["services"].values() for port in service.get("ports", ())]
     assert {port.partition(":")[0] for port in ports} == {"127.0.0.1"}

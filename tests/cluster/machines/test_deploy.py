@@ -17,6 +17,8 @@ import yaml
 from kvorum.cluster.local.handle import LAUNCHER
 from tests import ROOT
 
+pytestmark = pytest.mark.exhaustive
+
 HOSTS = [f"10.0.0.{number}" for number in range(1, 5)]
 
 TO_IPV6 = [

@@ -16,6 +16,8 @@ from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.gateways.web.security import page_token
 from kvorum.net.keys import read_key
 
+pytestmark = pytest.mark.exhaustive
+
 VALUE = "a value that nobody else may read"
 
 CLERK = (sys.executable, "-m", "kvorum.cli.clerk.main")
@@ -159,6 +161,7 @@ def sniffed(machine: Host, file: Path) -> Iterator[None]:
             sniffer.kill()
 
 
+@pytest.mark.slow
 def test_client_traffic_is_encrypted(tmp_path, machines):
     """A user needs only their key file. Other clients need the cluster's public key."""
     login, capture = tmp_path / "shop.key", tmp_path / "seen"
@@ -196,6 +199,7 @@ def test_admin_commands_need_only_the_cluster_key(tmp_path, machines):
         assert "authentication is disabled" in cluster.kvorum("auth", "status")
 
 
+@pytest.mark.slow
 def test_gateways_work_with_encrypted_nodes(tmp_path, machines):
     with RemoteCluster(tmp_path, machines) as cluster:
         for port in (7301, 7302, 7303):

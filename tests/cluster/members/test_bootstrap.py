@@ -12,6 +12,8 @@ from kvorum.net.keys import FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
 
+pytestmark = pytest.mark.exhaustive
+
 REFUSED_CODE = 2
 OBSERVE_S = 2.0
 """Several election timeouts."""
@@ -39,6 +41,7 @@ def lose_disk(cluster, node_id):
     shutil.rmtree(cluster.data(node_id))
 
 
+@pytest.mark.slow
 def test_an_acknowledged_write_survives_a_lost_disk(make_cluster):
     """A node that lost the write and one that never had it must not form a majority."""
     cluster = make_cluster(3)

@@ -15,6 +15,8 @@ from kvorum.net.keys import FILE, KeySource, install_key
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 
+pytestmark = pytest.mark.exhaustive
+
 ORDINARY_NODE = "tests.cluster.harness.ordinary_node"
 
 
@@ -28,6 +30,7 @@ def are_waiting(cluster, *ids: int):
     return reasons == [AWAITING_BOOTSTRAP] * len(ids)
 
 
+@pytest.mark.slow
 def test_bootstrap_is_explicit_and_happens_once(make_cluster, tmp_path, capsys):
     cluster = make_cluster(2, module=ORDINARY_NODE, start=False, initial_admin=64 * "a")
     elsewhere = tmp_path / "elsewhere"

@@ -22,6 +22,8 @@ from tests.cluster.harness.turnover import TurnoverLoad
 from tests.ports import reserve_base_port
 from tests.smalldisk import mounted
 
+pytestmark = pytest.mark.exhaustive
+
 COMMAND_S = 120.0
 
 
@@ -77,6 +79,7 @@ def deployment(tmp_path) -> Iterator[Deployment]:
         deployment.run("down", "--data", "data-recovered")
 
 
+@pytest.mark.slow
 def test_a_cluster_grows_and_shrinks_under_load(deployment):
     """The cluster goes from one node to three and back to one, which is not the original node."""
     deployment.configure(1)
@@ -155,6 +158,7 @@ def test_a_wiped_sole_initial_member_does_not_bootstrap_again(deployment):
             node1.terminate()
 
 
+@pytest.mark.slow
 def test_rebuild_returns_once_the_node_has_rejoined(deployment):
     """A status from the old process must not count, and an interrupted rebuild can be resumed."""
     deployment.configure(1, 2, 3)
@@ -252,6 +256,7 @@ def test_no_request_fails_during_node_turnover(deployment):
     assert load.end() == []
 
 
+@pytest.mark.slow
 def test_a_cluster_is_recovered_from_one_of_three_nodes(deployment):
     """The new cluster has the survivor's data, and existing clients keep working with it."""
     deployment.configure(1, 2, 3)

@@ -2,9 +2,13 @@
 
 import re
 
+import pytest
+
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import MemberChanges
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_restart_removed(make_cluster):

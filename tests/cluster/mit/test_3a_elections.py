@@ -2,13 +2,18 @@
 
 from random import Random
 
+import pytest
+
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import SLOW_ELECTIONS, pause, stays, until
+
+pytestmark = pytest.mark.exhaustive
 
 OBSERVE_S = 1.0
 """How long to watch for something that must not happen: over three default election timeouts."""
 
 
+@pytest.mark.slow
 def test_initial_election_3a(make_cluster):
     """One leader is elected, and neither leader nor term changes without a failure."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)
@@ -20,6 +25,7 @@ def test_initial_election_3a(make_cluster):
     stays(lambda: cluster.leader() == leader and cluster.term() == term, OBSERVE_S)
 
 
+@pytest.mark.slow
 def test_re_election_3a(make_cluster):
     """An isolated leader is replaced and rejoins as a follower. A minority elects no leader."""
     cluster = make_cluster(3)

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from kvorum import Clerk, op
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
@@ -16,6 +18,8 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import SLOW_ELECTIONS, until
 
+pytestmark = pytest.mark.exhaustive
+
 NOT_ACKNOWLEDGED = {REFUSED, UNKNOWN}
 SHORT_S = 1.0
 """The timeout for calls that cannot succeed."""
@@ -27,6 +31,7 @@ def append(cluster, text, ids=None, timeout_s=30.0):
         return Client(clerk, timeout_s).append(b"log", text)
 
 
+@pytest.mark.slow
 def test_basic_agree_3b(make_cluster):
     """All nodes apply three commands in order."""
     cluster = make_cluster(3)
@@ -83,6 +88,7 @@ def test_leader_failure_3b(make_cluster):
     assert get(cluster, b"log") in (b"101 102 ", b"101 102 104 ")
 
 
+@pytest.mark.slow
 def test_fail_agree_3b(make_cluster):
     """A follower that was isolated catches up on everything it missed."""
     cluster = make_cluster(3)

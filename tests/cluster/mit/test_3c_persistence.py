@@ -2,6 +2,8 @@
 
 from random import Random
 
+import pytest
+
 from kvorum import Clerk
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
@@ -20,9 +22,12 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.links import UNRELIABLE
 
+pytestmark = pytest.mark.exhaustive
+
 SHORT_S = 0.5
 
 
+@pytest.mark.slow
 def test_persist_1_3c(make_cluster):
     """Committed writes survive crashes of all nodes, of the leader and of a follower."""
     cluster = make_cluster(3)

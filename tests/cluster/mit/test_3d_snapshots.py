@@ -2,10 +2,14 @@
 
 from random import Random
 
+import pytest
+
 from tests.cluster.harness.clients import assert_agreed, replicas
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short
 from tests.cluster.harness.lagging import INSTALLED, WRITES, Writer, write_until_truncated
 from tests.cluster.harness.links import UNRELIABLE
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_snapshot_basic_3d(make_cluster):

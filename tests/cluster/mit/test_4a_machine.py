@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from kvorum import Clerk, op
 from kvorum.messages.client import LINEARIZABLE, WriteResponse
 from tests.cluster.harness.clients import (
@@ -18,6 +20,8 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import resident_bytes, until
 from tests.cluster.harness.raw_clerk import RawClerk
+
+pytestmark = pytest.mark.exhaustive
 
 
 def increment(clerk, times=1):

@@ -6,6 +6,8 @@ append instead, so that a lost or duplicated write shows up in the value.
 
 import time
 
+import pytest
+
 from kvorum import Clerk, op
 from tests.cluster.harness.clients import (
     ACKNOWLEDGED,
@@ -17,6 +19,8 @@ from tests.cluster.harness.clients import (
     put,
 )
 from tests.cluster.harness.generic import generic
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_basic_4b(make_cluster):
@@ -41,6 +45,7 @@ def test_speed_4b(make_cluster):
     assert each_s < 0.1 / 3
 
 
+@pytest.mark.slow
 def test_concurrent_4b(make_cluster):
     """Also covers TinyKV's TestConcurrent2B."""
     generic(make_cluster, clients=5, nodes=3, rounds=1, writes=300, shared_keys=True)
@@ -51,6 +56,7 @@ def test_unreliable_4b(make_cluster):
     generic(make_cluster, clients=5, unreliable=True, rounds=2)
 
 
+@pytest.mark.slow
 def test_one_partition_4b(make_cluster):
     """A minority makes no progress, and its pending writes complete after the partition heals."""
     cluster = make_cluster(5)
@@ -106,6 +112,7 @@ def test_persist_partition_4b(make_cluster):
     generic(make_cluster, clients=5, crash=True, partitions=True, rounds=2)
 
 
+@pytest.mark.slow
 def test_persist_partition_unreliable_4b(make_cluster):
     """Also covers TinyKV's TestPersistPartitionUnreliable2B."""
     generic(make_cluster, clients=5, crash=True, partitions=True, unreliable=True, rounds=2)

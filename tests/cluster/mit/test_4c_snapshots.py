@@ -2,12 +2,17 @@
 
 import time
 
+import pytest
+
 from kvorum import Clerk, op
 from tests.cluster.harness.clients import assert_agreed
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short, generic
 from tests.cluster.harness.lagging import INSTALLED, Writer, write_until_truncated
 
+pytestmark = pytest.mark.exhaustive
 
+
+@pytest.mark.slow
 def test_snapshot_rpc_4c(make_cluster):
     """A lagging node gets a snapshot once the majority has truncated the entries it needs."""
     cluster = make_cluster(3, **SNAPSHOTS)

@@ -13,7 +13,7 @@ from kvorum.client.link import perform
 from kvorum.client.nodes import defragment
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 MB = 1_000_000
 SETTINGS = {"history_ms": 500, "log_trailing_entries": 1, "disk_reserve_bytes": 4 * MB}
@@ -29,6 +29,7 @@ def fill(clerk: Clerk) -> None:
         clerk.put(f"large/{number}", os.urandom(MB))
 
 
+@pytest.mark.slow
 def test_an_idle_node_shrinks_its_state_and_its_log(make_cluster):
     cluster = make_cluster(1, defragment_delay_ms=500, flush_ms=3_000, **SETTINGS)
     state = cluster.data(1) / "state"

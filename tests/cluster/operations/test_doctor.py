@@ -15,6 +15,8 @@ from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
 
+pytestmark = pytest.mark.exhaustive
+
 
 @pytest.fixture
 def doctor(capsys):
@@ -40,6 +42,7 @@ def failures(results):
     return {key for key, result in results.items() if result == "failed"}
 
 
+@pytest.mark.slow
 def test_a_host_is_checked_before_its_first_start(make_cluster, doctor, tmp_path, monkeypatch):
     cluster = make_cluster(1, start=False, **SLOW_ELECTIONS)
     before = set(tmp_path.rglob("*"))
@@ -81,6 +84,7 @@ def test_a_cluster_is_healthy_until_its_links_and_nodes_fail(make_cluster, docto
     assert results["descriptors", f"node{second}"] == "skipped"
 
 
+@pytest.mark.slow
 def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
     cluster = make_cluster(3, **SLOW_ELECTIONS)
     leader, (first, second) = cluster.leader(), cluster.followers()

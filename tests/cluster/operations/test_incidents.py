@@ -24,9 +24,12 @@ from tests.cluster.operations import tools
 from tests.cluster.operations.deployment import Deployment
 from tests.etcd.certificates import server_pem
 
-pytestmark = pytest.mark.skipif(
-    not (shutil.which("promtool") and shutil.which("gcc")), reason="needs promtool and gcc"
-)
+pytestmark = [
+    pytest.mark.exhaustive,
+    pytest.mark.skipif(
+        not (shutil.which("promtool") and shutil.which("gcc")), reason="needs promtool and gcc"
+    ),
+]
 
 REPORT_S = 60
 POLL_INTERVAL_S = 0.5

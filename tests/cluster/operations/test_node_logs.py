@@ -11,9 +11,12 @@ from kvorum.net.sockets import PortUnavailable, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
 
+pytestmark = pytest.mark.exhaustive
+
 REFUSED_CODE = 2
 
 
+@pytest.mark.slow
 def test_a_node_logs_its_startup_and_shutdown(make_cluster):
     cluster = make_cluster(1)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED

@@ -18,6 +18,8 @@ from kvorum.net.keys import make_key
 from tests.cluster.harness.cluster import DEADLINE_S
 from tests.ports import reserve_base_port
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def manager(tmp_path_factory, monkeypatch):

@@ -9,6 +9,8 @@ from kvorum.kv.clerk.op.admin import compact
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard
 
+pytestmark = pytest.mark.exhaustive
+
 COUNTERS = [shard(number) + b"count" for number in range(SHARDS)]
 ROUNDS = 4
 
@@ -26,7 +28,6 @@ def assert_complete(events) -> None:
         assert [int(each.value) for each in events if each.key == key] == [*range(1, ROUNDS + 1)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("consumed", [0, SHARDS + 3, 2 * SHARDS + 5])
 def test_a_watch_that_lags_by_two_splits_misses_nothing(make_space, consumed):
     """After `consumed` events, a clerk that has never seen the regions resumes from the cursor."""
@@ -67,6 +68,7 @@ def test_an_async_watch_that_lags_by_two_splits_misses_nothing(make_space):
     assert_complete(asyncio.run(watch_and_resume()))
 
 
+@pytest.mark.slow
 def test_keys_keep_their_deadlines_across_a_split(make_space):
     space = make_space(3)
     clerk, lasting = space.clerk, [shard(0) + b"long", shard(1) + b"long"]

@@ -24,6 +24,8 @@ from tests.cluster.harness.cluster import until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
 from tests.cluster.members.test_commands import COMMAND_S, Deployment
 
+pytestmark = pytest.mark.exhaustive
+
 VALUES = {b"%c/%d" % (letter, number): b"%d" % number for letter in b"az" for number in range(50)}
 
 
@@ -83,6 +85,7 @@ def sharded(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Sharded]
         deployment.run("down", "--data", str(tmp_path / "data-recovered"))
 
 
+@pytest.mark.slow
 def test_regions_survive_changes_of_the_members(sharded):
     sharded.fill("orders", replicas=3)
     sharded.run("region", "split", "orders", "m/")

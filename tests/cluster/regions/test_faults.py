@@ -10,6 +10,8 @@ from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, nodes_of, shard
 from tests.storage.pages import hide_rows
 
+pytestmark = pytest.mark.exhaustive
+
 WRITES = 30
 
 

@@ -8,6 +8,8 @@ import pytest
 from kvorum import Clerk, KeyNotFound, LeaseExpired, op
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
+pytestmark = pytest.mark.exhaustive
+
 
 def merge_all(clerk):
     while len(regions := clerk.admin.regions(clerk.target.space)) > 1:
@@ -79,6 +81,7 @@ def test_a_lock_and_its_waiter_survive_a_split_and_a_merge(clerk):
         assert not clerk.semaphore("s", 2).acquire(blocking=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clerk", [None], indirect=True)
 def test_queued_and_scheduled_jobs_run(clerk):
     queue, scheduler, has_run = clerk.queue("q"), clerk.scheduler("s"), threading.Event()
@@ -100,6 +103,7 @@ def test_queued_and_scheduled_jobs_run(clerk):
     assert len(clerk.leases()) <= 1, "only the queue's spare lease may be left"
 
 
+@pytest.mark.slow
 def test_a_cache_follows_splits_and_merges(make_space):
     space = make_space(3)
     clerk, keys = space.clerk, [b"a/", b"m/", b"z/"]

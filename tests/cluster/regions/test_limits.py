@@ -3,6 +3,8 @@
 from contextlib import ExitStack
 from itertools import pairwise
 
+import pytest
+
 from kvorum import QuotaExceeded, op
 from kvorum.client import ErrorCode
 from tests.cluster.faults.test_machine_faults import RESERVE_BYTES, SMALL_DISK, fill
@@ -10,10 +12,13 @@ from tests.cluster.harness.cluster import pause, until
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard, spread_over_shards
 from tests.smalldisk import mounted
 
+pytestmark = pytest.mark.exhaustive
+
 REGION_BYTES, QUOTA_BYTES, VALUE = 2**20, 4 * 2**20, bytes(10_000)
 LIMITS = {"region_bytes_max": REGION_BYTES, "bytes_per_space": QUOTA_BYTES, "flush_ms": 100}
 
 
+@pytest.mark.slow
 def test_large_regions_split_until_only_one_shard_key_is_left(make_space):
     space = make_space(3, **LIMITS)
     keys = [shard(number) + b"key" for number in range(150)]

@@ -11,6 +11,9 @@ from http.client import HTTPConnection
 from urllib.parse import urlsplit
 
 import pytest
+
+pytest.importorskip("playwright")
+
 from playwright.sync_api import expect
 
 from kvorum import Clerk, Cluster, PermissionDenied

@@ -34,6 +34,8 @@ from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Workload, assert
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, resident_bytes, until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
 
+pytestmark = pytest.mark.exhaustive
+
 GROWTH_BYTES_MAX = 64 << 20
 CONNECTIONS = 200
 FLOOD_S = 5
@@ -141,6 +143,7 @@ def invalid_requests(rng: Random) -> list[bytes]:
     ]
 
 
+@pytest.mark.slow
 def test_malformed_requests_are_refused(cluster):
     """The node executes none of them, and still serves a valid request afterwards."""
     rng = Random(2)

@@ -5,10 +5,14 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from resource import RLIMIT_NOFILE, prlimit
 
+import pytest
+
 from kvorum.host.resources import DESCRIPTORS_RESERVED
 from kvorum.platforms import raise_descriptor_limit
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
+
+pytestmark = pytest.mark.exhaustive
 
 DESCRIPTORS = 2 * DESCRIPTORS_RESERVED
 

@@ -18,6 +18,8 @@ from kvorum.messages.client_codec import OPERATIONS_MAX
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.raw_clerk import APPEND, RawClerk
 
+pytestmark = pytest.mark.exhaustive
+
 TIMEOUT_S = 60.0
 LONG = b"1" * 1_450_000
 COUNT = op.count("key")

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
+import pytest
 import zmq
 
 from kvorum.messages.envelope import pack_messages
@@ -25,6 +26,8 @@ from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.harness.regions import ShardedSpace
+
+pytestmark = pytest.mark.exhaustive
 
 ABSURD_TERM = 2**63 - 1
 OBSERVE_S = 1.0
@@ -72,6 +75,7 @@ def test_a_non_member_cannot_impersonate_the_peer_of_a_region(make_cluster, tmp_
         assert all(peer.term < ABSURD_TERM for peer in space.settled()[0].peers)
 
 
+@pytest.mark.slow
 def test_a_member_cannot_impersonate_another(make_cluster):
     """The attacker has node1's key and claims to be node2."""
     cluster = make_cluster(3, **SLOW_ELECTIONS)

@@ -1,6 +1,10 @@
 """A short run of `python -m tests.cluster.stress.overload`."""
 
+import pytest
+
 from tests.cluster.stress import overload
+
+pytestmark = pytest.mark.exhaustive
 
 SECONDS, CLIENTS = 3.0, 3
 

@@ -13,6 +13,8 @@ from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, follow_key, read_key
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.nodes_may_fail
 def test_a_node_that_misses_steps_blocks_them_or_is_shut_out_until_it_gets_the_key(

@@ -15,6 +15,8 @@ from kvorum.net.keys import KeySource
 from kvorum.net.sockets import Context
 from tests.cluster.harness.cluster import DEADLINE_S, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def operator(shared_cluster):

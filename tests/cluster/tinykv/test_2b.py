@@ -5,9 +5,13 @@ tests/cluster/mit/test_4b_clients.py. TinyKV's generic client verifies its write
 whereas ours reads its own key.
 """
 
+import pytest
+
 from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import Cluster, stays
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_one_partition_2b(make_cluster):

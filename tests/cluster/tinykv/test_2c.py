@@ -4,11 +4,15 @@ The other tests of this part inject the same faults as MIT's lab 4C, so they are
 tests/cluster/mit/test_4c_snapshots.py.
 """
 
+import pytest
+
 from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short
 from tests.cluster.harness.lagging import INSTALLED
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_one_snapshot_2c(make_cluster):

@@ -1,10 +1,15 @@
 """TinyKV, part 3B of test_raftstore: membership changes of the system region."""
 
+import pytest
+
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import MemberChanges, generic
 
+pytestmark = pytest.mark.exhaustive
 
+
+@pytest.mark.slow
 def test_transfer_leader_3b(make_cluster):
     """Leadership is transferred to each of five stores in turn."""
     cluster = make_cluster(5)

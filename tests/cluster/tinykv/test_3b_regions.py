@@ -3,6 +3,8 @@
 from random import Random
 from typing import Any
 
+import pytest
+
 from kvorum import Clerk, op
 from kvorum.client import Request
 from kvorum.client.link import perform
@@ -12,6 +14,8 @@ from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS
 from tests.cluster.harness.links import UNRELIABLE
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, nodes_of, shard
+
+pytestmark = pytest.mark.exhaustive
 
 STORES, WRITES = 5, 30
 
@@ -94,6 +98,7 @@ def test_region_transfer_leader_3b(make_space):
         assert space.clerk.increment("k") == count
 
 
+@pytest.mark.slow
 def test_region_basic_conf_change_3b(make_space):
     """A removed peer's data is deleted, and a peer that returns to its store starts afresh."""
     space = make_space(STORES, balance=False)
@@ -131,6 +136,7 @@ def test_region_conf_change_remove_leader_3b(make_space):
     assert space.clerk.increment("k") == 3
 
 
+@pytest.mark.slow
 def test_one_split_3b(make_space):
     """The children cover the parent's range, and a clerk with the old route finds them."""
     space = make_space(STORES, balance=False)

@@ -22,6 +22,8 @@ from tests.cluster.harness.cluster import ONE_NODE
 from tests.cluster.upgrades.newer import NEWER
 from tests.torture.command import TIMEOUT_S
 
+pytestmark = pytest.mark.exhaustive
+
 NEWER_NODE = "tests.cluster.upgrades.newer_node"
 REFUSED_CODE = 2
 
@@ -37,6 +39,7 @@ def old_tree(request, tmp_path):
     return tree
 
 
+@pytest.mark.slow
 def test_every_guarantee_holds_during_an_upgrade_and_a_rollback(old_tree, tmp_path):
     """rolling.py has the steps, which also check when the new command becomes available."""
     command = [sys.executable, "-m", "tests.cluster.upgrades.rolling", str(old_tree), "--json"]

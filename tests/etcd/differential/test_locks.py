@@ -1,5 +1,6 @@
 """Compares the Lock and Election services with etcd's."""
 
+import pytest
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -8,6 +9,8 @@ from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
 from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import Call, EtcdConnection, normalize, shifted
 from tests.etcd.differential.scenarios import EVERYTHING, assert_same, reset
+
+pytestmark = pytest.mark.slow
 
 SEVEN = election.LeaderKey(name=b"boss", key=b"boss/7", rev=4, lease=7)
 EIGHT = election.LeaderKey(name=b"boss", key=b"boss/8", rev=7, lease=8)

@@ -3,12 +3,15 @@
 import os
 from contextlib import closing
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.differential.requests import CALLS, WATCH, WATCHED_CHANGES, is_comparable
 from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
+
+pytestmark = pytest.mark.exhaustive
 
 EXAMPLES = int(os.environ.get("DIFFERENTIAL_EXAMPLES", "75"))
 

@@ -14,6 +14,8 @@ from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transc
 from tests.etcd.gateway.test_txn import IS_MISSING, delete, get, put, request
 from tests.etcd.servers import needs_reference
 
+pytestmark = pytest.mark.slow
+
 LONG_KEY = b"k" * 600
 
 

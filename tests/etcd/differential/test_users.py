@@ -4,6 +4,7 @@ from base64 import b64encode
 from typing import Any
 
 import bcrypt
+import pytest
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -12,6 +13,8 @@ from kvorum.gateways.etcd.services.table import SERVICES
 from tests.etcd.differential.client import EtcdConnection, normalize
 from tests.etcd.differential.scenarios import assert_same, reset
 from tests.etcd.servers import HAS_REFERENCE
+
+pytestmark = pytest.mark.slow
 
 READ, WRITE, BOTH = Permission.READ, Permission.WRITE, Permission.READWRITE
 

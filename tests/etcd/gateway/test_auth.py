@@ -15,6 +15,8 @@ from kvorum.net.keys import read_key
 from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.etcd.gateway.in_process import Gateway, run
 
+pytestmark = pytest.mark.slow
+
 WRITE_A = authpb_pb2.Permission(permType=authpb_pb2.Permission.WRITE, key=b"a", range_end=b"b")
 
 
@@ -161,6 +163,7 @@ def test_users_and_roles_behave_as_in_etcd(scenario, monkeypatch):
     run(scenario)
 
 
+@pytest.mark.exhaustive
 def test_token_expires_only_when_idle_at_that_gateway():
     issuer, other = Tokens(b"secret"), Tokens(b"secret")
     token = issuer.issue("änn.01", 0)
@@ -170,6 +173,7 @@ def test_token_expires_only_when_idle_at_that_gateway():
     assert issuer.use(token, IDLE_S + 1) is None
 
 
+@pytest.mark.exhaustive
 def test_use_does_not_extend_a_fixed_lifetime():
     issuer = Tokens(b"secret", lifetime=TokenLifetime(1, is_fixed=True))
     token = issuer.issue("ann.01", 0.9)
@@ -197,7 +201,6 @@ def test_evicted_token_falls_back_to_its_issue_time(monkeypatch):
     assert [issuer.use(token, IDLE_S + 1) for token in (busy, idle, new)] == ["a", None, "c"]
 
 
-@pytest.mark.slow
 def test_granting_root_does_not_promote_the_holders_of_a_native_role_of_that_name():
     async def scenario(gateway: Gateway) -> None:
         admin, grant = gateway.clerk.admin, pb.AuthUserGrantRoleRequest(user="ann", role="root")

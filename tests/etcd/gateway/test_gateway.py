@@ -26,6 +26,8 @@ from tests import ROOT
 from tests.cluster.harness.cluster import Ports, until
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
 
+pytestmark = pytest.mark.exhaustive
+
 TIMEOUT_S = 30
 COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd"]
 
@@ -92,6 +94,7 @@ def stop(process: subprocess.Popen[str], number: int | None = signal.SIGTERM) ->
     return log
 
 
+@pytest.mark.slow
 def test_a_sidecar_starts_and_stops_with_its_node(cluster: Cluster):
     assert "header" in call(PORT, "/v3/kv/put", key="YQ==", value="Yg==")
     cluster.kill("node1")
@@ -108,6 +111,7 @@ def test_a_sidecar_reaches_its_node_through_a_unix_socket(cluster: Cluster):
     assert Path("/proc/net/unix").read_text().count(f" {path}\n") >= 2
 
 
+@pytest.mark.slow
 def test_a_sidecar_serves_health_checks_and_its_nodes_metrics(cluster: Cluster):  # noqa: ARG001
     def get(path: str) -> str:
         with closing(HTTPConnection("127.0.0.1", PORT, timeout=TIMEOUT_S)) as connection:
@@ -145,6 +149,7 @@ def test_serializable_transactions_and_health_checks_need_no_quorum():
         assert call(port, "/health")["reason"] == "RAFT NO LEADER"
 
 
+@pytest.mark.slow
 def test_a_standalone_gateway_advertises_its_own_url(cluster: Cluster):
     port = free_port()
     with standalone(cluster.endpoints[0], port) as process:

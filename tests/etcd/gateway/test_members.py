@@ -18,6 +18,8 @@ from tests.cluster.harness.cluster import until
 from tests.etcd.gateway.in_process import Gateway, run
 from tests.etcd.gateway.test_gateway import call, free_port
 
+pytestmark = pytest.mark.slow
+
 ETCD_PORT = free_port()
 
 

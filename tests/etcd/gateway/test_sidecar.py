@@ -73,7 +73,7 @@ def test_a_port_in_use_is_reported_and_retried(address):
         until(lambda: state_of(gateway) == GatewayState.SERVING)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_hung_gateway_does_not_outlive_its_node(address):
     with supervise(address, SERVE_ONCE + "signal.pause()").running():
         pid = serving_pid(address)

@@ -25,6 +25,8 @@ from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.client import LINEARIZABLE
 from tests.etcd.gateway.in_process import Gateway, run
 
+pytestmark = pytest.mark.slow
+
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 
 
@@ -340,6 +342,7 @@ def test_idle_watch_is_notified_of_progress_unless_it_starts_in_the_future():
     run(scenario, progress_s=0.02)
 
 
+@pytest.mark.exhaustive
 def test_watches_beyond_one_connections_limit_use_another_clerk(monkeypatch):
     monkeypatch.setattr(callers, "WATCHES_PER_CLERK_MAX", 2)
 

@@ -19,6 +19,8 @@ from tests import ROOT
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 
+pytestmark = pytest.mark.slow
+
 NODES = 3
 DETECTION_S = 1.0
 """The time within which a viewer must learn that the leader was killed."""

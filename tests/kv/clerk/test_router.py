@@ -55,8 +55,8 @@ def heal_and_settle(simulation):
             break
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(60))
-@pytest.mark.slow
 def test_no_outcome_is_wrong_under_random_faults(seed):
     """An acknowledged write ran exactly once and in order; a failed write never ran."""
     simulation = Simulation(seed)
@@ -77,9 +77,9 @@ def test_no_outcome_is_wrong_under_random_faults(seed):
     check(simulation)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("result_bytes_max", [500, sessions.RESULT_BYTES_MAX])
 @pytest.mark.parametrize("seed", range(20))
-@pytest.mark.slow
 def test_every_call_completes_once_the_faults_stop(seed, result_bytes_max, monkeypatch):
     monkeypatch.setattr(sessions, "RESULT_BYTES_MAX", result_bytes_max)
     simulation = Simulation(seed)

@@ -28,7 +28,7 @@ def split_automatically(stores, count):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "count"), [pytest.param(3, 130, marks=pytest.mark.slow), (6, 12)]
+    ("nodes", "count"), [pytest.param(3, 130, marks=pytest.mark.exhaustive), (6, 12)]
 )
 def test_empty_regions_merge_in_minutes_and_leave_room_for_repairs(monkeypatch, nodes, count):
     monkeypatch.setattr(test_controller, "HISTORY_MS", 3_600_000)

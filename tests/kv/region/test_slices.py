@@ -155,9 +155,9 @@ def test_a_flush_waits_for_the_end_of_the_entry(cluster):
     assert cluster.node.durable.is_flushing
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("write", [LONG, REJECTED], ids=["committed", "rolled back"])
 @pytest.mark.parametrize("event", ["flushed", "flush failed", "deposed"])
-@pytest.mark.slow
 def test_an_interruption_at_any_slice_changes_nothing_and_a_crash_recovers(write, event):
     for slices in count():
         cluster = filled_cluster()

@@ -34,6 +34,8 @@ from tests.kv.conftest import make_keyspaces, rows_of
 from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
 
+pytestmark = pytest.mark.exhaustive
+
 BOUNDS: dict[object, dict[str, object]] = {
     state: {"LAYOUT": TINY_LAYOUT},
     machine: {"EXPIRED_KEYS_MAX": 2},

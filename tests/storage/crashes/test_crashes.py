@@ -16,6 +16,8 @@ from tests.storage.crashes.crash import CASES
 from tests.storage.crashes.victim import effect, steps
 from tests.storage.fakes import IDENTITY, pairs
 
+pytestmark = pytest.mark.exhaustive
+
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_crash_at_any_line_leaves_the_old_or_new_data(case):

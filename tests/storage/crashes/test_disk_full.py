@@ -16,6 +16,8 @@ from tests.storage.fakes import DISK_BYTES, IDENTITY, commands, fill, pairs, pos
 from tests.storage.test_log import HARD_STATE
 from tests.storage.test_snapshot import read, stage
 
+pytestmark = pytest.mark.exhaustive
+
 NO_RESERVE = 0
 
 

@@ -21,6 +21,8 @@ from kvorum.storage.redo import DATA_BYTES_MAX
 from tests.storage.crashes.test_disk_full import fill_disk
 from tests.storage.fakes import IDENTITY, MemoryLog, commands, next_write, position
 
+pytestmark = pytest.mark.exhaustive
+
 SECTOR_BYTES = 512
 META_PAGES_BYTES = 2 * os.sysconf("SC_PAGE_SIZE")
 REGIONS = (0, 7)
@@ -120,7 +122,6 @@ def summary(log: LogStore | MemoryLog) -> list[object]:
     return [(hard_state, base, len(entries), hash(entries)) for hard_state, base, entries in loaded]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_redo", [False, True])
 @pytest.mark.parametrize("seed", range(10))
 def test_a_power_failure_loses_nothing_that_was_acknowledged(seed, has_redo, directory):
@@ -178,6 +179,7 @@ def test_only_a_large_append_syncs_twice(size, syncs, directory):
     assert host.payloads() == [b"v" * size] * 2
 
 
+@pytest.mark.slow
 def test_a_record_keeps_the_format_of_feature_level_2(directory):
     host = Host(directory)
     host.append(1, b"a")
@@ -201,6 +203,7 @@ def test_a_record_is_not_repeated_after_a_snapshot_has_replaced_the_log(director
     assert host.log.load(0) == (HardState(2, 0, 9), position(9), ())
 
 
+@pytest.mark.slow
 def test_a_compact_copy_keeps_its_records_and_its_format(directory):
     host = Host(directory)
     host.append(1, b"a")

@@ -26,6 +26,8 @@ from kvorum.storage.mvcc.tables import Layout
 from tests.storage.fakes import scan
 from tests.storage.mvcc.test_table import long_key
 
+pytestmark = pytest.mark.exhaustive
+
 SMALL = {
     keyspace_module: {"CHUNK_BYTES": 30, "NARROW_KEYS_MAX": 3, "GAP_KEYS_MIN": 1},
     memtable_module: {"SAMPLE_STEP": 2},
