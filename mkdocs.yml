@@ -145,7 +145,6 @@ nav:
       - regions.md
       - transactions.md
       - wire.md
-      - internal-limits.md
       - Testing:
           - invariants.md
           - papermap.md
