@@ -143,6 +143,7 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
     assert job.attempt == 1 and queue.discard(job_id) and not job_keys(clerk, "poison")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ttl", [1, 3600])
 def test_job_is_taken_from_a_live_worker_at_its_time_limit(clerk, ttl):
     name, began = f"limit{ttl}", time.monotonic()
@@ -262,6 +263,7 @@ def test_a_job_is_added_only_if_its_transaction_commits(clerk, space):
     assert clerk.queue(f"next{space}").take().value == b"follow-up"
 
 
+@pytest.mark.slow
 def test_cancel_and_purge_spare_running_jobs(clerk):
     queue = clerk.queue("purged", max_attempts=2, backoff=3_600)
     running, retried, dead = queue.put_many(["a", "b", "c"])
@@ -285,6 +287,7 @@ def test_purge_removes_jobs_that_were_copied_from_a_cluster_with_higher_revision
     assert clerk.queue("copied").purge() == 1
 
 
+@pytest.mark.slow
 def test_put_many_is_one_write_and_too_many_add_nothing(clerk):
     queue, values = clerk.queue("bulk"), [b"%d" % number for number in range(5_000)]
     with pytest.raises(TooLarge):
@@ -331,6 +334,7 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     claimer.revoke()
 
 
+@pytest.mark.slow
 def test_a_dropped_job_returns_and_a_fence_ends_with_its_attempt(clerk):
     queue = clerk.queue("dropped", ttl=1)
     queue.put_many(["kept", "dropped"])

@@ -137,6 +137,7 @@ def test_awaiting_something_cancelled_is_a_failure(clerk):
     assert outcome_of(clerk.scheduler("cancelled"), job) == "failed"
 
 
+@pytest.mark.slow
 def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monkeypatch):
     def refuse(*_: object):
         was_refused.set()

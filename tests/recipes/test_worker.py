@@ -127,6 +127,7 @@ def test_a_handler_may_raise_or_end_its_job_itself(clerk, caplog):
         queue.work(lambda: None)
 
 
+@pytest.mark.slow
 def test_the_time_limit_ends_one_attempt_and_counts_from_its_start(clerk):
     def handle(job):
         started[job.value] = job, time.monotonic()
@@ -148,6 +149,7 @@ def test_the_time_limit_ends_one_attempt_and_counts_from_its_start(clerk):
     assert queue.counts() == (0, 0, 0, 1)
 
 
+@pytest.mark.slow
 def test_a_handler_that_hangs_beyond_its_time_limit_does_not_stop_its_worker(clerk):
     queue, release = clerk.queue("hung", max_attempts=1, time_limit=1), threading.Event()
     queue.put_many(["hangs", "follows"])
@@ -366,6 +368,7 @@ def test_a_handler_can_terminate_a_pool(clerk, run):
     until(lambda: not any(queue.counts()))
 
 
+@pytest.mark.slow
 def test_a_cancelled_or_overdue_coroutine_fails_its_attempt(cluster, clerk):
     async def handle(job):
         task = asyncio.current_task()
@@ -438,6 +441,7 @@ def test_sigterm_gives_scheduled_runs_a_grace_period(clerk, run):
     assert [job.last.outcome for job in scheduler.jobs()] == ["succeeded", "lost"]
 
 
+@pytest.mark.slow
 def test_without_history_idle_workers_do_not_read_after_every_write(cluster, clerk):
     clerk.create_space("forgetful", history=0)
     space, counts, done = clerk.space("forgetful"), Counter[str](), threading.Event()
@@ -490,6 +494,7 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
     assert queue.purge() == 299
 
 
+@pytest.mark.slow
 def test_a_stopping_worker_retries_its_completions_during_the_grace_period(cluster, monkeypatch):
     def handle(_job):
         monkeypatch.setattr(worker._loops._claimer, "finish", fail_once)

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from kvorum import Election
 from kvorum.cli.output import ExitCode
 from tests.cluster.harness.cluster import until
@@ -32,6 +34,7 @@ def test_command_is_terminated_when_the_lock_is_lost(run, clerk):
     assert (code, b"has expired" in error) == (ExitCode.FAILED, True)
 
 
+@pytest.mark.slow
 def test_elected_candidate_resigns_on_sigterm(cluster, clerk):
     command = [sys.executable, "-m", "kvorum.cli.clerk.main", "elect", "boss", "ann", "--ttl=600"]
     command += ["--endpoints", cluster.endpoints[0], "--timeout", "30"]

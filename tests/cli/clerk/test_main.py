@@ -8,6 +8,8 @@ import subprocess
 import sys
 from unittest.mock import ANY
 
+import pytest
+
 from kvorum import op
 from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
@@ -298,6 +300,7 @@ def test_tab_completes_commands_and_keys(clerk):
     assert complete("tab ", 0) == "'tab d' "
 
 
+@pytest.mark.slow
 def test_command_runs_as_a_module(cluster):
     command = [
         sys.executable,

@@ -43,6 +43,7 @@ def test_each_event_is_one_line_until_ctrl_c(start, clerk):
     assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (ExitCode.INTERRUPTED, b"")
 
 
+@pytest.mark.slow
 def test_progress_is_printed_on_a_timer_and_on_sigusr1(start, clerk):
     first = clerk.put("watch-f", "red")
     last = clerk.put("watch-f2", "")
@@ -58,6 +59,7 @@ def test_progress_is_printed_on_a_timer_and_on_sigusr1(start, clerk):
     assert notification["event"] == "progress" and notification["revision"] >= last
 
 
+@pytest.mark.slow
 def test_idle_watch_exits_when_its_pipe_is_closed(start, clerk):
     revision = clerk.put("watch-b", "\udcff".encode(errors="surrogateescape"))
     watch = start("watch-b", "--after", str(revision - 1), "--previous", "--json")

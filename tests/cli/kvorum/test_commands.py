@@ -61,6 +61,7 @@ def test_up_detached_returns_once_the_cluster_is_serving(sandbox, capsys):
     }
 
 
+@pytest.mark.slow
 def test_status_prints_a_table_and_fails_without_a_leader(sandbox, capsys):
     assert sandbox.up(nodes=3) == 0
     capsys.readouterr()
@@ -79,6 +80,7 @@ def test_status_prints_a_table_and_fails_without_a_leader(sandbox, capsys):
     assert "no node responded at" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_down_leaves_no_process_and_is_idempotent(sandbox, capsys):
     assert sandbox.up(nodes=5) == 0
     assert len(sandbox.processes()) == 6
@@ -153,6 +155,7 @@ def test_node_stop_start_and_restart_wait_for_their_effect(sandbox, capsys):
     assert pid_of(sandbox, "node1", capsys) not in {before, None}
 
 
+@pytest.mark.slow
 def test_supervisor_restarts_a_killed_node(sandbox, capsys):
     assert sandbox.up() == 0
     before = pid_of(sandbox, "node1", capsys)
@@ -330,6 +333,7 @@ def test_wipe_needs_confirmation_and_spares_other_files(sandbox, capsys):
     assert capsys.readouterr().err == f"kvorum: there are no logs in {sandbox.data}\n"
 
 
+@pytest.mark.slow
 def test_wipe_keeps_a_foreign_directory_named_like_a_node(sandbox):
     """A node that refuses to use a directory still leaves an empty lock file in it."""
     (sandbox.data / "node1/photos").mkdir(parents=True)
@@ -583,6 +587,7 @@ def test_commands_in_another_directory_say_where_the_cluster_is(sandbox, monkeyp
     assert list(elsewhere.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_down_fails_if_a_node_runs_without_a_supervisor(sandbox, capsys):
     assert sandbox.run("key", "create") == 0
     with sandbox.spawn("node", "run", "node1", *sandbox.up_arguments) as node:

@@ -227,6 +227,7 @@ def test_status_names_each_problem(info, warnings):
     assert [line.plain.partition(";")[0] for line in lines] == warnings
 
 
+@pytest.mark.slow
 def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_access(
     tmp_path, monkeypatch, capsys
 ):

@@ -1,5 +1,7 @@
 """Stale reads may be out of date, but never go backward across a restart."""
 
+import pytest
+
 from kvorum import Clerk, op
 from kvorum.messages.client import STALE
 from tests.cluster.harness.raw_clerk import RawClerk
@@ -9,6 +11,7 @@ UNFLUSHED = {"flush_ms": 3_600_000}
 """Never flush, so that a killed node has to replay its whole log, which takes a while."""
 
 
+@pytest.mark.slow
 def test_stale_reads_do_not_go_backward_after_a_restart(make_cluster):
     """A restarted node serves no reads until it has applied what it knew to be committed."""
     cluster = make_cluster(1, **UNFLUSHED)
