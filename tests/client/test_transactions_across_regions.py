@@ -57,6 +57,7 @@ def without_revisions(raw, _):
     return next_key, [(key, version, value) for key, _, _, version, value, _ in rows]
 
 
+@pytest.mark.exhaustive
 def test_random_transactions_have_the_same_results_as_in_an_unsharded_space(space):
     def outcome(clerk, request):
         try:
@@ -132,6 +133,7 @@ def test_a_scan_over_several_regions_conflicts_with_a_new_key_in_any_of_them(spa
     assert space.get("a/count") == b"3"
 
 
+@pytest.mark.exhaustive
 def test_get_many_has_no_limit_on_its_keys_or_their_size(space):
     large = {"a/x": 900_000 * b"a", "c/x": 900_000 * b"c"}
     space.put_many(large)

@@ -129,6 +129,7 @@ def test_the_leader_can_be_killed_and_restarted(cluster, capsys):
     page.close()
 
 
+@pytest.mark.exhaustive
 def test_an_election_can_be_replayed_with_the_keyboard(cluster):
     page = cluster.open()
     expect(page.locator(".events .link").first).to_be_visible()
@@ -163,6 +164,7 @@ def test_html_in_keys_and_values_is_shown_as_text(cluster):
     page.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
     page = cluster.open(viewport=PHONE, color_scheme=scheme)

@@ -140,6 +140,7 @@ def watched_ranges(page):
     return len(page.evaluate(script)["items"])
 
 
+@pytest.mark.exhaustive
 def test_the_legend_has_the_colour_of_every_leader(page):
     colours = "(all) => all.map((each) => getComputedStyle(each).backgroundColor)"
     leaders = page.locator(".overview .leader")
@@ -148,6 +149,7 @@ def test_the_legend_has_the_colour_of_every_leader(page):
     assert set(leaders.evaluate_all(colours)) <= set(explained)
 
 
+@pytest.mark.exhaustive
 def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     """A paused node keeps the move from finishing at once."""
     region = clerk.admin.regions()[1]

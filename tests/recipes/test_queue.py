@@ -39,7 +39,7 @@ def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
         assert sorted(clerk.get(f"{name}/done")) == sorted(b"abcd")
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, clerk, run):
     jobs = [f"{number} " for number in range(60)]
     for job in jobs:

@@ -17,7 +17,7 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 KILLS = 20
 CLIENTS = 3
