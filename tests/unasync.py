@@ -8,6 +8,7 @@ uncommented.
 import re
 import subprocess
 import sys
+from importlib.util import resolve_name
 
 from tests import ROOT
 
@@ -37,7 +38,6 @@ SUBSTITUTIONS = [
     (r"import asyncio\b", "import time"),
     (r"asyncio\.sleep", "time.sleep"),
     (r"clerk\.aio\b", "clerk.threaded"),
-    (r"\.async_(\w+) import", r".\1 import"),
     (r"\bAn `async with`", "A `with`"),
     (r"(?:Awaitable|Opening)\[(\w+)\]", r"\1"),
     (r"\ban `async with`", "a `with`"),
@@ -57,7 +57,7 @@ def convert(text: str) -> str:
 
 def generate(source: str) -> str:
     """Return the blocking twin of an async module."""
-    text = convert((ROOT / source).read_text())
+    text = convert(_redirect_imports((ROOT / source).read_text(), source))
     text = f"# Generated from {source} by `python -m tests.unasync`. Do not edit.\n{text}"
     for arguments in (
         ["check", "--fix-only", "--unsafe-fixes", "--select", "I,F401,UP028"],
@@ -74,6 +74,34 @@ def generate(source: str) -> str:
         ]
         text = subprocess.check_output(command, input=text, text=True, cwd=ROOT)
     return text
+
+
+def _redirect_imports(text: str, source: str) -> str:
+    """Make relative imports start from the twin's directory, and lead to other twins."""
+    twins = {_module(each): _module(twin) for each, twin in TWINS.items()}
+
+    def redirect(match: re.Match[str]) -> str:
+        module = resolve_name(match[1], _parent(_module(source)))
+        name = _relative_name(twins.get(module, module), _parent(_module(TWINS[source])))
+        return f"from {name} import"
+
+    return re.sub(r"from (\.[\w.]*) import", redirect, text)
+
+
+def _relative_name(module: str, package: str) -> str:
+    dots = "."
+    while not f"{module}.".startswith(f"{package}."):
+        package = _parent(package)
+        dots += "."
+    return dots + module.removeprefix(package).removeprefix(".")
+
+
+def _module(path: str) -> str:
+    return "kvorum." + path.removesuffix(".py").replace("/", ".")
+
+
+def _parent(module: str) -> str:
+    return module.rpartition(".")[0]
 
 
 if __name__ == "__main__":
