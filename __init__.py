@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING
 from .version import __version__ as __version__
 
 if TYPE_CHECKING:
-    from .client.admin import Admin
+    from .client._sync.clerk import Clerk, Pipeline
+    from .client._sync.txn import Transaction
+    from .client.admin._sync.admin import Admin
     from .client.async_admin import AsyncAdmin
     from .client.async_clerk import AsyncClerk, AsyncPipeline
     from .client.async_txn import AsyncTransaction
-    from .client.clerk import Clerk, Pipeline
     from .client.errors import (
         BatchFailed,
         ClerkClosed,
@@ -52,6 +53,9 @@ if TYPE_CHECKING:
     )
     from .client.jobs.metrics import JobCollector
     from .client.lease import AsyncLease, Lease
+    from .client.recipes._sync.cache import Cache
+    from .client.recipes._sync.election import Election
+    from .client.recipes._sync.lock import Lock, Semaphore
     from .client.recipes.async_cache import AsyncCache
     from .client.recipes.async_election import AsyncElection
     from .client.recipes.async_job import AsyncJob
@@ -60,18 +64,14 @@ if TYPE_CHECKING:
     from .client.recipes.async_queue import AsyncQueue
     from .client.recipes.async_scheduler import AsyncScheduler
     from .client.recipes.async_worker import AsyncWorker
-    from .client.recipes.cache import Cache
-    from .client.recipes.election import Election
     from .client.recipes.firings import Attempt, ScheduledJob
-    from .client.recipes.job import Job
-    from .client.recipes.job_runner import Run
-    from .client.recipes.lock import Lock, Semaphore
-    from .client.recipes.queue import Queue
-    from .client.recipes.scheduler import Scheduler
+    from .client.recipes.queue._sync.job import Job
+    from .client.recipes.queue._sync.queue import Queue
+    from .client.recipes.queue._sync.worker import Worker
+    from .client.recipes.scheduler._sync.runs import Run
+    from .client.recipes.scheduler._sync.scheduler import Scheduler
     from .client.recipes.tickets import DeadLetter, QueueCounts
-    from .client.recipes.worker import Worker
     from .client.regions import PeerInfo, RegionInfo
-    from .client.txn import Transaction
     from .client.watch import AsyncWatch, Watch
     from .cluster.embedded.api import open as open  # noqa: A004
     from .cluster.embedded.api import open_async
@@ -186,7 +186,7 @@ _MODULES = {
     "AsyncScheduler": ".client.recipes.async_scheduler",
     "AsyncSemaphore": ".client.recipes.async_lock",
     "Attempt": ".client.recipes.firings",
-    "Cache": ".client.recipes.cache",
+    "Cache": ".client.recipes._sync.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ClusterUnreachable": ".cluster.embedded.errors",
@@ -194,19 +194,19 @@ _MODULES = {
     "DeadLetter": ".client.recipes.tickets",
     "DirectoryLocked": ".cluster.embedded.errors",
     "DirectoryUnwritable": ".cluster.embedded.errors",
-    "Election": ".client.recipes.election",
+    "Election": ".client.recipes._sync.election",
     "ForeignDirectory": ".cluster.embedded.errors",
-    "Job": ".client.recipes.job",
+    "Job": ".client.recipes.queue._sync.job",
     "JobCollector": ".client.jobs.metrics",
-    "Worker": ".client.recipes.worker",
-    "Lock": ".client.recipes.lock",
+    "Worker": ".client.recipes.queue._sync.worker",
+    "Lock": ".client.recipes._sync.lock",
     "OpenError": ".cluster.embedded.errors",
-    "Queue": ".client.recipes.queue",
+    "Queue": ".client.recipes.queue._sync.queue",
     "QueueCounts": ".client.recipes.tickets",
-    "Run": ".client.recipes.job_runner",
+    "Run": ".client.recipes.scheduler._sync.runs",
     "ScheduledJob": ".client.recipes.firings",
-    "Scheduler": ".client.recipes.scheduler",
-    "Semaphore": ".client.recipes.lock",
+    "Scheduler": ".client.recipes.scheduler._sync.scheduler",
+    "Semaphore": ".client.recipes._sync.lock",
     "UnsupportedPlatform": ".platforms",
     "WrongKey": ".cluster.embedded.errors",
     "open": ".cluster.embedded.api",

@@ -22,12 +22,13 @@ from ..messages.meta import Alarm
 from ..messages.regions import PeerReport
 from ..net.curve import Encryption, NoPublicKey
 from ..net.keys import follow_key
-from .admin import Admin
+from ._sync.clerk import Clerk, Pipeline
+from ._sync.txn import Transaction
+from .admin._sync.admin import Admin
 from .async_admin import AsyncAdmin
 from .async_clerk import AsyncClerk, AsyncPipeline
 from .async_txn import AsyncTransaction
 from .auth import Access, UserInfo
-from .clerk import Clerk, Pipeline
 from .errors import (
     BatchFailed,
     ClerkClosed,
@@ -61,5 +62,4 @@ from .lease import AsyncLease, Lease
 from .regions import PeerInfo, RegionInfo
 from .status import NodeReport, StatusPoller, leadership, poll_once
 from .target import load_target, operator_target, resolve_target
-from .txn import Transaction
 from .watch import AsyncWatch, Watch

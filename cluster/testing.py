@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Self
 
 from ..client import Target
+from ..client._sync.clerk import Clerk
 from ..client.async_clerk import AsyncClerk
-from ..client.clerk import Clerk
 from ..client.errors import KvorumError, PermissionDenied
 from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S

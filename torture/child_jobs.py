@@ -18,7 +18,7 @@ from typing import Any
 
 from ..client import KvorumError, OutcomeUnknown, Request
 from ..client.recipes.async_job import AsyncJob
-from ..client.recipes.job import Job
+from ..client.recipes.queue._sync.job import Job
 
 
 def lease_of(job: "Job[str] | AsyncJob[str] | ChildJob") -> int:

@@ -11,9 +11,9 @@ from ..client.recipes.async_job import AsyncJob
 from ..client.recipes.async_job_runner import AsyncRun
 from ..client.recipes.async_queue import AsyncQueue
 from ..client.recipes.common import LeaseHolder
-from ..client.recipes.job import Job
-from ..client.recipes.job_runner import Run
-from ..client.recipes.queue import Queue
+from ..client.recipes.queue._sync.job import Job
+from ..client.recipes.queue._sync.queue import Queue
+from ..client.recipes.scheduler._sync.runs import Run
 from .child_jobs import ChildJob, child_handler, lease_of
 from .clients import Client, to_request
 from .history import RECIPES

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 import click
 
 from ...client import KvorumError
-from ...client.recipes.lock import Lock
+from ...client.recipes._sync.lock import Lock
 from ..commands import Command, CommandError, on_sigterm
 from ..output import ExitCode
 from .output import Result, json_field

@@ -10,7 +10,7 @@ import click
 
 from ...client.jobs.discovery import Search
 from ...client.jobs.queues import ListedJob, QueueReader
-from ...client.recipes.queue import Queue
+from ...client.recipes.queue._sync.queue import Queue
 from ..commands import Group
 from ..output import ExitCode, format_table, warn
 from .output import Result, json_field, write_line

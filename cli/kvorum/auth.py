@@ -11,8 +11,8 @@ from typing import Any
 import click
 
 from ...client import Access, Admin
+from ...client._sync.clerk import Clerk
 from ...client.auth import ACCESS_BITS
-from ...client.clerk import Clerk
 from ...cluster.local.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op.values import key_range

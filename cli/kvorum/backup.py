@@ -18,7 +18,7 @@ from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummar
 from ...backup.restore import Restore
 from ...backup.sharded import restore_region
 from ...client import Target
-from ...client.clerk import Clerk
+from ...client._sync.clerk import Clerk
 from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ...kv.clerk import op
 from ...kv.clerk.op.values import key_range
 from ...kv.commands.scan import PAGE_KEYS
-from ..clerk import Clerk
+from .._sync.clerk import Clerk
 
 STEP_KEYS = 20_000
 """About how many unrelated keys one step of a search reads."""

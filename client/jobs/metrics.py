@@ -11,8 +11,8 @@ from prometheus_client.samples import Sample
 
 from ...kv.clerk.op import Duration, Text
 from ...kv.clerk.op.values import to_bytes
+from .._sync.clerk import Clerk
 from ..async_clerk import AsyncClerk
-from ..clerk import Clerk
 from ..errors import KvorumError
 from ..recipes.common import key_prefix
 from .discovery import Names, Search, as_text

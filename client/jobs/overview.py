@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ..clerk import Clerk
+from .._sync.clerk import Clerk
 from .discovery import Names, as_text
 from .queues import QueueReader, QueueStatus
 from .schedules import ScheduleStatus, read_schedules

@@ -10,8 +10,8 @@ from msgspec import DecodeError, json
 from ...kv.clerk import op
 from ...kv.clerk.op import Item
 from ...kv.clerk.op.values import key_range
-from ..clerk import Clerk
-from ..recipes.base import read_clock, read_together
+from .._sync.clerk import Clerk
+from ..recipes._sync.base import read_clock, read_together
 from ..recipes.claims import WorkerNote
 from ..recipes.common import key_prefix
 from ..recipes.schedules import NEVER_MS, to_datetime

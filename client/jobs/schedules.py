@@ -7,9 +7,9 @@ from typing import NamedTuple
 from msgspec import DecodeError
 
 from ...kv.clerk import op
-from ..clerk import Clerk
-from ..link import drive
-from ..recipes.base import read_together
+from .._sync.clerk import Clerk
+from .._sync.link import drive
+from ..recipes._sync.base import read_together
 from ..recipes.firings import Attempt, Draft, ScheduledJob, latest_success
 from ..recipes.job_store import JobStore
 from ..recipes.schedules import to_datetime

@@ -24,8 +24,8 @@ from .async_worker import AsyncWorker, AsyncWorkerLoops
 from .claims import Demand
 from .common import check_count, check_limits, deadline_after, key_prefix
 from .dispatcher import GRACE_S, WorkOptions
-from .job import Job
 from .job_ids import new_job_id
+from .queue._sync.job import Job
 from .tickets import (
     Backoff,
     DeadLetter,

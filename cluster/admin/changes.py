@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Target, op
-from ...client.clerk import Clerk
+from ...client._sync.clerk import Clerk
 from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
 from ...client.monitor import ClusterStatus
 from ...client.regions import RegionInfo

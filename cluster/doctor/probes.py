@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...client import Clerk, NotApplied, Target
-from ...client.link import perform
+from ...client._sync.link import perform
 from ...client.nodes import read_raft_view
 from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS

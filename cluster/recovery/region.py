@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from ...client import Admin, NotApplied
-from ...client.link import perform
+from ...client._sync.link import perform
 from ...client.nodes import read_raft_view
 from ...client.recovery import descendants, survivors
 from ...client.regions import RegionInfo, is_running

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple, Self
 
 from ...client import Clerk, NotApplied, PermissionDenied, Target
-from ...client.link import perform
+from ...client._sync.link import perform
 from ...client.monitor import ClusterStatus
 from ...client.nodes import read_peers
 from ...client.recovery import recovery_obstacle

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavailable
 from kvorum.client import Alarm, Permission, StatusPoller, async_link
-from kvorum.client.link import perform
+from kvorum.client._sync.link import perform
 from kvorum.client.nodes import read_clients, read_raft_view, read_samples
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE

@@ -75,7 +75,7 @@ def test_a_write_can_return_the_previous_item(clerk: Clerk):
 
 
 def test_a_batch_larger_than_the_window_returns_all_results_in_order(clerk, monkeypatch):
-    monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
+    monkeypatch.setattr("kvorum.client._sync.clerk.IN_FLIGHT_MAX", 3)
     clerk.put("read", "by a batch")
     additions = [op.increment("batched") for _ in range(7)]
 
@@ -164,7 +164,7 @@ def test_several_threads_may_wait_for_one_call(clerk):
 
 
 def test_a_pipeline_limits_its_unfinished_requests(clerk, monkeypatch):
-    monkeypatch.setattr("kvorum.client.clerk.IN_FLIGHT_MAX", 3)
+    monkeypatch.setattr("kvorum.client._sync.clerk.IN_FLIGHT_MAX", 3)
     with clerk.pipeline() as pipeline:
         for number in range(20):
             pipeline.submit(op.append("bounded", f"{number},"))

@@ -11,7 +11,7 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
-from kvorum.client.link import perform
+from kvorum.client._sync.link import perform
 from kvorum.client.nodes import read_clients
 from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER

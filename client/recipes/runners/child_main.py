@@ -16,8 +16,8 @@ from ....actors.clerk.forks import after_fork, current_process
 from ..async_job import AsyncJob
 from ..async_job_runner import AsyncRun
 from ..claims import ClaimedJob
-from ..job import Job
-from ..job_runner import Run
+from ..queue._sync.job import Job
+from ..scheduler._sync.runs import Run
 from ..signals import STOP_SIGNALS, ignore_stop_signals
 from .calls import Failure, JobArgument, RunArgument, is_importing
 from .channel import Channel, Returned, Setup, Start

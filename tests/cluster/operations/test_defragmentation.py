@@ -9,7 +9,7 @@ import lmdb
 import pytest
 
 from kvorum import Clerk
-from kvorum.client.link import perform
+from kvorum.client._sync.link import perform
 from kvorum.client.nodes import defragment
 from tests.cluster.harness.cluster import DEADLINE_S, until
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from statistics import median
 from typing import Any
 
-from kvorum.client.clerk import Clerk
+from kvorum.client._sync.clerk import Clerk
 from kvorum.cluster.testing import Cluster
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op import Request

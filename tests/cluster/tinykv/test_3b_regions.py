@@ -7,7 +7,7 @@ import pytest
 
 from kvorum import Clerk, op
 from kvorum.client import Request
-from kvorum.client.link import perform
+from kvorum.client._sync.link import perform
 from kvorum.client.nodes import read_peers
 from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import DEADLINE_S, until

@@ -7,17 +7,17 @@ from contextlib import suppress
 from typing import Any
 from weakref import finalize
 
-from ...actors.clerk.forks import current_process
-from ...kv.clerk import op
-from ...kv.clerk.op import Request
-from ...kv.clerk.op.compares import AllOf
-from ...kv.commands.transaction import Compare
-from ..errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
-from ..lease import state_of
-from .base import ClerkLike
+from .....actors.clerk.forks import current_process
+from .....kv.clerk import op
+from .....kv.clerk.op import Request
+from .....kv.clerk.op.compares import AllOf
+from .....kv.commands.transaction import Compare
+from ....errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
+from ....lease import state_of
+from ..._sync.base import ClerkLike
+from ...claims import ClaimedJob, Ending
+from ...tickets import Step
 from .claimer import Claimer
-from .claims import ClaimedJob, Ending
-from .tickets import Step
 
 COMPLETION_FAILED = "its completion failed"
 

@@ -10,21 +10,21 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from functools import partial
 
-from ...kv.clerk import op
-from ...kv.clerk.op.values import to_seconds
-from ..errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
-from ..lease import Lease
-from ..link import drive
-from ..watch import Watch
-from .background import Group, Wakeups
-from .base import ClerkLike, abandon, is_sharded, read_clock
-from .common import deadline_after, seconds_until
-from .definitions import BaseRun, BaseRunner
-from .firings import Definition, Draft, Outcome
-from .job_store import JobStore
-from .runners.calls import Call, Failure, RunArgument, UnusableFunction
-from .runners.inline import InlineRunner
-from .runners.process import ProcessRunner, Runner
+from .....kv.clerk import op
+from .....kv.clerk.op.values import to_seconds
+from ...._sync.link import drive
+from ....errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
+from ....lease import Lease
+from ....watch import Watch
+from ..._sync.base import ClerkLike, abandon, is_sharded, read_clock
+from ...background import Group, Wakeups
+from ...common import deadline_after, seconds_until
+from ...definitions import BaseRun, BaseRunner
+from ...firings import Definition, Draft, Outcome
+from ...job_store import JobStore
+from ...runners._sync.process import ProcessRunner, Runner
+from ...runners.calls import Call, Failure, RunArgument, UnusableFunction
+from ...runners.inline import InlineRunner
 
 logger = logging.getLogger("kvorum")
 

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ....kv.clerk.op.values import BYTES, Codec
-from ..background import Mailbox, Wakeups
-from .calls import Call, Failure, UnusableFunction
-from .channel import Answer, Question, Returned, Setup, Start
-from .child_process import EXIT_S, ChildProcess, Exited
-from .inline import InlineRunner
+from .....kv.clerk.op.values import BYTES, Codec
+from ...background import Mailbox, Wakeups
+from ..calls import Call, Failure, UnusableFunction
+from ..channel import Answer, Question, Returned, Setup, Start
+from ..child_process import EXIT_S, ChildProcess, Exited
+from ..inline import InlineRunner
 
 
 class ProcessRunner:

@@ -3,15 +3,15 @@
 
 from typing import Self, TypeVar, overload
 
-from ..actors.clerk.threaded import Transport
-from ..kv.clerk.op import Text
-from ..kv.clerk.op.values import UNSET, V, decode_value, encode_key
-from ..kv.clerk.outcomes import rejected
-from ..kv.clerk.txn_buffer import Steps
-from ..kv.commands.command import Rejected
-from ..kv.commands.validate import SizeLimits
-from .base import BaseTransaction
-from .errors import Compacted, Conflict, KvorumError, OutcomeUnknown, make_error
+from ...actors.clerk.threaded import Transport
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import UNSET, V, decode_value, encode_key
+from ...kv.clerk.outcomes import rejected
+from ...kv.clerk.txn_buffer import Steps
+from ...kv.commands.command import Rejected
+from ...kv.commands.validate import SizeLimits
+from ..base import BaseTransaction
+from ..errors import Compacted, Conflict, KvorumError, OutcomeUnknown, make_error
 from .link import drive
 
 T = TypeVar("T")

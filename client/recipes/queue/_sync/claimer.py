@@ -7,17 +7,17 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import key_range
-from ..errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
-from ..lease import Terms
-from ..watch import Watch
-from .base import ClerkLike, is_sharded, read_clock, read_together
-from .claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
-from .common import random_lease_id
-from .surveys import Listing
-from .tickets import TIMER_MS, Step, Tickets
+from .....kv.clerk import op
+from .....kv.clerk.op import Request
+from .....kv.clerk.op.values import key_range
+from ....errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
+from ....lease import Terms
+from ....watch import Watch
+from ..._sync.base import ClerkLike, is_sharded, read_clock, read_together
+from ...claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
+from ...common import random_lease_id
+from ...surveys import Listing
+from ...tickets import TIMER_MS, Step, Tickets
 
 
 class _Written(NamedTuple):

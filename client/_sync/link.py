@@ -6,12 +6,12 @@ from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, TypeVar
 
-from ..actors.clerk.connections import Target
-from ..actors.clerk.threaded import Transport
-from .base import BaseLink, Linked
-from .errors import KvorumError, NotApplied, make_error
-from .lease import LeaseKeeper
-from .steps import Sleep, Steps
+from ...actors.clerk.connections import Target
+from ...actors.clerk.threaded import Transport
+from ..base import BaseLink, Linked
+from ..errors import KvorumError, NotApplied, make_error
+from ..lease import LeaseKeeper
+from ..steps import Sleep, Steps
 
 S = TypeVar("S")
 T = TypeVar("T")

@@ -10,12 +10,12 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
-from ..actors.clerk.threaded import PendingCall, Transport
-from ..kv.clerk import op
-from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
-from ..kv.clerk.op.pagination import Paginator
-from ..kv.clerk.op.requests import bind, check_request, list_leases
-from ..kv.clerk.op.values import (
+from ...actors.clerk.threaded import PendingCall, Transport
+from ...kv.clerk import op
+from ...kv.clerk.op import Consistency, Duration, Item, Request, Text
+from ...kv.clerk.op.pagination import Paginator
+from ...kv.clerk.op.requests import bind, check_request, list_leases
+from ...kv.clerk.op.values import (
     UNSET,
     Codec,
     V,
@@ -24,36 +24,36 @@ from ..kv.clerk.op.values import (
     encode_key,
     to_seconds,
 )
-from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, TxnBuffer
-from ..kv.clerk.watch import WatchLoop
-from ..kv.commands import is_read_only
-from ..kv.commands.command import Name
-from ..kv.commands.get import Get
-from ..kv.commands.leases import PAGE_LEASES
-from ..kv.commands.put import Put
-from ..kv.commands.scan import SortOrder
-from ..kv.commands.transaction import Compare
-from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
-from ..messages.codec import INTEGER_MAX
-from . import hints
-from .admin import Admin
-from .base import BaseClerk, BasePipeline, default_links
-from .codecs import resolve_codec
-from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
-from .get_many import GetMany
-from .lease import Lease
+from ...kv.clerk.txn_buffer import ATTEMPTS_MAX, TxnBuffer
+from ...kv.clerk.watch import WatchLoop
+from ...kv.commands import is_read_only
+from ...kv.commands.command import Name
+from ...kv.commands.get import Get
+from ...kv.commands.leases import PAGE_LEASES
+from ...kv.commands.put import Put
+from ...kv.commands.scan import SortOrder
+from ...kv.commands.transaction import Compare
+from ...messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
+from ...messages.codec import INTEGER_MAX
+from .. import hints
+from ..admin._sync.admin import Admin
+from ..base import BaseClerk, BasePipeline, default_links
+from ..codecs import resolve_codec
+from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from ..get_many import GetMany
+from ..lease import Lease
+from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
+from ..recipes._sync.cache import Cache
+from ..recipes._sync.election import Election
+from ..recipes._sync.lock import Lock, Semaphore
+from ..recipes.queue._sync.queue import Queue
+from ..recipes.scheduler._sync.scheduler import Scheduler
+from ..recipes.tickets import Backoff, default_backoff
+from ..spaces import create_space, drop_space
+from ..target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
+from ..watch import Watch
 from .link import Link, drive, perform
-from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
-from .recipes.cache import Cache
-from .recipes.election import Election
-from .recipes.lock import Lock, Semaphore
-from .recipes.queue import Queue
-from .recipes.scheduler import Scheduler
-from .recipes.tickets import Backoff, default_backoff
-from .spaces import create_space, drop_space
-from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import Transaction
-from .watch import Watch
 
 T = TypeVar("T")
 

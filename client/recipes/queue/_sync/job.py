@@ -4,14 +4,14 @@
 from collections.abc import Sequence
 from typing import Any, Generic, Protocol, Self
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import Codec, V, decode_value
-from ...kv.commands.transaction import Compare
-from ..errors import LeaseExpired
-from ..hints import ProcessLocal
-from .claims import ClaimedJob
-from .tickets import delay_ms, describe_failure
+from .....kv.clerk import op
+from .....kv.clerk.op import Request
+from .....kv.clerk.op.values import Codec, V, decode_value
+from .....kv.commands.transaction import Compare
+from ....errors import LeaseExpired
+from ....hints import ProcessLocal
+from ...claims import ClaimedJob
+from ...tickets import delay_ms, describe_failure
 
 
 class AttemptLike(Protocol):

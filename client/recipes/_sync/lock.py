@@ -13,12 +13,12 @@ import time
 from contextlib import suppress
 from typing import Any, Self
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Item, Request, Text
-from ..errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
-from ..lease import Lease, Terms
+from ....kv.clerk import op
+from ....kv.clerk.op import Item, Request, Text
+from ...errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
+from ...lease import Lease, Terms
+from ..common import BaseLock, check_count, deadline_after, key_prefix, random_lease_id
 from .base import ClerkLike, check_clerk, is_sharded, read_together, wait_for_change
-from .common import BaseLock, check_count, deadline_after, key_prefix, random_lease_id
 
 
 class Lock(BaseLock[Lease]):

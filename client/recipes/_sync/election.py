@@ -4,10 +4,10 @@
 from collections.abc import Iterator
 from typing import Generic
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Item, Text, WithRevision
-from ...kv.clerk.op.values import V, decode_value, key_range
-from ..errors import LeaseExpired
+from ....kv.clerk import op
+from ....kv.clerk.op import Item, Text, WithRevision
+from ....kv.clerk.op.values import V, decode_value, key_range
+from ...errors import LeaseExpired
 from .base import ClerkLike, check_clerk, wait_for_change
 from .lock import Lock
 

@@ -19,24 +19,24 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, Self
 
-from ...actors.clerk.forks import current_process
-from ...kv.clerk import op
-from ...kv.clerk.op.values import to_seconds
-from ..errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
-from ..hints import ProcessLocal
+from .....actors.clerk.forks import current_process
+from .....kv.clerk import op
+from .....kv.clerk.op.values import to_seconds
+from ....errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
+from ....hints import ProcessLocal
+from ..._sync.base import ClerkLike
+from ...background import Group, Wakeups
+from ...claims import ClaimedJob, Demand, Ending
+from ...common import deadline_after
+from ...dispatcher import RETRY_S, Dispatcher, WorkOptions
+from ...runners._sync.process import ProcessRunner, Runner
+from ...runners.calls import Call, JobArgument, UnusableFunction, check_not_importing
+from ...runners.inline import InlineRunner
+from ...signals import can_handle_signals, stopping_on_signals
+from ...tickets import Step
 from .attempt import JobAttempt
-from .background import Group, Wakeups
-from .base import ClerkLike
 from .claimer import Claimer
-from .claims import ClaimedJob, Demand, Ending
-from .common import deadline_after
-from .dispatcher import RETRY_S, Dispatcher, WorkOptions
 from .job import Job
-from .runners.calls import Call, JobArgument, UnusableFunction, check_not_importing
-from .runners.inline import InlineRunner
-from .runners.process import ProcessRunner, Runner
-from .signals import can_handle_signals, stopping_on_signals
-from .tickets import Step
 
 logger = logging.getLogger("kvorum")
 

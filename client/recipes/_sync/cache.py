@@ -7,10 +7,11 @@ import time
 from contextlib import suppress
 from typing import Self
 
-from ...kv.clerk.op import Text
-from ...kv.clerk.op.values import V
-from ...kv.clerk.watch import encode_cursor
-from ..errors import (
+from ....kv.clerk.op import Text
+from ....kv.clerk.op.values import V
+from ....kv.clerk.watch import encode_cursor
+from ..._sync.link import drive
+from ...errors import (
     ClerkClosed,
     Compacted,
     KvorumError,
@@ -19,10 +20,9 @@ from ..errors import (
     Unavailable,
     UsageError,
 )
-from ..link import drive
-from .background import Group
+from ..background import Group
+from ..snapshot import BaseCache, BaseMirror
 from .base import ClerkLike, check_clerk
-from .snapshot import BaseCache, BaseMirror
 
 logger = logging.getLogger("kvorum")
 

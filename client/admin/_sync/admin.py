@@ -4,9 +4,9 @@
 from collections.abc import Iterable
 from typing import TypeVar
 
-from ..actors.clerk.threaded import Transport
-from ..kv.clerk.op import Consistency, Request, Text
-from ..kv.clerk.op.admin import (
+from ....actors.clerk.threaded import Transport
+from ....kv.clerk.op import Consistency, Request, Text
+from ....kv.clerk.op.admin import (
     compact,
     list_alarms,
     remove_member,
@@ -14,19 +14,19 @@ from ..kv.clerk.op.admin import (
     set_member,
     transfer_leadership,
 )
-from ..kv.clerk.op.requests import bind
-from ..kv.clerk.op.values import BYTES
-from ..messages.client import Counters, CountersRequest, ListedMember, Status, StatusRequest
-from ..messages.meta import Alarm
-from . import auth, nodes, region_admin
-from .auth import Access, Permissions, UserInfo
-from .base import Linked
-from .errors import CrossShard, InvalidRequest
-from .link import perform
-from .nodes import STATUS_TIMEOUT_S, Node
-from .region_admin import REGION_TIMEOUT_S
-from .regions import RegionInfo
-from .status import leadership
+from ....kv.clerk.op.requests import bind
+from ....kv.clerk.op.values import BYTES
+from ....messages.client import Counters, CountersRequest, ListedMember, Status, StatusRequest
+from ....messages.meta import Alarm
+from ... import auth, nodes, region_admin
+from ..._sync.link import perform
+from ...auth import Access, Permissions, UserInfo
+from ...base import Linked
+from ...errors import CrossShard, InvalidRequest
+from ...nodes import STATUS_TIMEOUT_S, Node
+from ...region_admin import REGION_TIMEOUT_S
+from ...regions import RegionInfo
+from ...status import leadership
 
 T = TypeVar("T")
 

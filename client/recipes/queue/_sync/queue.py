@@ -9,23 +9,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Item, Request, Text
-from ...kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
-from ...kv.commands.command import Bound
-from ...kv.commands.sequences import DeleteFirst
-from ..errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
-from ..hints import AttributeHints
-from ..txn import Transaction
-from .attempt import JobAttempt
-from .base import ClerkLike, check_clerk, read_clock, read_together
-from .claimer import Claimer
-from .claims import Demand
-from .common import check_count, check_limits, deadline_after, key_prefix
-from .dispatcher import GRACE_S, WorkOptions
-from .job import Job
-from .job_ids import new_job_id
-from .tickets import (
+from .....kv.clerk import op
+from .....kv.clerk.op import Item, Request, Text
+from .....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
+from .....kv.commands.command import Bound
+from .....kv.commands.sequences import DeleteFirst
+from ...._sync.txn import Transaction
+from ....errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
+from ....hints import AttributeHints
+from ..._sync.base import ClerkLike, check_clerk, read_clock, read_together
+from ...claims import Demand
+from ...common import check_count, check_limits, deadline_after, key_prefix
+from ...dispatcher import GRACE_S, WorkOptions
+from ...job_ids import new_job_id
+from ...tickets import (
     Backoff,
     DeadLetter,
     QueueCounts,
@@ -36,6 +33,9 @@ from .tickets import (
     delay_ms,
     encode_id,
 )
+from .attempt import JobAttempt
+from .claimer import Claimer
+from .job import Job
 from .worker import Worker, WorkerLoops
 
 logger = logging.getLogger("kvorum")

@@ -7,17 +7,17 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
-from ...actors.clerk.connections import Target
-from ...kv.clerk import op
-from ...kv.clerk.op import Request, Text
-from ...kv.clerk.op.values import Codec, V
-from ...kv.commands.transaction import Compare
-from ...messages.regions import Sharding
-from ..errors import Compacted, KvorumError
-from ..lease import Lease
-from ..link import Link
-from ..watch import Watch
-from .common import together
+from ....actors.clerk.connections import Target
+from ....kv.clerk import op
+from ....kv.clerk.op import Request, Text
+from ....kv.clerk.op.values import Codec, V
+from ....kv.commands.transaction import Compare
+from ....messages.regions import Sharding
+from ..._sync.link import Link
+from ...errors import Compacted, KvorumError
+from ...lease import Lease
+from ...watch import Watch
+from ..common import together
 
 T = TypeVar("T")
 

@@ -5,18 +5,18 @@ import logging
 from collections.abc import Callable
 from typing import Any, Self
 
-from ...kv.clerk import op
-from ...kv.clerk.op import Text
-from ..errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
-from ..link import drive
-from .base import ClerkLike, check_clerk
-from .definitions import BaseScheduler
-from .dispatcher import GRACE_S
-from .firings import Attempt, ScheduledJob
-from .job_runner import JobRunner
-from .runners.calls import check_not_importing
-from .signals import stopping_on_signals
-from .tickets import delay_ms
+from .....kv.clerk import op
+from .....kv.clerk.op import Text
+from ...._sync.link import drive
+from ....errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
+from ..._sync.base import ClerkLike, check_clerk
+from ...definitions import BaseScheduler
+from ...dispatcher import GRACE_S
+from ...firings import Attempt, ScheduledJob
+from ...runners.calls import check_not_importing
+from ...signals import stopping_on_signals
+from ...tickets import delay_ms
+from .runs import JobRunner
 
 logger = logging.getLogger("kvorum")
 
