@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from .client._sync.clerk import Clerk, Pipeline
     from .client._sync.txn import Transaction
     from .client.admin._sync.admin import Admin
-    from .client.async_admin import AsyncAdmin
-    from .client.async_clerk import AsyncClerk, AsyncPipeline
-    from .client.async_txn import AsyncTransaction
+    from .client.admin.admin import AsyncAdmin
+    from .client.admin.region_info import PeerInfo, RegionInfo
+    from .client.clerk import AsyncClerk, AsyncPipeline
     from .client.errors import (
         BatchFailed,
         ClerkClosed,
@@ -51,27 +51,27 @@ if TYPE_CHECKING:
         UsageError,
         WrongVersion,
     )
-    from .client.jobs.metrics import JobCollector
     from .client.lease import AsyncLease, Lease
     from .client.recipes._sync.cache import Cache
     from .client.recipes._sync.election import Election
     from .client.recipes._sync.lock import Lock, Semaphore
-    from .client.recipes.async_cache import AsyncCache
-    from .client.recipes.async_election import AsyncElection
-    from .client.recipes.async_job import AsyncJob
-    from .client.recipes.async_job_runner import AsyncRun
-    from .client.recipes.async_lock import AsyncLock, AsyncSemaphore
-    from .client.recipes.async_queue import AsyncQueue
-    from .client.recipes.async_scheduler import AsyncScheduler
-    from .client.recipes.async_worker import AsyncWorker
-    from .client.recipes.firings import Attempt, ScheduledJob
+    from .client.recipes.cache import AsyncCache
+    from .client.recipes.election import AsyncElection
+    from .client.recipes.lock import AsyncLock, AsyncSemaphore
+    from .client.recipes.monitoring.metrics import JobCollector
     from .client.recipes.queue._sync.job import Job
     from .client.recipes.queue._sync.queue import Queue
     from .client.recipes.queue._sync.worker import Worker
+    from .client.recipes.queue.job import AsyncJob
+    from .client.recipes.queue.keys import DeadLetter, QueueCounts
+    from .client.recipes.queue.queue import AsyncQueue
+    from .client.recipes.queue.worker import AsyncWorker
     from .client.recipes.scheduler._sync.runs import Run
     from .client.recipes.scheduler._sync.scheduler import Scheduler
-    from .client.recipes.tickets import DeadLetter, QueueCounts
-    from .client.regions import PeerInfo, RegionInfo
+    from .client.recipes.scheduler.firings import Attempt, ScheduledJob
+    from .client.recipes.scheduler.runs import AsyncRun
+    from .client.recipes.scheduler.scheduler import AsyncScheduler
+    from .client.txn import AsyncTransaction
     from .client.watch import AsyncWatch, Watch
     from .cluster.embedded.api import open as open  # noqa: A004
     from .cluster.embedded.api import open_async
@@ -176,35 +176,35 @@ __all__ = [
 ]  # without `open`, so that `from kvorum import *` does not shadow the builtin
 
 _MODULES = {
-    "AsyncCache": ".client.recipes.async_cache",
-    "AsyncElection": ".client.recipes.async_election",
-    "AsyncJob": ".client.recipes.async_job",
-    "AsyncWorker": ".client.recipes.async_worker",
-    "AsyncLock": ".client.recipes.async_lock",
-    "AsyncQueue": ".client.recipes.async_queue",
-    "AsyncRun": ".client.recipes.async_job_runner",
-    "AsyncScheduler": ".client.recipes.async_scheduler",
-    "AsyncSemaphore": ".client.recipes.async_lock",
-    "Attempt": ".client.recipes.firings",
+    "AsyncCache": ".client.recipes.cache",
+    "AsyncElection": ".client.recipes.election",
+    "AsyncJob": ".client.recipes.queue.job",
+    "AsyncWorker": ".client.recipes.queue.worker",
+    "AsyncLock": ".client.recipes.lock",
+    "AsyncQueue": ".client.recipes.queue.queue",
+    "AsyncRun": ".client.recipes.scheduler.runs",
+    "AsyncScheduler": ".client.recipes.scheduler.scheduler",
+    "AsyncSemaphore": ".client.recipes.lock",
+    "Attempt": ".client.recipes.scheduler.firings",
     "Cache": ".client.recipes._sync.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ClusterUnreachable": ".cluster.embedded.errors",
     "ConfigError": ".config",
-    "DeadLetter": ".client.recipes.tickets",
+    "DeadLetter": ".client.recipes.queue.keys",
     "DirectoryLocked": ".cluster.embedded.errors",
     "DirectoryUnwritable": ".cluster.embedded.errors",
     "Election": ".client.recipes._sync.election",
     "ForeignDirectory": ".cluster.embedded.errors",
     "Job": ".client.recipes.queue._sync.job",
-    "JobCollector": ".client.jobs.metrics",
+    "JobCollector": ".client.recipes.monitoring.metrics",
     "Worker": ".client.recipes.queue._sync.worker",
     "Lock": ".client.recipes._sync.lock",
     "OpenError": ".cluster.embedded.errors",
     "Queue": ".client.recipes.queue._sync.queue",
-    "QueueCounts": ".client.recipes.tickets",
+    "QueueCounts": ".client.recipes.queue.keys",
     "Run": ".client.recipes.scheduler._sync.runs",
-    "ScheduledJob": ".client.recipes.firings",
+    "ScheduledJob": ".client.recipes.scheduler.firings",
     "Scheduler": ".client.recipes.scheduler._sync.scheduler",
     "Semaphore": ".client.recipes._sync.lock",
     "UnsupportedPlatform": ".platforms",

@@ -1,7 +1,7 @@
 """Restores a backup into a running cluster.
 
 The restore first raises the cluster's revision to a base value above any that clients can have seen
-before (see client/revisions.py), and records that value in the cluster. It then writes the n-th
+before (see client/admin/revisions.py), and records that value in the cluster. It then writes the n-th
 batch of keys (block) at revision base + n. The revision therefore shows how far an interrupted
 restore has come, and whether another client has written.
 
@@ -19,7 +19,12 @@ from itertools import islice
 from typing import Any, TypeVar
 
 from ..client import Clerk, NoSuchSpace, Request, op
-from ..client.revisions import LONG_CLOCK, fresh_unsharded_revision, from_long_clock, to_long_clock
+from ..client.admin.revisions import (
+    LONG_CLOCK,
+    fresh_unsharded_revision,
+    from_long_clock,
+    to_long_clock,
+)
 from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
-from ..client.revisions import LONG_CLOCK
+from ..client.admin.revisions import LONG_CLOCK
 from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress

@@ -15,7 +15,7 @@ from random import Random
 
 from .. import Clerk, Cluster
 from ..client import op
-from ..client.status import poll_once
+from ..client.admin.status import poll_once
 from ..messages.client import Status
 from .limits import anonymous_bytes
 from .machine import describe_machine

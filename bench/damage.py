@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from ..client import Clerk, KvorumError, op
-from ..client.status import poll_once
+from ..client.admin.status import poll_once
 from ..cluster.testing import Cluster
 from ..config import TESTING
 from ..messages.client import Status

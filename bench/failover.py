@@ -15,7 +15,7 @@ from itertools import pairwise
 from statistics import median
 
 from .. import Clerk, Cluster, NotApplied, OutcomeUnknown
-from ..client.status import poll_once
+from ..client.admin.status import poll_once
 from .systems.base import until
 
 TIMEOUT_S = 30.0

@@ -22,7 +22,7 @@ from rich.table import Table
 
 from .. import Cluster
 from ..client import Clerk, NotApplied
-from ..client.status import leadership, poll_once
+from ..client.admin.status import leadership, poll_once
 from .figures.stages import Profile, compute_stages, node_cost
 from .load import LoadPlan, run_load
 from .machine import describe_machine

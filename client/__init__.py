@@ -25,10 +25,11 @@ from ..net.keys import follow_key
 from ._sync.clerk import Clerk, Pipeline
 from ._sync.txn import Transaction
 from .admin._sync.admin import Admin
-from .async_admin import AsyncAdmin
-from .async_clerk import AsyncClerk, AsyncPipeline
-from .async_txn import AsyncTransaction
-from .auth import Access, UserInfo
+from .admin.admin import AsyncAdmin
+from .admin.auth import Access, UserInfo
+from .admin.region_info import PeerInfo, RegionInfo
+from .admin.status import NodeReport, StatusPoller, leadership, poll_once
+from .clerk import AsyncClerk, AsyncPipeline
 from .errors import (
     BatchFailed,
     ClerkClosed,
@@ -59,7 +60,6 @@ from .errors import (
     WrongVersion,
 )
 from .lease import AsyncLease, Lease
-from .regions import PeerInfo, RegionInfo
-from .status import NodeReport, StatusPoller, leadership, poll_once
 from .target import load_target, operator_target, resolve_target
+from .txn import AsyncTransaction
 from .watch import AsyncWatch, Watch

@@ -7,7 +7,7 @@ from ..kv.clerk.op import Request
 from ..kv.clerk.op.results import WatchResponse
 from ..kv.clerk.stream import Batch, Stream
 from ..kv.commands.watch import Changes
-from .async_clerk import AsyncClerk
+from .clerk import AsyncClerk
 
 
 class RawWatch:

@@ -14,9 +14,9 @@ from typing import Self
 
 from ..client import Target
 from ..client._sync.clerk import Clerk
-from ..client.async_clerk import AsyncClerk
+from ..client.admin.status import leadership, poll_once
+from ..client.clerk import AsyncClerk
 from ..client.errors import KvorumError, PermissionDenied
-from ..client.status import leadership, poll_once
 from ..client.target import TIMEOUT_S
 from ..config import Config, ConfigError
 from ..host.processes import ChildState

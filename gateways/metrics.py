@@ -18,7 +18,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from ..client import Status
-from ..client.problems import ETCD_READINESS
+from ..client.admin.problems import ETCD_READINESS
 from ..version import __version__
 from .readiness import readiness_problem
 

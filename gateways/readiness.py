@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 
 from ..client import Status
-from ..client.problems import node_problems
+from ..client.admin.problems import node_problems
 
 UNAPPLIED_MAX = 1_000
 """The most committed but unapplied entries that a node may have and still report ready.

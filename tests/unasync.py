@@ -13,22 +13,22 @@ from importlib.util import resolve_name
 from tests import ROOT
 
 TWINS = {
-    "client/async_admin.py": "client/admin/_sync/admin.py",
-    "client/async_clerk.py": "client/_sync/clerk.py",
-    "client/async_link.py": "client/_sync/link.py",
-    "client/async_txn.py": "client/_sync/txn.py",
-    "client/recipes/async_base.py": "client/recipes/_sync/base.py",
-    "client/recipes/async_cache.py": "client/recipes/_sync/cache.py",
-    "client/recipes/async_election.py": "client/recipes/_sync/election.py",
-    "client/recipes/async_lock.py": "client/recipes/_sync/lock.py",
-    "client/recipes/async_claimer.py": "client/recipes/queue/_sync/claimer.py",
-    "client/recipes/async_attempt.py": "client/recipes/queue/_sync/attempt.py",
-    "client/recipes/runners/async_process.py": "client/recipes/runners/_sync/process.py",
-    "client/recipes/async_job.py": "client/recipes/queue/_sync/job.py",
-    "client/recipes/async_worker.py": "client/recipes/queue/_sync/worker.py",
-    "client/recipes/async_queue.py": "client/recipes/queue/_sync/queue.py",
-    "client/recipes/async_job_runner.py": "client/recipes/scheduler/_sync/runs.py",
-    "client/recipes/async_scheduler.py": "client/recipes/scheduler/_sync/scheduler.py",
+    "client/admin/admin.py": "client/admin/_sync/admin.py",
+    "client/clerk.py": "client/_sync/clerk.py",
+    "client/link.py": "client/_sync/link.py",
+    "client/txn.py": "client/_sync/txn.py",
+    "client/recipes/base.py": "client/recipes/_sync/base.py",
+    "client/recipes/cache.py": "client/recipes/_sync/cache.py",
+    "client/recipes/election.py": "client/recipes/_sync/election.py",
+    "client/recipes/lock.py": "client/recipes/_sync/lock.py",
+    "client/recipes/queue/claimer.py": "client/recipes/queue/_sync/claimer.py",
+    "client/recipes/queue/attempt.py": "client/recipes/queue/_sync/attempt.py",
+    "client/recipes/runners/process.py": "client/recipes/runners/_sync/process.py",
+    "client/recipes/queue/job.py": "client/recipes/queue/_sync/job.py",
+    "client/recipes/queue/worker.py": "client/recipes/queue/_sync/worker.py",
+    "client/recipes/queue/queue.py": "client/recipes/queue/_sync/queue.py",
+    "client/recipes/scheduler/runs.py": "client/recipes/scheduler/_sync/runs.py",
+    "client/recipes/scheduler/scheduler.py": "client/recipes/scheduler/_sync/scheduler.py",
 }
 
 SUBSTITUTIONS = [

@@ -12,7 +12,7 @@ from pathlib import Path
 import yaml
 
 from ..client import AsyncClerk, Credentials, KvorumError, Target
-from ..client.status import leadership
+from ..client.admin.status import leadership
 from ..client.target import operator_target
 from ..cluster.launch.bootstrap import bootstrap_new_nodes
 from ..cluster.local.child import Child, RestartPolicy

@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from ...client.async_clerk import AsyncClerk
+from ...client.clerk import AsyncClerk
 from ...cluster.admin.operations import shut_down
 from ...cluster.embedded import api
 from ...cluster.local.handle import ClusterHandle, Selector

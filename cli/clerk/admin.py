@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from ...client import Consistency, SpaceInfo, leadership, op
+from ...client.admin.status import status_fields
 from ...client.spaces import check_same_options
-from ...client.status import status_fields
 from ...kv.clerk.op.admin import compact as compact_request
 from ...kv.clerk.op.admin import list_regions, transfer_leadership
 from ...messages.client import VALUE_BYTES_LIMIT

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
-from ...client.jobs.discovery import Search
-from ...client.jobs.queues import ListedJob, QueueReader
+from ...client.recipes.monitoring.discovery import Search
+from ...client.recipes.monitoring.queues import ListedJob, QueueReader
 from ...client.recipes.queue._sync.queue import Queue
 from ..commands import Group
 from ..output import ExitCode, format_table, warn

@@ -12,7 +12,7 @@ import click
 
 from ...client import Access, Admin
 from ...client._sync.clerk import Clerk
-from ...client.auth import ACCESS_BITS
+from ...client.admin.auth import ACCESS_BITS
 from ...cluster.local.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op.values import key_range

@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import click
 
-from ...client.monitor import ClusterMonitor
+from ...client.admin.monitor import ClusterMonitor
 from ...cluster.admin import deployment, operations
 from ...cluster.embedded.steward import Steward
 from ...cluster.launch import detach

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager, nullcontext
 
 from ...client import Target
-from ...client.monitor import ClusterMonitor, identify, monitor_of
+from ...client.admin.monitor import ClusterMonitor, identify, monitor_of
 from ...client.target import operator_target
 from ...cluster.embedded.commands import keep_running
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector

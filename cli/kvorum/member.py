@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from ...client.monitor import NON_MEMBER, ClusterStatus
+from ...client.admin.monitor import NON_MEMBER, ClusterStatus
 from ...client.target import operator_target
 from ...cluster.admin.changes import ChangeListener, ChangeResult, MemberChanges, change_members
 from ...cluster.admin.operations import check_directory

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from ...client.status import leadership
+from ...client.admin.status import leadership
 from ...cluster.local.data_directory import check_recovery_target
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.recovery.rebuild import recover_cluster

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import click
 
 from ...client import Clerk
-from ...client.monitor import ClusterMonitor
-from ...client.recovery import needs_recovery, surviving_ancestor, survivors
-from ...client.region_admin import REGION_TIMEOUT_S
-from ...client.regions import PeerInfo, RegionInfo
+from ...client.admin.monitor import ClusterMonitor
+from ...client.admin.recovery import needs_recovery, surviving_ancestor, survivors
+from ...client.admin.region_admin import REGION_TIMEOUT_S
+from ...client.admin.region_info import PeerInfo, RegionInfo
 from ...cluster.local.handle import OperationError, Selector
 from ...cluster.recovery.region import describe_fencing, describe_loss, log_ends
 from ...cluster.status.members import GRACE_S

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from rich.text import Text
 
-from ...client.monitor import ClusterStatus
-from ...client.regions import RegionInfo
+from ...client.admin.monitor import ClusterStatus
+from ...client.admin.region_info import RegionInfo
 from ...cluster.status.regions import RegionMap, has_lost_quorum, name_regions
 from ..output import format_bytes
 

@@ -16,9 +16,9 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from ...client.monitor import NON_MEMBER, ClusterStatus, NodeStatus
-from ...client.problems import Problem
-from ...client.status import status_fields
+from ...client.admin.monitor import NON_MEMBER, ClusterStatus, NodeStatus
+from ...client.admin.problems import Problem
+from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...host.logging import stamp
 from ...host.processes import ChildState

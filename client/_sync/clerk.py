@@ -1,4 +1,4 @@
-# Generated from client/async_clerk.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/clerk.py by `python -m tests.unasync`. Do not edit.
 """Clerk, the client of a Kvorum cluster."""
 
 import math
@@ -47,8 +47,8 @@ from ..recipes._sync.cache import Cache
 from ..recipes._sync.election import Election
 from ..recipes._sync.lock import Lock, Semaphore
 from ..recipes.queue._sync.queue import Queue
+from ..recipes.queue.keys import Backoff, default_backoff
 from ..recipes.scheduler._sync.scheduler import Scheduler
-from ..recipes.tickets import Backoff, default_backoff
 from ..spaces import create_space, drop_space
 from ..target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from ..watch import Watch

@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from ...client import Target, op
 from ...client._sync.clerk import Clerk
+from ...client.admin.monitor import ClusterStatus
+from ...client.admin.region_info import RegionInfo
 from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
-from ...client.monitor import ClusterStatus
-from ...client.regions import RegionInfo
 from ...client.target import operator_target
 from ...config import (
     DAMAGED,

@@ -16,7 +16,7 @@ from typing import Protocol
 
 import yaml
 
-from ...client.auth import new_secret
+from ...client.admin.auth import new_secret
 from ...config import (
     BASE_PORT,
     PEER_PORT_OFFSET,

@@ -7,8 +7,8 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from ...client.monitor import READ_TIMEOUT_S, ClusterStatus
-from ...client.regions import RegionInfo
+from ...client.admin.monitor import READ_TIMEOUT_S, ClusterStatus
+from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
 from ...host.processes import ChildState

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Clerk, KvorumError
-from ...client.auth import UserInfo
-from ...client.regions import has_quorum
+from ...client.admin.auth import UserInfo
+from ...client.admin.region_info import has_quorum
 from ...client.target import operator_target
 from ...config import ConfigError, NodeAddress
 from ...messages.client import ListedMember, Status

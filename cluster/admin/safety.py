@@ -4,8 +4,8 @@ Each function returns a description of the risk, or "" if the operation is safe.
 are checked by the cluster itself, in kv/state/members.py.
 """
 
-from ...client.monitor import ClusterStatus
-from ...client.regions import RegionInfo, has_quorum, is_running
+from ...client.admin.monitor import ClusterStatus
+from ...client.admin.region_info import RegionInfo, has_quorum, is_running
 from ..status.regions import RegionMap, name_regions
 
 CHANGE_IN_PROGRESS = (

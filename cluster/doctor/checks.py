@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
-from ...client.problems import DISK_FULL, describe_expiry
+from ...client.admin.problems import DISK_FULL, describe_expiry
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from ...client import Clerk, NotApplied, Target
 from ...client._sync.link import perform
-from ...client.nodes import read_raft_view
+from ...client.admin.nodes import read_raft_view
 from ...messages.client import RECEIVED, SENT, TraceRow
 from ...messages.codec import TAGS
 from ...messages.hello import node_of

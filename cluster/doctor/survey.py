@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from ...client import Target
-from ...client.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
+from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...config import Config, NodeAddress
 from ...host.settings import reported_settings
 from ...net.addresses import is_free, is_local

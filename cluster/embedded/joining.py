@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...client import Clerk, ErrorCode, KvorumError, Target, Unavailable
-from ...client.status import poll_once
+from ...client.admin.status import poll_once
 from ...config import NodeAddress, is_loopback, member_address
 from ...net.addresses import is_local
 from ...net.curve import ALWAYS, Encryption, configured_encryption

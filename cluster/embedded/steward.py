@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from ...client import Clerk, KvorumError
-from ...client.monitor import ClusterStatus
+from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config import LAG_MAX
 from ...host.processes import ChildState

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import closing
 
 from ...actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
-from ...client.status import StatusPoller, is_from, leadership
+from ...client.admin.status import StatusPoller, is_from, leadership
 from ...config import Config, ConfigError
 from ...messages.client import Status
 from ...messages.hello import MemberStage

@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from ...client.monitor import ClusterMonitor, ClusterStatus, NodeStatus
-from ...client.status import (
+from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus
+from ...client.admin.status import (
     Leadership,
 )
 from ...config import NodeAddress, is_loopback

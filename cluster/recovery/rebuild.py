@@ -6,7 +6,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
-from ...client.revisions import LONG_CLOCK, fresh_unsharded_revision
+from ...client.admin.revisions import LONG_CLOCK, fresh_unsharded_revision
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host.audit import audit_files
 from ...host.members_file import KnownMembers, read_members_file, write_members_file

@@ -1,12 +1,12 @@
-"""Describes what the recovery of a region would lose. client/recovery.py decides if it may run."""
+"""Describes what the recovery of a region would lose. client/admin/recovery.py decides if it may run."""
 
 from contextlib import suppress
 
 from ...client import Admin, NotApplied
 from ...client._sync.link import perform
-from ...client.nodes import read_raft_view
-from ...client.recovery import descendants, survivors
-from ...client.regions import RegionInfo, is_running
+from ...client.admin.nodes import read_raft_view
+from ...client.admin.recovery import descendants, survivors
+from ...client.admin.region_info import RegionInfo, is_running
 from ..status.regions import RegionMap, name_regions, show_range
 
 LogEnd = tuple[int, int]

@@ -5,9 +5,9 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...client.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
-from ...client.problems import GATEWAY_STARTING, gateway_problem
-from ...client.status import NodeReport, poll_once
+from ...client.admin.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
+from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
+from ...client.admin.status import NodeReport, poll_once
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
 from ...host.processes import ChildState

@@ -7,11 +7,11 @@ from typing import NamedTuple, Self
 
 from ...client import Clerk, NotApplied, PermissionDenied, Target
 from ...client._sync.link import perform
-from ...client.monitor import ClusterStatus
-from ...client.nodes import read_peers
-from ...client.recovery import recovery_obstacle
-from ...client.region_admin import read_catalog
-from ...client.regions import (
+from ...client.admin.monitor import ClusterStatus
+from ...client.admin.nodes import read_peers
+from ...client.admin.recovery import recovery_obstacle
+from ...client.admin.region_admin import read_catalog
+from ...client.admin.region_info import (
     PeerInfo,
     RegionInfo,
     describe_region,

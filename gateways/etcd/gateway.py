@@ -14,7 +14,7 @@ import uvloop
 from prometheus_client.core import Metric
 
 from ...client import AsyncClerk, Encryption, Target
-from ...client.monitor import identify
+from ...client.admin.monitor import identify
 from ...host.gateway_health import GatewayHealth, GatewayState
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from ..metrics import certificate_metrics

@@ -7,12 +7,12 @@ from functools import lru_cache
 from typing import Any
 
 from ...client import Clerk, Target, op
-from ...client.jobs.discovery import Search, as_text
-from ...client.jobs.overview import read_overview
-from ...client.jobs.queues import ListedJob, QueueReader, QueueStatus
-from ...client.jobs.schedules import ScheduleStatus
-from ...client.recipes.firings import Attempt
-from ...client.recipes.tickets import ERROR_BYTES_MAX
+from ...client.recipes.monitoring.discovery import Search, as_text
+from ...client.recipes.monitoring.overview import read_overview
+from ...client.recipes.monitoring.queues import ListedJob, QueueReader, QueueStatus
+from ...client.recipes.monitoring.schedules import ScheduleStatus
+from ...client.recipes.queue.keys import ERROR_BYTES_MAX
+from ...client.recipes.scheduler.firings import Attempt
 from .keys import TIMEOUT_S, Query
 from .live import to_base64
 

@@ -12,10 +12,10 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
-from ...client.async_link import perform
-from ...client.monitor import ClusterMonitor, NodeStatus, Processes
-from ...client.nodes import read_clients, read_peers, read_raft_view, read_samples
-from ...client.region_admin import read_catalog
+from ...client.admin.monitor import ClusterMonitor, NodeStatus, Processes
+from ...client.admin.nodes import read_clients, read_peers, read_raft_view, read_samples
+from ...client.admin.region_admin import read_catalog
+from ...client.link import perform
 from ...client.steps import Steps
 from ...host.members_file import KnownMembers, Nodes
 from ...version import __version__

@@ -14,7 +14,7 @@ from contextlib import closing
 from functools import partial
 
 from ...client import AsyncClerk, Target, Unavailable
-from ...client.monitor import identify, monitor_of
+from ...client.admin.monitor import identify, monitor_of
 from ...config import Config, WebSettings, join_endpoint
 from ..http import HttpRequest, HttpResponse, HttpServer
 from .security import SECURITY_HEADERS, allowed_hosts, check_origin

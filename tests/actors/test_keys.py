@@ -9,7 +9,7 @@ import zmq
 
 from kvorum import Clerk
 from kvorum.client import Target
-from kvorum.client.status import StatusPoller
+from kvorum.client.admin.status import StatusPoller
 from kvorum.config import ConfigError
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.login import Forwarding

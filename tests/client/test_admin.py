@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavailable
-from kvorum.client import Alarm, Permission, StatusPoller, async_link
+from kvorum.client import Alarm, Permission, StatusPoller
+from kvorum.client import link as async_link
 from kvorum.client._sync.link import perform
-from kvorum.client.nodes import read_clients, read_raft_view, read_samples
+from kvorum.client.admin.nodes import read_clients, read_raft_view, read_samples
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk

@@ -7,8 +7,8 @@ from kvorum.actors.clerk.poller import (
     Patience,
     rates_between,
 )
-from kvorum.client.monitor import ClusterMonitor
-from kvorum.client.status import NodeReport
+from kvorum.client.admin.monitor import ClusterMonitor
+from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember, Status
 from kvorum.net.curve import WITHOUT_KEY

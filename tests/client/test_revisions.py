@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kvorum.client.revisions import (
+from kvorum.client.admin.revisions import (
     REVISION_GAP,
     fresh_unsharded_revision,
     from_long_clock,
@@ -20,7 +20,7 @@ def start_of(year: int) -> int:
 
 
 def restore_at(now_us: int, saved: int, saved_at_us: int | None, current: int = 0) -> int:
-    with patch("kvorum.client.revisions.time") as clock:
+    with patch("kvorum.client.admin.revisions.time") as clock:
         clock.time_ns.return_value = now_us * 1_000
         return fresh_unsharded_revision(saved, saved_at_us, current)
 

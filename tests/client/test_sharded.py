@@ -14,7 +14,7 @@ from kvorum import (
     OutcomeUnknown,
     op,
 )
-from kvorum.client import region_admin
+from kvorum.client.admin import region_admin
 from tests.cluster.harness.cluster import until
 
 pytestmark = pytest.mark.exhaustive

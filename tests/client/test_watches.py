@@ -12,7 +12,7 @@ import pytest
 
 from kvorum import ClerkClosed, Compacted, Event
 from kvorum.client._sync.link import perform
-from kvorum.client.nodes import read_clients
+from kvorum.client.admin.nodes import read_clients
 from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES

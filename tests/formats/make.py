@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 import msgpack
 
-from kvorum.client.recipes.firings import Attempt, Firing, JobState, OpenAttempt
-from kvorum.client.recipes.tickets import Ticket
+from kvorum.client.recipes.queue.keys import Ticket
+from kvorum.client.recipes.scheduler.firings import Attempt, Firing, JobState, OpenAttempt
 from kvorum.config import TESTING
 from kvorum.contrib.apscheduler.record import Record
 from kvorum.contrib.celery import _EntryState

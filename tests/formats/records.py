@@ -10,8 +10,8 @@ import msgpack
 from msgspec import Struct, json
 from msgspec.structs import asdict
 
-from kvorum.client.recipes.firings import Attempt, JobState
-from kvorum.client.recipes.tickets import Ticket
+from kvorum.client.recipes.queue.keys import Ticket
+from kvorum.client.recipes.scheduler.firings import Attempt, JobState
 from kvorum.contrib.apscheduler.record import Record
 from kvorum.contrib.celery import _EntryState
 from kvorum.kv import commands

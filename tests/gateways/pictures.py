@@ -19,7 +19,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from kvorum import Clerk, Job, op
 from kvorum.cli.kvorum import main as launcher
-from kvorum.client.status import leadership, poll_once
+from kvorum.client.admin.status import leadership, poll_once
 from tests import ROOT
 from tests.cluster.harness.cluster import pause
 from tests.gateways.browser import chromium

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from kvorum.client.jobs.metrics import GAUGES as JOB_GAUGES
+from kvorum.client.recipes.monitoring.metrics import GAUGES as JOB_GAUGES
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.host.gateway_health import GatewayHealth, GatewayState

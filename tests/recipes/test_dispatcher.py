@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from kvorum.client.recipes.claims import ClaimedJob, ClaimTime, Ending
-from kvorum.client.recipes.dispatcher import BATCH_S, HOARD_S, RETRY_S, ClaimState, Dispatcher
-from kvorum.client.recipes.tickets import Step, Ticket
+from kvorum.client.recipes.queue.claims import ClaimedJob, ClaimTime, Ending
+from kvorum.client.recipes.queue.dispatcher import BATCH_S, HOARD_S, RETRY_S, ClaimState, Dispatcher
+from kvorum.client.recipes.queue.keys import Step, Ticket
 
 LEASE: Any = SimpleNamespace(id=7)
 

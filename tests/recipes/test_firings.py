@@ -4,8 +4,8 @@ from datetime import datetime
 
 import pytest
 
-from kvorum.client.recipes.firings import Attempt, Definition, JobState, Options
-from kvorum.client.recipes.schedules import Cron, Interval
+from kvorum.client.recipes.scheduler.firings import Attempt, Definition, JobState, Options
+from kvorum.client.recipes.scheduler.schedules import Cron, Interval
 
 MINUTE_MS = 60_000
 

@@ -2,7 +2,7 @@
 
 from unittest.mock import patch
 
-from kvorum.client.recipes import job_ids
+from kvorum.client.recipes.queue import job_ids
 
 
 def id_at(now_ms: int) -> str:

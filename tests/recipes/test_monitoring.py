@@ -12,12 +12,12 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from kvorum import Clerk, Cluster, JobCollector, op
-from kvorum.client.jobs import discovery, schedules
-from kvorum.client.jobs.discovery import Search
-from kvorum.client.jobs.queues import QueueReader
-from kvorum.client.jobs.schedules import RECENT_ATTEMPTS, read_schedules
-from kvorum.client.recipes import job_store
 from kvorum.client.recipes.common import process_name
+from kvorum.client.recipes.monitoring import discovery, schedules
+from kvorum.client.recipes.monitoring.discovery import Search
+from kvorum.client.recipes.monitoring.queues import QueueReader
+from kvorum.client.recipes.monitoring.schedules import RECENT_ATTEMPTS, read_schedules
+from kvorum.client.recipes.scheduler import keys as job_store
 from kvorum.cluster.doctor.jobs import check_jobs
 from tests.cluster.harness.cluster import until
 from tests.gateways.test_metrics import promtool

@@ -9,9 +9,9 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
-from kvorum.client.jobs.queues import QueueReader
-from kvorum.client.recipes.claims import Demand, Ending
-from kvorum.client.recipes.tickets import Ticket
+from kvorum.client.recipes.monitoring.queues import QueueReader
+from kvorum.client.recipes.queue.claims import Demand, Ending
+from kvorum.client.recipes.queue.keys import Ticket
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 

@@ -11,7 +11,7 @@ from queue import SimpleQueue
 import pytest
 
 from kvorum import QuotaExceeded, Run, UsageError
-from kvorum.client.recipes.job_store import JobStore
+from kvorum.client.recipes.scheduler.keys import JobStore
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.cluster import until
 

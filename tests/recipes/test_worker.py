@@ -12,8 +12,8 @@ import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
 from kvorum.client.recipes.background import Wakeups
-from kvorum.client.recipes.claims import Demand
-from kvorum.client.recipes.surveys import Surveys
+from kvorum.client.recipes.queue.claims import Demand
+from kvorum.client.recipes.queue.surveys import Surveys
 from tests.cluster.harness.cluster import until
 from tests.recipes import handlers
 
@@ -58,8 +58,8 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
     cluster, clerk, monkeypatch, space, delay
 ):
     # On a busy machine, the timer would take a slow worker for a paused one.
-    monkeypatch.setattr("kvorum.client.recipes.tickets.TIMER_MS", 30_000)
-    monkeypatch.setattr("kvorum.client.recipes.claims.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.queue.keys.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.queue.claims.TIMER_MS", 30_000)
     name, counts, done, jobs = f"idle{delay}", Counter[str](), list[object](), 20
     with ExitStack() as stack:
         clerks = [stack.enter_context(cluster.clerk(timeout=30)) for _ in range(17)]
@@ -334,9 +334,9 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
     has_listed: list[bool] = []
     interpret = Surveys.on_read
     monkeypatch.setattr(Surveys, "on_read", on_read)
-    monkeypatch.setattr("kvorum.client.recipes.claims.IDLE_SURVEY_S", 600)
-    monkeypatch.setattr("kvorum.client.recipes.tickets.TIMER_MS", 30_000)
-    monkeypatch.setattr("kvorum.client.recipes.claims.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.queue.claims.IDLE_SURVEY_S", 600)
+    monkeypatch.setattr("kvorum.client.recipes.queue.keys.TIMER_MS", 30_000)
+    monkeypatch.setattr("kvorum.client.recipes.queue.claims.TIMER_MS", 30_000)
     queue = clerk.queue("crowd")
     queue.put_many(["held"] * 4_000)
     run("serve_crowd", "crowd")

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import Cluster, op
-from kvorum.client.recipes import claims, common
+from kvorum.client.recipes import common
+from kvorum.client.recipes.queue import claims
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
 from tests.cluster.harness.cluster import until
 
@@ -83,7 +84,7 @@ def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_erro
     set_error(0)
     clerk.batch(op.put(f"large/{number}", "") for number in range(2_001))
     # Time runs out after the first page.
-    monkeypatch.setattr("kvorum.client.jobs.discovery.STEP_KEYS", 1)
+    monkeypatch.setattr("kvorum.client.recipes.monitoring.discovery.STEP_KEYS", 1)
     clock = Mock(monotonic=count(step=2 * SEARCH_S).__next__)
     monkeypatch.setattr("kvorum.cluster.doctor.jobs.time", clock)
 

@@ -1,4 +1,4 @@
-# Generated from client/async_admin.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/admin/admin.py by `python -m tests.unasync`. Do not edit.
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
 from collections.abc import Iterable
@@ -18,15 +18,15 @@ from ....kv.clerk.op.requests import bind
 from ....kv.clerk.op.values import BYTES
 from ....messages.client import Counters, CountersRequest, ListedMember, Status, StatusRequest
 from ....messages.meta import Alarm
-from ... import auth, nodes, region_admin
 from ..._sync.link import perform
-from ...auth import Access, Permissions, UserInfo
 from ...base import Linked
 from ...errors import CrossShard, InvalidRequest
-from ...nodes import STATUS_TIMEOUT_S, Node
-from ...region_admin import REGION_TIMEOUT_S
-from ...regions import RegionInfo
-from ...status import leadership
+from .. import auth, nodes, region_admin
+from ..auth import Access, Permissions, UserInfo
+from ..nodes import STATUS_TIMEOUT_S, Node
+from ..region_admin import REGION_TIMEOUT_S
+from ..region_info import RegionInfo
+from ..status import leadership
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_cache.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/cache.py by `python -m tests.unasync`. Do not edit.
 """A local, read-only copy of a key prefix that a watch keeps up to date."""
 
 import logging
@@ -21,7 +21,7 @@ from ...errors import (
     UsageError,
 )
 from ..background import Group
-from ..snapshot import BaseCache, BaseMirror
+from ..cache_contents import BaseCache, BaseMirror
 from .base import ClerkLike, check_clerk
 
 logger = logging.getLogger("kvorum")

@@ -8,9 +8,9 @@ from typing import NamedTuple, Self
 
 from ....kv.commands.transaction import Compare
 from ...errors import UsageError
-from ..claims import ClaimedJob, ClaimTime
 from ..common import describe_error
-from ..tickets import Ticket, describe_failure
+from ..queue.claims import ClaimedJob, ClaimTime
+from ..queue.keys import Ticket, describe_failure
 
 logger = logging.getLogger("kvorum")
 

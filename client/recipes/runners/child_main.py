@@ -13,16 +13,16 @@ from multiprocessing import spawn
 from typing import Any
 
 from ....actors.clerk.forks import after_fork, current_process
-from ..async_job import AsyncJob
-from ..async_job_runner import AsyncRun
-from ..claims import ClaimedJob
 from ..queue._sync.job import Job
+from ..queue.claims import ClaimedJob
+from ..queue.job import AsyncJob
 from ..scheduler._sync.runs import Run
-from ..signals import STOP_SIGNALS, ignore_stop_signals
+from ..scheduler.runs import AsyncRun
 from .calls import Failure, JobArgument, RunArgument, is_importing
 from .channel import Channel, Returned, Setup, Start
 from .child_logging import ForwardingHandler
 from .proxies import AsyncParentAttempt, Parent, ParentAttempt, ParentLease
+from .signals import STOP_SIGNALS, ignore_stop_signals
 
 
 def main(descriptor: int) -> None:

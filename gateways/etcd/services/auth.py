@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, suppress
 
 from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied
-from ....client.async_link import perform
-from ....client.auth import Permissions, add_user, set_password, update_role
+from ....client.admin.auth import Permissions, add_user, set_password, update_role
+from ....client.link import perform
 from ....kv.clerk.op.requests import read_changes
 from ....messages.access import ADMIN, READ, USERS, WRITE
 from ....messages.meta import INITIAL_REVISION

@@ -23,7 +23,7 @@ from ....client import (
     Request,
     op,
 )
-from ....client.async_link import perform
+from ....client.link import perform
 from ....config import split_endpoint
 from ....kv.clerk.login import Forwarding
 from ....kv.clerk.op.requests import read_changes
@@ -267,7 +267,7 @@ class Callers:
         return self._tokens.issue(login, time())
 
     async def set_password(self, change: Callable[..., Any], name: str, password: str) -> None:
-        """Perform `change`, from client/auth.py, as the calling user, and in a thread."""
+        """Perform `change`, from client/admin/auth.py, as the calling user, and in a thread."""
 
         async def run() -> None:
             async with self._connect(self.login, split_endpoint(self.call.peer)[0]) as clerk:

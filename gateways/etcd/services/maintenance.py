@@ -13,9 +13,9 @@ from zlib import crc32
 from google.protobuf.text_format import MessageToString
 
 from ....client import Alarm, Compacted, ErrorCode, KvorumError
-from ....client.async_link import perform
-from ....client.nodes import defragment
-from ....client.problems import DISK_HUNG, node_problems
+from ....client.admin.nodes import defragment
+from ....client.admin.problems import DISK_HUNG, node_problems
+from ....client.link import perform
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX

@@ -12,8 +12,8 @@ from contextlib import suppress
 import bcrypt
 
 from ....client import AsyncClerk, op
-from ....client.async_link import perform
-from ....client.auth import update_user
+from ....client.admin.auth import update_user
+from ....client.link import perform
 from ....kv.clerk.op.admin import backup_record
 from ....messages import access
 from .errors import IMPORTING, INVALID_MANAGEMENT, failed

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from itertools import count
 
 from ....client import Encryption, ListedMember, Status
-from ....client.monitor import ClusterMonitor
+from ....client.admin.monitor import ClusterMonitor
 from ....config import NodeAddress
 from ..calls import CallFailed, Context
 from ..composite import encode_header

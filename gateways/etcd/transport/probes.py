@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Protocol
 
-from ....client.problems import DISK_HUNG
+from ....client.admin.problems import DISK_HUNG
 from ..calls import CallFailed, StatusCode
 
 CHECKS = {

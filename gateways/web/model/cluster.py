@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ....client import RaftView, Status
-from ....client.monitor import ClusterStatus, NodeStatus
-from ....client.status import NodeReport, leadership
-from ....client.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
+from ....client.admin.monitor import ClusterStatus, NodeStatus
+from ....client.admin.status import NodeReport, leadership
+from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
 from ....host.processes import ChildState
 from .events import ClusterEvents, EventTime

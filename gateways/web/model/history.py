@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from ....client.trace import TraceRow
+from ....client.admin.trace import TraceRow
 
 SAMPLE_INTERVAL_MS = 1000
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ....client.trace import RECEIVED, RPCS, SENT, TraceRow, node_of
+from ....client.admin.trace import RECEIVED, RPCS, SENT, TraceRow, node_of
 
 MATCH_TIMEOUT_US = 300_000
 """How long one node's trace record of a Raft message waits for the other node's record."""

@@ -10,7 +10,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from ....client import PeerReport, RegionInfo
-from ....client.regions import describe_region, describe_unlisted, is_short_of_replicas, quorum
+from ....client.admin.region_info import (
+    describe_region,
+    describe_unlisted,
+    is_short_of_replicas,
+    quorum,
+)
 from ....messages.regions import RegionRecord, ShardedSpace
 
 Catalog = tuple[Mapping[bytes, ShardedSpace], Sequence[RegionRecord]]

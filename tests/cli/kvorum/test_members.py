@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from kvorum.cli.kvorum.screen import config_differences, headline, status_object
-from kvorum.client.monitor import ClusterStatus, NodeStatus
-from kvorum.client.status import NodeReport
+from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
+from kvorum.client.admin.status import NodeReport
 from kvorum.cluster.admin import safety
 from kvorum.cluster.status.members import LocalMonitor
 from kvorum.cluster.status.regions import RegionMap

@@ -8,8 +8,8 @@ import pytest
 from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
-from kvorum.client.recovery import pending_successor, surviving_ancestor
-from kvorum.client.regions import (
+from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
+from kvorum.client.admin.region_info import (
     PeerInfo,
     PeerState,
     RegionInfo,

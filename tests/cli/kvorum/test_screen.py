@@ -4,8 +4,8 @@ import pytest
 from rich.console import Console
 
 from kvorum.cli.kvorum.screen import headline, overview, table
-from kvorum.client.monitor import ClusterStatus, NodeStatus
-from kvorum.client.status import NodeReport
+from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
+from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
 from kvorum.host.processes import ChildState
 from kvorum.messages.client import Status

@@ -11,7 +11,7 @@ from kvorum.cli.kvorum.trends import (
     samples_by_node,
     sparkline,
 )
-from kvorum.client.status import NodeReport
+from kvorum.client.admin.status import NodeReport
 from kvorum.messages.client import Status
 
 LEADER = Status(1, "kvorum", 2, "node2", "leader", 2, 3, 9, 9, 9, 0, 5, 4711)

@@ -21,17 +21,12 @@ exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, 
 
 @pytest.fixture(autouse=True)
 def _short_pauses(monkeypatch):
-    for module in (
-        "async_cache",
-        "_sync.cache",
-        "async_job_runner",
-        "scheduler._sync.runs",
-        "async_worker",
-        "queue._sync.worker",
-    ):
-        monkeypatch.setattr(f"kvorum.client.recipes.{module}.RETRY_S", 0)
-    monkeypatch.setattr("kvorum.client.recipes.dispatcher.BATCH_S", 0.005)
-    monkeypatch.setattr("kvorum.client.recipes.dispatcher.RETRY_S", 0)
+    for prefix in ("", "_sync."):
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.scheduler.{prefix}runs.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}worker.RETRY_S", 0)
+    monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.BATCH_S", 0.005)
+    monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.RETRY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:

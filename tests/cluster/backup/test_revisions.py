@@ -5,7 +5,7 @@ import time
 import pytest
 
 from kvorum import Clerk, Compacted
-from kvorum.client.revisions import to_long_clock
+from kvorum.client.admin.revisions import to_long_clock
 from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.kv.clerk.op.admin import raise_revision
 from kvorum.kv.clerk.op.requests import read_changes

@@ -9,7 +9,7 @@ from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.backup.create import BLOCK_KEYS, Backup
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.restore import Restore
-from kvorum.client.revisions import REVISION_GAP
+from kvorum.client.admin.revisions import REVISION_GAP
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, shard

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 import yaml
 
 from kvorum.client import Target
-from kvorum.client.status import poll_once
+from kvorum.client.admin.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
 from kvorum.net.curve import Encryption

@@ -9,7 +9,7 @@ import pytest
 from kvorum import Clerk, PermissionDenied
 from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
 from kvorum.cli.kvorum.main import main
-from kvorum.client.status import StatusPoller
+from kvorum.client.admin.status import StatusPoller
 from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, KeySource, install_key
 from tests.cluster.harness.cluster import until

@@ -15,7 +15,7 @@ import pytest
 from kvorum import Clerk, MembershipRejected, Unavailable, op
 from kvorum.cli.kvorum import region as region_command
 from kvorum.client._sync.link import perform
-from kvorum.client.nodes import read_peers
+from kvorum.client.admin.nodes import read_peers
 from kvorum.cluster.status import members
 from kvorum.kv.clerk.op.admin import set_member, set_outage
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest

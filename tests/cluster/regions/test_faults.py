@@ -128,7 +128,7 @@ def test_a_revoked_role_is_not_honored_by_any_node(make_cluster, monkeypatch, ca
         operator.admin.revoke_role("ann", "readers")
         assert [may_read(cluster, node, ann) for node in cluster.ids] == [False] * 3
 
-        monkeypatch.setattr("kvorum.client.auth.CONFIRM_TIMEOUT_S", 0.5)
+        monkeypatch.setattr("kvorum.client.admin.auth.CONFIRM_TIMEOUT_S", 0.5)
         cut_off = cluster.followers()[0]
         cluster.isolate(cut_off)
         with caplog.at_level(logging.WARNING, "kvorum"):

@@ -20,7 +20,7 @@ from kvorum import Clerk, Cluster, PermissionDenied
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.client._sync.link import perform
-from kvorum.client.auth import add_user
+from kvorum.client.admin.auth import add_user
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from kvorum.client._sync.clerk import Clerk
-from kvorum.client.async_clerk import AsyncClerk
+from kvorum.client.clerk import AsyncClerk
 from kvorum.client.errors import KvorumError
 from kvorum.cluster.testing import Cluster
 from tests.cluster.stress.witness import Witness

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from kvorum.client.status import NodeReport, poll_once
+from kvorum.client.admin.status import NodeReport, poll_once
 from kvorum.cluster.testing import Cluster
 
 GROWTH_BYTES_MAX = 512 << 20

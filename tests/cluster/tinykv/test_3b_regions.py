@@ -8,7 +8,7 @@ import pytest
 from kvorum import Clerk, op
 from kvorum.client import Request
 from kvorum.client._sync.link import perform
-from kvorum.client.nodes import read_peers
+from kvorum.client.admin.nodes import read_peers
 from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS

@@ -27,7 +27,7 @@ import yaml
 
 from kvorum.cli.commands import run
 from kvorum.cli.kvorum.serve import serve, serve_member
-from kvorum.client.status import StatusPoller, latest_members
+from kvorum.client.admin.status import StatusPoller, latest_members
 from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_node
 from kvorum.cluster.local.handle import OperationError
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum.client.async_clerk import AsyncClerk
+from kvorum.client.clerk import AsyncClerk
 from kvorum.client.errors import KvorumError, PermissionDenied
 from kvorum.config import load
 from kvorum.gateways.http import HttpRequest, HttpResponse

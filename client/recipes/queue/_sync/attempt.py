@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_attempt.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/attempt.py by `python -m tests.unasync`. Do not edit.
 """One attempt at a job of a queue, in the process that holds its claim."""
 
 import time
@@ -15,8 +15,8 @@ from .....kv.commands.transaction import Compare
 from ....errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
 from ....lease import state_of
 from ..._sync.base import ClerkLike
-from ...claims import ClaimedJob, Ending
-from ...tickets import Step
+from ..claims import ClaimedJob, Ending
+from ..keys import Step
 from .claimer import Claimer
 
 COMPLETION_FAILED = "its completion failed"

@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_claimer.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/claimer.py by `python -m tests.unasync`. Do not edit.
 """Claims a queue's jobs under one lease, waits for more, and recovers those of dead workers."""
 
 import time
@@ -14,10 +14,10 @@ from ....errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ....lease import Terms
 from ....watch import Watch
 from ..._sync.base import ClerkLike, is_sharded, read_clock, read_together
-from ...claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from ...common import random_lease_id
-from ...surveys import Listing
-from ...tickets import TIMER_MS, Step, Tickets
+from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
+from ..keys import TIMER_MS, Step, Tickets
+from ..surveys import Listing
 
 
 class _Written(NamedTuple):

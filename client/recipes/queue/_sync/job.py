@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_job.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/job.py by `python -m tests.unasync`. Do not edit.
 """A job of a queue, as the application sees it."""
 
 from collections.abc import Sequence
@@ -10,8 +10,8 @@ from .....kv.clerk.op.values import Codec, V, decode_value
 from .....kv.commands.transaction import Compare
 from ....errors import LeaseExpired
 from ....hints import ProcessLocal
-from ...claims import ClaimedJob
-from ...tickets import delay_ms, describe_failure
+from ..claims import ClaimedJob
+from ..keys import delay_ms, describe_failure
 
 
 class AttemptLike(Protocol):

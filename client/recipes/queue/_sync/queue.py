@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_queue.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/queue.py by `python -m tests.unasync`. Do not edit.
 """A durable job queue with at-least-once delivery. tickets.py describes its keys."""
 
 import inspect
@@ -18,11 +18,11 @@ from ...._sync.txn import Transaction
 from ....errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ....hints import AttributeHints
 from ..._sync.base import ClerkLike, check_clerk, read_clock, read_together
-from ...claims import Demand
 from ...common import check_count, check_limits, deadline_after, key_prefix
-from ...dispatcher import GRACE_S, WorkOptions
-from ...job_ids import new_job_id
-from ...tickets import (
+from ..claims import Demand
+from ..dispatcher import GRACE_S, WorkOptions
+from ..job_ids import new_job_id
+from ..keys import (
     Backoff,
     DeadLetter,
     QueueCounts,

@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_worker.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/worker.py by `python -m tests.unasync`. Do not edit.
 """Runs a handler for each job of a queue.
 
 The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the
@@ -26,14 +26,14 @@ from ....errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Una
 from ....hints import ProcessLocal
 from ..._sync.base import ClerkLike
 from ...background import Group, Wakeups
-from ...claims import ClaimedJob, Demand, Ending
 from ...common import deadline_after
-from ...dispatcher import RETRY_S, Dispatcher, WorkOptions
 from ...runners._sync.process import ProcessRunner, Runner
 from ...runners.calls import Call, JobArgument, UnusableFunction, check_not_importing
 from ...runners.inline import InlineRunner
-from ...signals import can_handle_signals, stopping_on_signals
-from ...tickets import Step
+from ...runners.signals import can_handle_signals, stopping_on_signals
+from ..claims import ClaimedJob, Demand, Ending
+from ..dispatcher import RETRY_S, Dispatcher, WorkOptions
+from ..keys import Step
 from .attempt import JobAttempt
 from .claimer import Claimer
 from .job import Job

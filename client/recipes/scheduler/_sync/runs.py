@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_job_runner.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/scheduler/runs.py by `python -m tests.unasync`. Do not edit.
 """Claims and runs a scheduler's jobs in one process."""
 
 import logging
@@ -19,12 +19,12 @@ from ....watch import Watch
 from ..._sync.base import ClerkLike, abandon, is_sharded, read_clock
 from ...background import Group, Wakeups
 from ...common import deadline_after, seconds_until
-from ...definitions import BaseRun, BaseRunner
-from ...firings import Definition, Draft, Outcome
-from ...job_store import JobStore
 from ...runners._sync.process import ProcessRunner, Runner
 from ...runners.calls import Call, Failure, RunArgument, UnusableFunction
 from ...runners.inline import InlineRunner
+from ..definitions import BaseRun, BaseRunner
+from ..firings import Definition, Draft, Outcome
+from ..keys import JobStore
 
 logger = logging.getLogger("kvorum")
 

@@ -1,4 +1,4 @@
-# Generated from client/recipes/async_scheduler.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/scheduler/scheduler.py by `python -m tests.unasync`. Do not edit.
 """Runs each firing of a job in one of many processes."""
 
 import logging
@@ -10,12 +10,12 @@ from .....kv.clerk.op import Text
 from ...._sync.link import drive
 from ....errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from ..._sync.base import ClerkLike, check_clerk
-from ...definitions import BaseScheduler
-from ...dispatcher import GRACE_S
-from ...firings import Attempt, ScheduledJob
+from ...queue.dispatcher import GRACE_S
+from ...queue.keys import delay_ms
 from ...runners.calls import check_not_importing
-from ...signals import stopping_on_signals
-from ...tickets import delay_ms
+from ...runners.signals import stopping_on_signals
+from ..definitions import BaseScheduler
+from ..firings import Attempt, ScheduledJob
 from .runs import JobRunner
 
 logger = logging.getLogger("kvorum")

@@ -1,0 +1,447 @@
+"""The status of a whole cluster, and the monitor that discovers its nodes and polls them."""
+
+import time
+from collections.abc import Container, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Self
+
+from ...config import NodeAddress, split_endpoint
+from ...host.members_file import KnownMembers, Nodes
+from ...host.processes import SERVING_STATES, ChildState
+from ...kv.clerk.login import Credentials
+from ...messages.client import ListedMember, Status
+from ...messages.hello import DAMAGED_ROLE, MemberStage
+from ...net.curve import Encryption
+from ..target import parse_endpoints
+from .problems import DISK_HUNG, Problem, node_problems
+from .status import (
+    Leadership,
+    NodeReport,
+    StatusPoller,
+    draining_nodes,
+    is_from,
+    latest_members,
+    leadership,
+    poll_once,
+)
+
+POLL_INTERVAL_S = 0.1
+
+READ_TIMEOUT_S = 1.0
+"""How long a node has to report its status before it counts as down."""
+
+NON_MEMBER = "non-member"
+"""The membership of a node that is configured, but is not in the member list."""
+
+_UNNAMED = "node {}"  # a real name cannot contain a space
+
+Processes = Mapping[str, Mapping[str, Any]]
+"""The supervisor's report on each of its processes, by node name."""
+
+
+@dataclass
+class NodeStatus:
+    """What a node, and the supervisor of its process, report about it."""
+
+    # An unknown peer port is 0, and an unknown node ID is 0 or negative.
+    address: NodeAddress
+    report: NodeReport | None = None  # None if the node did not respond
+    state: ChildState | None = None  # None unless this machine's supervisor manages the node
+    pid: int | None = None
+    since_ms: int = 0  # the Unix time at which `state` began
+    exit_reason: str = ""  # why it crashed or refused to start, while it is down for that reason
+    incompatibility: str = ""  # names both versions if they keep its report from being read
+    is_foreign: bool = False  # another cluster or node responded at its address
+
+    @property
+    def name(self) -> str:
+        return self.address.name
+
+    @property
+    def id(self) -> int:
+        return self.address.node_id
+
+    @property
+    def endpoint(self) -> str:
+        return self.address.client
+
+    @property
+    def is_up(self) -> bool:
+        """Whether it responds, and is not known to be paused, partitioned or stopping."""
+        return bool(self.report) and self.state in {None, ChildState.RUNNING}
+
+    @property
+    def reason(self) -> str:
+        """Why the node is not running or not taking part in Raft, or "" if that is unknown."""
+        if self.report:
+            return self.report.status.reason
+        if self.is_foreign:
+            return f"{self.endpoint} belongs to another cluster or node"
+        return self.exit_reason or self.incompatibility
+
+    @property
+    def problems(self) -> list[Problem]:
+        """What the node reports as wrong. Empty if it is down, or was not asked for counters."""
+        return node_problems(self.report.counters) if self.report else []
+
+
+class ClusterStatus(NamedTuple):
+    """The membership and the nodes' statuses at one moment. Mappings are keyed by node ID."""
+
+    name: str
+    nodes: tuple[NodeStatus, ...]  # the members, and the other configured nodes
+    listed: Mapping[int, ListedMember]  # according to the most up-to-date node
+    addresses: Mapping[int, NodeAddress]  # those known in full, also of removed nodes
+    configured: Nodes = ()  # empty without a config
+    listed_index: int = 0  # the applied index of the node that `listed` is from
+
+    @property
+    def members(self) -> list[NodeStatus]:
+        """The nodes that are members, or all nodes if the membership is unknown."""
+        return [node for node in self.nodes if not self.listed or self.is_member(node.id)]
+
+    @property
+    def statuses(self) -> dict[int, Status]:
+        """The statuses of the nodes that responded and have not been removed."""
+        nodes = (node for node in self.nodes if self.kind(node.id) != "removed")
+        return {node.id: node.report.status for node in nodes if node.report}
+
+    @property
+    def leadership(self) -> Leadership:
+        """The leader's name and the highest term."""
+        return leadership(self.statuses.values())
+
+    @property
+    def leader(self) -> int:
+        """The leader's ID, or 0 if there is no leader."""
+        name = self.leadership.leader
+        return next((node for node, status in self.statuses.items() if status.name == name), 0)
+
+    @property
+    def up(self) -> set[int]:
+        """The IDs of the nodes that are up; see `NodeStatus.is_up`."""
+        return {node.id for node in self.nodes if node.is_up}
+
+    @property
+    def voters(self) -> set[int]:
+        """The IDs of the voting members."""
+        return {node for node, member in self.listed.items() if member.kind == "voter"}
+
+    @property
+    def quorum(self) -> int:
+        """The number of voters that a write needs."""
+        return len(self.voters) // 2 + 1
+
+    @property
+    def stores(self) -> set[int]:
+        """The IDs of the members that may be given replicas of regions."""
+        return set(filter(self.is_member, self.listed)) - self.draining
+
+    @property
+    def active(self) -> set[int]:
+        """The IDs of the nodes that are responding and taking part in Raft.
+
+        If the cluster has a leader, nodes that know of no leader are left out. So are nodes whose
+        disk is hung, because they cannot acknowledge writes.
+        """
+        connected = {
+            node for node, status in self.statuses.items() if status.leader or not self.leader
+        }
+        hung = {node.id for node in self.nodes if DISK_HUNG in node.problems}
+        return connected - self.waiting - hung
+
+    @property
+    def waiting(self) -> set[int]:
+        """The IDs of nodes that are running but not yet taking part in Raft, such as new nodes."""
+        return {
+            node
+            for node, status in self.statuses.items()
+            if status.reason or status.role in {MemberStage.WAITING, MemberStage.NEW}
+        }
+
+    @property
+    def damaged(self) -> set[int]:
+        """The IDs of the nodes that stay out of Raft until their damaged data is repaired."""
+        return {node for node, status in self.statuses.items() if status.role == DAMAGED_ROLE}
+
+    @property
+    def draining(self) -> set[int]:
+        """The IDs of the nodes that are being removed, but still host regions."""
+        return draining_nodes(self.statuses.values())
+
+    @property
+    def stopping(self) -> set[int]:
+        """The IDs of the nodes that an accepted move or rebuild is about to stop."""
+        listed = self.statuses[self.leader].members if self.leader else ()
+        return {node for kind, node in listed if kind == "stopping"}
+
+    @property
+    def has_regions(self) -> bool:
+        """Whether any node reports regions, which means that the cluster has a sharded keyspace."""
+        return any(status.regions for status in self.statuses.values())
+
+    @property
+    def is_importing(self) -> bool:
+        """Whether the leader reports an unfinished import."""
+        return bool(self.leader and self.statuses[self.leader].importing)
+
+    @property
+    def commit_index(self) -> int:
+        """The highest commit index that any member reported."""
+        return max(
+            (node.report.status.commit_index for node in self.members if node.report), default=0
+        )
+
+    @property
+    def silence(self) -> str:
+        """The error message for when no node has reported the member list."""
+        versions = "; ".join(node.incompatibility for node in self.nodes if node.incompatibility)
+        return versions or "no node is responding: see `kvorum status`"
+
+    def kind(self, node: int) -> str:
+        """Return "voter", "learner", "joining", "removed" or `NON_MEMBER`.
+
+        Returns "" if no node has reported the member list.
+        """
+        if not self.listed:
+            return ""
+        return self.listed[node].kind if node in self.listed else NON_MEMBER
+
+    def is_member(self, node: int) -> bool:
+        """Return whether the node is a voter, a learner or joining."""
+        return node in self.listed and self.listed[node].kind != "removed"
+
+    def endpoint(self, node: int) -> str:
+        """Return the `host:port` on which one of `nodes` serves clients."""
+        return next(each.endpoint for each in self.nodes if each.id == node)
+
+    def counters(self, node: int) -> Mapping[str, int]:
+        """Return a node's counters. They are empty if it is down, or was not asked for them."""
+        return next((n.report.counters for n in self.nodes if n.id == node and n.report), {})
+
+    def lag(self, node: NodeStatus) -> int | None:
+        """Return how many committed entries a node has not applied, or None if it is down."""
+        return max(0, self.commit_index - node.report.status.applied_index) if node.report else None
+
+
+class ClusterMonitor:
+    """Polls the given nodes and all members that they list. A context manager without a thread.
+
+    Nodes that need a public key that `encryption` lacks are not polled.
+
+    Args:
+        name: The cluster's name. If it is empty, any node that responds is taken at its word.
+        nodes: The nodes to start with.
+        known: The cluster's ID, and how its membership is known to differ from `nodes`.
+        encryption: Which connections to encrypt, and with which key.
+        operator: The operator's login, for the requests of `poller` that need one.
+        with_counters: Whether reports include the nodes' counters.
+        has_config: Whether `nodes` come from a config, and so have their peer ports.
+
+    Attributes:
+        known: The changes of the membership, including those that polling has discovered.
+        poller: Identifies each node by its client address.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        nodes: Nodes,
+        known: KnownMembers | None,
+        encryption: Encryption,
+        operator: Credentials | None = None,
+        *,
+        with_counters: bool = False,
+        has_config: bool = True,
+    ) -> None:
+        self.known = known or KnownMembers("")
+        self.poller = StatusPoller(
+            {}, POLL_INTERVAL_S, encryption, operator, with_counters=with_counters
+        )
+        self._name = name
+        self._configured = self._nodes = nodes
+        self._has_config = has_config
+        self._encryption = encryption
+        self._newest: dict[str, int] = {}  # the index of the member list in use, by cluster ID
+        self._unconfigured: dict[int, NodeAddress] = {}
+        self._update_endpoints()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.poller.close()
+
+    def configure(self, nodes: Nodes) -> None:
+        """Replace the nodes that are polled even if they are not members."""
+        self._configured = nodes
+        self._update_endpoints()
+
+    def status(self, processes: Processes | None = None) -> ClusterStatus:
+        """Return the status according to the latest responses, and the supervisor's report."""
+        reports = self.poller.reports()
+        versions = self.poller.incompatibilities()
+        nodes = []
+        for address in self._nodes:
+            node = self._identify(address, reports.get(address.client))
+            node.incompatibility = versions.get(address.client, "")
+            process = processes.get(address.name) if processes else None
+            if process:
+                if node.pid != process["pid"]:
+                    node.report = None  # it is from before a restart
+                node.state = ChildState(process["state"])
+                node.pid = process["pid"]
+                node.since_ms = process.get("since_ms", 0)
+                if node.state in {ChildState.WAITING, ChildState.REFUSED}:
+                    node.exit_reason = process["reason"]
+            nodes.append(node)
+        index, members = latest_members(node.report for node in nodes if node.report)
+        configured = self._configured if self._has_config else ()
+        return ClusterStatus(
+            self._name,
+            tuple(nodes),
+            {member.node: member for member in members},
+            {node.node_id: node for node in (*self.known.removed, *self.known.nodes(configured))},
+            configured,
+            index,
+        )
+
+    def poll(
+        self,
+        wait_s: float = POLL_INTERVAL_S,
+        processes: Processes | None = None,
+        only: Container[str] | None = None,
+    ) -> ClusterStatus:
+        """Send the requests that are due, wait up to `wait_s` for a response, and get the status.
+
+        If `only` is given, no requests are sent to other client addresses.
+        """
+        self.poller.turn(wait_s, only)
+        status = self.status(processes)
+        return self.status(processes) if self._discover(status) else status
+
+    def poll_for(self, duration_s: float) -> Iterator[ClusterStatus]:
+        """Yield the current status repeatedly for `duration_s` seconds."""
+        deadline = time.monotonic() + duration_s
+        while time.monotonic() < deadline:
+            yield self.poll()
+
+    def read(self, timeout_s: float = READ_TIMEOUT_S) -> ClusterStatus:
+        """Poll until every node that may be running has responded, or has had `timeout_s`."""
+        processes = self._processes()
+        deadline = time.monotonic() + timeout_s
+        status = self.status(processes)
+        may_extend = True
+        while any(map(self._is_awaited, status.nodes)) and time.monotonic() < deadline:
+            polled = len(self._nodes)
+            status = self.poll(processes=processes)
+            if may_extend and len(self._nodes) > polled:
+                deadline = time.monotonic() + timeout_s
+                may_extend = False
+                self.discard_responses()  # so that all of them are from the same moment
+                status = self.status(processes)
+        return status
+
+    def discard_responses(self) -> None:
+        """Forget the nodes' cached statuses, which may be outdated after a change."""
+        self.poller.set_endpoints({})
+        self._update_endpoints()
+
+    def can_connect(self, node: NodeAddress) -> bool:
+        """Return whether the public key is known, or is not needed for this node."""
+        return bool(self._encryption.trusted) or not self._encryption.covers(node.client)
+
+    def _processes(self) -> Processes:
+        return {}
+
+    def _is_awaited(self, node: NodeStatus) -> bool:
+        may_respond = node.state in {None, *SERVING_STATES} and self.can_connect(node.address)
+        return may_respond and not (node.report or node.is_foreign)
+
+    def _identify(self, address: NodeAddress, report: NodeReport | None) -> NodeStatus:
+        if report is None:
+            return NodeStatus(address)
+        status = report.status
+        named = address
+        if not self._name:
+            named = address._replace(name=status.name, node_id=status.node)
+        elif address.name == _UNNAMED.format(address.node_id):
+            named = address._replace(name=status.name)
+        if not is_from(status, self._name or status.cluster, self.known.cluster_id, named):
+            return NodeStatus(address, is_foreign=True)
+        return NodeStatus(named, report, pid=status.pid)
+
+    def _discover(self, status: ClusterStatus) -> bool:
+        """Follow the member list, and return whether the addresses of the nodes have changed."""
+        reports = [node.report for node in status.nodes if node.report and node.report.members]
+        index, members = latest_members(reports)
+        if not reports:
+            return False
+        cluster_id = reports[0].status.cluster_id
+        if index < self._newest.get(cluster_id, 0):
+            return False  # only lagging nodes responded, and their list may be outdated
+        self._newest[cluster_id] = index
+        before = self.known, self._nodes
+        self.known = self.known.merge(members, tuple(status.addresses.values()))
+        # The member list has an initial member's client address, but not its peer address. Each
+        # node lists the address in its own config, so the first one is kept.
+        earlier = self._unconfigured
+        self._unconfigured = {}
+        for node, kind, name, client, _ in members:
+            with suppress(ValueError):  # clients can write these entries
+                if kind != "removed" and parse_endpoints([client]) == [client]:
+                    address = _client_address(name or _UNNAMED.format(node), node, client)
+                    self._unconfigured[node] = earlier.get(node, address)
+        self._update_endpoints()
+        return (self.known, self._nodes) != before
+
+    def _update_endpoints(self) -> None:
+        nodes = self.known._replace(removed=()).nodes(self._configured)
+        ids = {node.node_id for node in nodes}
+        nodes += tuple(node for node in self._unconfigured.values() if node.node_id not in ids)
+        self._nodes = nodes if self._has_config else tuple(sorted(nodes, key=lambda n: n.node_id))
+        self.poller.set_endpoints({n.client: n.client for n in nodes if self.can_connect(n)})
+
+
+def identify(
+    endpoints: Iterable[str], encryption: Encryption, timeout_s: float = READ_TIMEOUT_S
+) -> list[NodeStatus]:
+    """Ask each `host:port` which node it is. Those that do not say get a placeholder name and ID.
+
+    Raises:
+        NoPublicKey: An endpoint requires encryption, and the public key is unknown.
+    """
+    unique = {each: each for each in endpoints}
+    versions = dict[str, str]()
+    reports = poll_once(unique, timeout_s, encryption, versions)
+    nodes = []
+    for index, endpoint in enumerate(unique):
+        report = reports.get(endpoint)
+        if report:
+            address = _client_address(report.status.name, report.status.node, endpoint)
+        else:
+            address = _client_address(endpoint, -index, endpoint)
+        nodes.append(NodeStatus(address, report, incompatibility=versions.get(endpoint, "")))
+    return nodes
+
+
+def monitor_of(
+    nodes: list[NodeStatus], encryption: Encryption, *, with_counters: bool = False
+) -> ClusterMonitor:
+    """Return a monitor of the cluster that most of the nodes from `identify` belong to."""
+    seen = [(node.report.status, node.address) for node in nodes if node.report]
+    clusters = [(status.cluster, status.cluster_id) for status, _ in seen]
+    name, cluster_id = max(clusters, key=clusters.count, default=("", ""))
+    # Several endpoints may lead to one node.
+    own = {status.node: address for status, address in seen if status.cluster_id == cluster_id}
+    addresses = tuple(own.values())
+    known = KnownMembers(cluster_id)
+    return ClusterMonitor(
+        name, addresses, known, encryption, with_counters=with_counters, has_config=False
+    )
+
+
+def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:
+    host, port = split_endpoint(endpoint)
+    return NodeAddress(name, node_id, host, int(port), 0)

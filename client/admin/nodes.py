@@ -1,0 +1,197 @@
+"""Requests for the status of specific nodes. They work without a leader."""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from ...kv.clerk import op
+from ...kv.clerk.admin import NodeRequest
+from ...messages import client as wire
+from ...messages.client import ClientRequest, ListedMember, Status
+from ...messages.peer import SYSTEM_REGION
+from ...messages.regions import REPORT_NUMBERS, PeerReport
+from ..errors import ClerkClosed, NotApplied, WrongVersion
+from ..steps import Steps, call, call_all, current_transport
+
+STATUS_TIMEOUT_S = 1.0
+
+DEFRAGMENT_TIMEOUT_S = 3_600.0
+
+Node = str | int
+"""A node's client address as host:port, its name, or its ID."""
+
+
+def read_statuses(
+    endpoints: Iterable[str] | None = None, *, timeout: float = STATUS_TIMEOUT_S
+) -> Steps[dict[str, Status | None]]:
+    transport = yield from current_transport()
+    if endpoints is None:
+        endpoints = transport.router.endpoints if transport.router else transport.target.endpoints
+    requests = {each: NodeRequest[Status](each, wire.StatusRequest, timeout) for each in endpoints}
+    statuses: dict[str, Status | None] = {}
+    results = yield from call_all(list(requests.values()))
+    for endpoint, result in zip(requests, results, strict=True):
+        if isinstance(result, WrongVersion):
+            raise result
+        statuses[endpoint] = None if isinstance(result, NotApplied) else result
+    if transport.is_closed:
+        raise ClerkClosed("the client is closed")
+    return statuses
+
+
+def read_raft_view(
+    node: Node,
+    *,
+    after: int = 0,
+    every: int = 1,
+    region: int = SYSTEM_REGION,
+    timeout: float = STATUS_TIMEOUT_S,
+) -> Steps[wire.RaftView]:
+    """Return a node's Raft state and the Raft messages that it has recently recorded.
+
+    A node records messages only for a few seconds after each call, so call this repeatedly.
+
+    Args:
+        node: The node's client address, name or ID.
+        after: Return only messages recorded after this timestamp.
+        every: Sample the messages, recording one per this many log entries or ReadIndex rounds.
+        region: The region whose Raft group to show.
+        timeout: How long to wait, in seconds.
+
+    Raises:
+        LookupError: No node with this name or ID responded.
+    """
+    build = partial(wire.RaftViewRequest, after=after, every=every, region=region)
+    view: wire.RaftView = yield from ask(node, build, timeout)
+    return view
+
+
+def read_samples(
+    node: Node, *, timeout: float = STATUS_TIMEOUT_S
+) -> Steps[tuple[wire.TraceRow, ...]]:
+    """Return a node's metrics for each second of the last ten minutes.
+
+    Raises:
+        LookupError: No node with this name or ID responded.
+    """
+    response: wire.Samples = yield from ask(node, wire.SamplesRequest, timeout)
+    return response.rows
+
+
+def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[wire.ClientList]:
+    """Return the most recently active client sessions, and the key ranges watched on a node.
+
+    Raises:
+        LookupError: No node with this name or ID responded.
+    """
+    endpoint = yield from _resolve(node, timeout)
+    yield from _log_in(endpoint, timeout)
+    clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout)
+    return clients
+
+
+def defragment(endpoint: str, *, timeout: float) -> Steps[str]:
+    """Have a node replace its files with compact copies. Return why it could not, or else "".
+
+    `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
+    """
+    counters: wire.Counters = yield from ask(endpoint, wire.CountersRequest, timeout)
+    if "can_defragment" not in dict(counters.counters):
+        return ""
+    yield from _log_in(endpoint, timeout)
+    response: wire.DefragmentResponse = yield from ask(
+        endpoint, wire.DefragmentRequest, DEFRAGMENT_TIMEOUT_S
+    )
+    return response.error
+
+
+def _log_in(endpoint: str, timeout: float) -> Steps[None]:
+    transport = yield from current_transport()
+    if credentials := transport.target.credentials:
+        if not credentials.secret:
+            yield from call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
+        secret = credentials.secret or (transport.router and transport.router.secret)
+        if secret:
+            login = partial(wire.Login, user=credentials.user, secret=secret.hex())
+            yield from ask(endpoint, login, timeout)
+
+
+def list_members(
+    node: Node | None = None, *, timeout: float | None = None
+) -> Steps[list[ListedMember]]:
+    if node is not None:
+        response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
+        return list(response.members)
+    yield from call(op.spaces(timeout=timeout))  # finds the leader
+    leader = yield from _current_server()
+    listed = yield from list_members(leader, timeout=timeout)
+    members = [member for member in listed if member.kind != "removed"]
+    statuses = yield from read_statuses(
+        one.client for one in members if one.client and not one.name
+    )
+    names = {status.node: status.name for status in statuses.values() if status}
+    return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
+
+
+def read_peers(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[list[PeerReport]]:
+    """Return a status report for each region replica on a node. Reports are up to 1 s old."""
+    response: wire.PeerList = yield from ask(node, wire.PeersRequest, timeout)
+    return _peer_reports(response)
+
+
+def peer_reports(nodes: set[int]) -> Steps[dict[int, PeerReport]]:
+    """Fetch the status of every region replica (peer) hosted on `nodes`, keyed by peer ID."""
+    members = (yield from known_members()) if nodes else []
+    endpoints = [each.client for each in members if each.node in nodes and each.client]
+    responses = yield from call_all(
+        [
+            NodeRequest[wire.PeerList](each, wire.PeersRequest, STATUS_TIMEOUT_S)
+            for each in endpoints
+        ]
+    )
+    lists = (each for each in responses if isinstance(each, wire.PeerList))
+    return {report.peer: report for each in lists for report in _peer_reports(each)}
+
+
+def known_members() -> Steps[list[ListedMember]]:
+    """Fetch the member list from the node that served this client's last request."""
+    while True:
+        endpoint = yield from _current_server()
+        try:
+            return (yield from list_members(endpoint, timeout=STATUS_TIMEOUT_S))
+        except NotApplied:
+            yield from call(op.spaces(consistency="stale"))  # finds a node that is up
+
+
+def node_id(node: Node) -> Steps[int]:
+    for member in (yield from list_members()):
+        if node in (member.node, member.name, member.client):
+            return member.node
+    raise LookupError(f"the cluster has no node {node!r}; see `kvorum member list`")
+
+
+def ask(node: Node, build: Callable[[int], ClientRequest], timeout: float | None) -> Steps[Any]:
+    """Send a request to one node, and return its response."""
+    endpoint = yield from _resolve(node, timeout)
+    return (yield from call(NodeRequest[Any](endpoint, build, timeout)))
+
+
+def _resolve(node: Node, timeout: float | None) -> Steps[str]:
+    if isinstance(node, str) and ":" in node:
+        return node
+    statuses = yield from read_statuses(timeout=timeout or STATUS_TIMEOUT_S)
+    for endpoint, status in statuses.items():
+        if status and node in (status.name, status.node):
+            return endpoint
+    raise LookupError(f"node {node!r} is unknown or unreachable; tried {', '.join(statuses)}")
+
+
+def _current_server() -> Steps[str]:
+    router = (yield from current_transport()).router
+    assert router is not None
+    return router.session().endpoint
+
+
+def _peer_reports(response: wire.PeerList) -> list[PeerReport]:
+    rows: Any = response.rows
+    return [PeerReport(*row[:REPORT_NUMBERS]) for row in rows]

@@ -1,0 +1,125 @@
+"""The problems that a running node reports in its counters.
+
+`kvorum status`, `kvorum doctor`, /readyz and the web page all get them from `node_problems`, so
+they agree on what is wrong.
+"""
+
+import time
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from ...host.gateway_health import EXPIRY_WARNING_S, GatewayState
+
+
+class Problem(NamedTuple):
+    """Something on one node that needs an operator's attention."""
+
+    check: str  # its name in `kvorum doctor`
+    detail: str
+    fix: str
+    readiness_check: str | None  # if it fails /readyz, its name in /readyz?exclude=NAME
+    is_warning: bool = False  # nothing has failed yet
+
+
+DISK_HUNG = Problem(
+    check="disk",
+    detail="the disk is hung, so the node cannot store writes",
+    fix="Check the disk and the kernel's log, or replace the node. Do not stop another node.",
+    readiness_check="disk",
+)
+
+DISK_FULL = Problem(
+    check="free space",
+    detail="the disk is full, so the node rejects writes",
+    fix="Delete other files, enlarge the disk, or delete keys.",
+    readiness_check=None,  # clients must still reach the node, to read and to delete keys
+)
+
+ETCD_READINESS = "etcd"
+
+_RENEW = "Replace the files etcd.cert and etcd.key. The gateway loads them without a restart."
+
+GATEWAY_STARTING = Problem(
+    check="etcd port",
+    detail="the etcd gateway is starting",
+    fix="Wait a few seconds.",
+    readiness_check=ETCD_READINESS,
+    is_warning=True,
+)
+
+GATEWAY_DOWN = Problem(
+    check="etcd port",
+    detail="the etcd gateway is down",
+    fix="See the node's log for the reason. The node keeps restarting the gateway.",
+    readiness_check=ETCD_READINESS,
+)
+
+_GATEWAY_PROBLEMS: dict[int, Problem] = {
+    GatewayState.STARTING: GATEWAY_STARTING,
+    GatewayState.HUNG: GATEWAY_DOWN._replace(
+        detail="the etcd gateway is hung",
+        fix="The node replaces it. If this recurs, check the host's memory and processors.",
+    ),
+    GatewayState.PORT_UNAVAILABLE: GATEWAY_DOWN._replace(
+        detail="the etcd gateway is down, because its port is unavailable",
+        fix="Stop the program that uses the port, or change etcd.port. The node keeps retrying.",
+    ),
+    GatewayState.BAD_SETTINGS: GATEWAY_DOWN._replace(
+        detail="the etcd gateway is down, because it cannot load its certificate or settings",
+    ),
+    GatewayState.CERTIFICATE_INVALID: GATEWAY_DOWN._replace(
+        detail="the etcd gateway's certificate has expired or is not valid yet",
+        fix=_RENEW,
+    ),
+}
+
+CERTIFICATE_STALE = Problem(
+    check="etcd certificate",
+    detail="the etcd gateway keeps its old certificate, because the new files are unusable",
+    fix="See the node's log for the reason, and repair the files before the node restarts.",
+    readiness_check=None,
+    is_warning=True,
+)
+
+
+def node_problems(counters: Mapping[str, int]) -> list[Problem]:
+    """Return a node's problems, the most serious first. An older node may lack some counters."""
+    problems = []
+    if counters.get("disk_hung"):
+        problems.append(DISK_HUNG)
+    if counters.get("disk_full"):
+        problems.append(DISK_FULL)
+    if gateway := gateway_problem(counters):
+        problems.append(gateway)
+    problems.extend(_certificate_warnings(counters))
+    return problems
+
+
+def gateway_problem(counters: Mapping[str, int]) -> Problem | None:
+    """Return why a node's etcd gateway does not serve, or None if it does or there is none."""
+    state = counters.get("etcd_gateway_state", GatewayState.SERVING)
+    if state == GatewayState.SERVING:
+        return None
+    return _GATEWAY_PROBLEMS.get(state, GATEWAY_DOWN)
+
+
+def describe_expiry(expiry_s: int) -> str:
+    """Say when a gateway's certificate expires, given that as a Unix time."""
+    verb = "expires" if time.time() < expiry_s else "expired"
+    expiry = datetime.fromtimestamp(expiry_s, UTC)
+    return f"the etcd gateway's certificate {verb} on {expiry:%Y-%m-%d at %H:%M} UTC"
+
+
+def _certificate_warnings(counters: Mapping[str, int]) -> Iterator[Problem]:
+    if counters.get("etcd_certificate_stale"):
+        yield CERTIFICATE_STALE
+    expiry_s = counters.get("etcd_certificate_expiry_s")
+    if expiry_s and expiry_s - time.time() < EXPIRY_WARNING_S:
+        yield Problem(
+            check="etcd certificate",
+            detail=describe_expiry(expiry_s),
+            fix=_RENEW,
+            readiness_check=None,
+            is_warning=True,
+        )

@@ -1,0 +1,203 @@
+"""Lists and changes regions. The methods of `Admin` document the arguments and errors."""
+
+import time
+from typing import TypeVar
+
+from ...kv.clerk.op import Consistency, Request, Text
+from ...kv.clerk.op.admin import list_regions
+from ...kv.clerk.op.values import encode_key, space_name
+from ...kv.commands.regions import (
+    MergeRegions,
+    MovePeer,
+    RecoverRegion,
+    SetRegionLeader,
+    SplitRegion,
+)
+from ...messages.errors import ErrorCode
+from ...messages.regions import Boundary, RegionRecord, ShardedSpace
+from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
+from ..steps import POLL_S, Sleep, Steps, call
+from .nodes import Node, list_members, node_id, peer_reports, read_statuses
+from .recovery import pending_successor, recovery_obstacle, survivors
+from .region_info import RegionInfo, describe_region
+from .status import draining_nodes
+
+T = TypeVar("T")
+
+REGION_TIMEOUT_S = 600.0
+"""The default timeout when waiting for a split, move or transfer."""
+
+
+def list_all(
+    space: Text = b"",
+    *,
+    include_sealed: bool = False,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Steps[list[RegionInfo]]:
+    spaces, records = yield from read_catalog(space, consistency, timeout)
+    reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
+    regions = [describe_region(record, spaces[record.space], reports) for record in records]
+    listed = [
+        each
+        for each in regions
+        if include_sealed or each.is_serving or not (each.parents or each.children)
+    ]
+    return sorted(listed, key=lambda region: (region.space, region.start, region.id))
+
+
+def split(space: Text, key: Text, *, keep: bool = True, timeout: float) -> Steps[bool]:
+    deadline = time.monotonic() + timeout
+    name = space_name(space)
+    command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
+    is_new = False
+    while True:  # a split is abandoned if a peer fails before the region is sealed
+        is_new |= yield from _change_region(Request(command), deadline)
+        spaces = (yield from call(list_regions(name))).spaces
+        if not spaces:
+            raise NoSuchSpace(
+                "the space was dropped during the split", code=ErrorCode.SPACE_NOT_FOUND
+            )
+        start = spaces[0].sharding.shard_key(command.key)
+        regions = yield from list_all(name)
+        if any(each.start == start and each.is_serving and each.leader for each in regions):
+            return is_new
+        yield from _pause(deadline, "the split")
+
+
+def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
+    deadline = time.monotonic() + timeout
+    _, records = yield from read_catalog("")
+    space = next((each.space for each in records if each.id == first), b"")
+    key: bytes = yield from _change_region(Request(MergeRegions(first, second)), deadline)
+    while True:
+        _, records = yield from read_catalog(space)
+        newer = (each for each in records if each.id > max(first, second))
+        spanning = (each for each in newer if each.start < key and (not each.end or key < each.end))
+        merged = next(spanning, None)
+        if merged:
+            info = yield from _region(merged.id)
+            if merged.children or (info and info.is_serving and info.leader):
+                return merged.id
+        elif all(each.boundary is not Boundary.UNWANTED for each in records if each.start == key):
+            raise NotApplied("the merge was cancelled by a split, or its space was dropped")
+        yield from _pause(deadline, "the merge")
+
+
+def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bool]:
+    deadline = time.monotonic() + timeout
+    source_id = yield from node_id(source)
+    target_id = yield from node_id(target)
+    command = MovePeer(region, 0, source_id, target_id)
+    is_new: bool = yield from _change_region(Request(command), deadline)
+    while True:
+        page = yield from call(list_regions(after=region - 1))
+        record = next((each for each in page.regions if each.id == region), None)
+        if record is None:
+            raise OutcomeUnknown(f"region {region} no longer exists; see `kvorum region list`")
+        nodes = {peer.node for peer in record.peers}
+        # As long as any peer is leaving, even a cancelled move may still finish.
+        if command.source not in nodes or not any(peer.is_leaving for peer in record.peers):
+            break
+        yield from _pause(deadline, "the move")
+    if command.source in nodes:
+        raise NotApplied(
+            f"the move to node {target} was cancelled because a node failed or is being"
+            f" removed; region {region} stays on node {source}"
+        )
+    if command.target not in nodes:
+        raise NotApplied(
+            f"node {target} failed or is being removed, so the replica of region {region} moved"
+            " to another node; see `kvorum region list`"
+        )
+    return is_new
+
+
+def transfer(region: int, node: Node, *, timeout: float) -> Steps[None]:
+    deadline = time.monotonic() + timeout
+    leader_id = yield from node_id(node)
+    command = SetRegionLeader(region, 0, leader_id)
+    yield from _change_region(Request(command), deadline)
+    info = yield from _region(region)
+    while info and info.leader != command.node:
+        if info.preferred_leader != command.node:
+            raise OutcomeUnknown(
+                f"the cluster has chosen another leader for region {region} instead of node"
+                f" {node}; check that the node is running, and retry"
+            )
+        yield from _pause(deadline, "the transfer")
+        info = yield from _region(region)
+    if info is None:
+        raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
+
+
+def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> Steps[int]:
+    deadline = time.monotonic() + timeout
+    survivor_id = yield from node_id(node)
+    command = RecoverRegion(region, survivor_id, int(empty))
+    regions = yield from list_all(include_sealed=True)
+    info = next((each for each in regions if each.id == region), None)
+    successor = 0
+    if info and not empty and command.node in survivors(info):
+        # After a timeout, a retry must wait for the same copy of the keys, and not restart it.
+        successor = pending_successor(regions, region, command.node)
+    if info and not successor:  # the cluster itself rejects a region that does not exist
+        members = yield from list_members()
+        responses = yield from read_statuses([each.client for each in members if each.client])
+        statuses = list(filter(None, responses.values()))
+        running = {status.node for status in statuses}
+        removed = draining_nodes(statuses)
+        obstacle = recovery_obstacle(regions, info, command.node, running, removed, is_empty=empty)
+        if obstacle:
+            raise NotApplied(f"{obstacle}; see `kvorum region list`")
+    successor = successor or (yield from _change_region(Request(command), deadline))
+    info = yield from _region(successor)
+    while info and not (info.is_serving and info.leader):
+        yield from _pause(deadline, "the recovery")
+        info = yield from _region(successor)
+    return successor
+
+
+def read_catalog(
+    space: Text,
+    consistency: Consistency = "linearizable",
+    timeout: float | None = None,
+) -> Steps[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
+    spaces: dict[bytes, ShardedSpace] = {}
+    records: list[RegionRecord] = []
+    has_more = True
+    while has_more:
+        after = records[-1].id if records else 0
+        page = yield from call(list_regions(space, after, consistency=consistency, timeout=timeout))
+        spaces |= {each.name: each for each in page.spaces}
+        records += page.regions
+        has_more = page.has_more
+    return spaces, records
+
+
+def _change_region(request: Request[T], deadline: float) -> Steps[T]:
+    while True:
+        try:
+            return (yield from call(request))
+        except RegionBusy:
+            if time.monotonic() >= deadline:
+                raise
+        yield Sleep(POLL_S)
+
+
+def _pause(deadline: float, change: str) -> Steps[None]:
+    if time.monotonic() >= deadline:
+        raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
+    yield Sleep(POLL_S)
+
+
+def _region(region: int) -> Steps[RegionInfo | None]:
+    """Fetch a region's status, or return None if it was dropped or replaced, as by a split."""
+    page = yield from call(list_regions(after=region - 1))
+    record = page.regions[0] if page.regions else None
+    if record is None or record.id != region:
+        return None
+    (space,) = (each for each in page.spaces if each.name == record.space)
+    reports = yield from peer_reports({peer.node for peer in record.peers})
+    info = describe_region(record, space, reports)
+    return None if info.state == "sealed" else info

@@ -1,0 +1,1293 @@
+"""AsyncClerk, the client of a Kvorum cluster."""
+
+import asyncio
+import math
+import random
+from asyncio import Future
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
+
+from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
+from ..kv.clerk import op
+from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
+from ..kv.clerk.op.pagination import Paginator
+from ..kv.clerk.op.requests import bind, check_request, list_leases
+from ..kv.clerk.op.values import (
+    UNSET,
+    Codec,
+    V,
+    consistency_code,
+    decode_value,
+    encode_key,
+    to_seconds,
+)
+from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, TxnBuffer
+from ..kv.clerk.watch import WatchLoop
+from ..kv.commands import is_read_only
+from ..kv.commands.command import Name
+from ..kv.commands.get import Get
+from ..kv.commands.leases import PAGE_LEASES
+from ..kv.commands.put import Put
+from ..kv.commands.scan import SortOrder
+from ..kv.commands.transaction import Compare
+from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
+from ..messages.codec import INTEGER_MAX
+from . import hints
+from .admin.admin import AsyncAdmin
+from .base import BaseClerk, BasePipeline, default_links
+from .codecs import resolve_codec
+from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from .get_many import GetMany
+from .lease import AsyncLease
+from .link import AsyncLink, drive, perform
+from .opening import Opening
+from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
+from .recipes.cache import AsyncCache
+from .recipes.election import AsyncElection
+from .recipes.lock import AsyncLock, AsyncSemaphore
+from .recipes.queue.keys import Backoff, default_backoff
+from .recipes.queue.queue import AsyncQueue
+from .recipes.scheduler.scheduler import AsyncScheduler
+from .spaces import create_space, drop_space
+from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
+from .txn import AsyncTransaction
+from .watch import AsyncWatch
+
+T = TypeVar("T")
+
+IN_FLIGHT_MAX = 16_384
+"""The maximum number of unfinished requests in one batch or pipeline."""
+
+TRANSACT_BACKOFF_S = 0.002
+"""The backoff step of `transact`: after the nth conflict, it waits up to n times this long."""
+
+
+class AsyncClerk(BaseClerk[AsyncTransport, V]):
+    """A client for a Kvorum cluster.
+
+    Example:
+        >>> async with AsyncClerk("kvorum://127.0.0.1:7101", codec="json") as db:
+        ...     await db.put("session/42", {"user": "ann"}, ttl=1800)
+        ...     await db.get("session/42")
+        {'user': 'ann'}
+
+    The clerk connects on first use, finds the leader, and retries until a request's timeout. A
+    retried write is applied at most once. Create one clerk and share it: it is safe to use from any
+    number of tasks and event loops, and it reconnects by itself in a forked child.
+    It can also be pickled, with its login, for example to pass it to a `multiprocessing.Pool`.
+
+    Keys are `bytes` or `str`, must not be empty, and come back as `bytes`. Values pass through the
+    codec, and reading one that it cannot decode raises `DecodeError`. A `ttl` is a number of
+    seconds or a timedelta, and raises `ValueError` unless it is positive and at most 9e9 seconds.
+    A write that adds data raises `QuotaExceeded` during a NOSPACE alarm, or if its space would
+    exceed its quota. Leases and their keys get a small headroom beyond that.
+
+    Every method that contacts the cluster takes `timeout`, in seconds, and may raise `NotApplied`
+    (the request had no effect) or, for a write, `OutcomeUnknown` (it may have been applied). Reads
+    also take these options:
+
+    - `revision`: Read the state as of an earlier revision. Raises `Compacted` if it has left the
+      history, and `FutureRevision` if it does not exist yet.
+    - `consistency`: "linearizable" sees every completed write. "lease" does too as long as clocks
+      are accurate, and may save a round trip. "stale" is served by any node, even without a quorum.
+
+    Args:
+        endpoints: A URL of the form
+            `kvorum://[user:password@]host:port[,host:port...][/space][?public_key=...]`, one or
+            more `host:port` addresses, or the path of a config file. The default is
+            `KVORUM_ENDPOINTS`, or else the local cluster that `kvorum up` starts.
+        codec: "bytes", "text", "json", "msgpack", or your own `Codec`.
+        timeout: The default timeout of a request, in seconds. It restarts whenever the cluster
+            reports progress on a long command. None waits forever.
+        login: A `(user, password)` pair or the path of a user's key file. The default is the URL's
+            login, or else `KVORUM_USER` and `KVORUM_PASSWORD`.
+        public_key: The cluster's public key, as printed by `kvorum key show`. Without it,
+            requests to nodes on other machines raise `ConfigError`. "none" allows plaintext. The
+            default is the URL's key, or else `KVORUM_PUBLIC_KEY`.
+
+    Raises:
+        ValueError: The URL, an address, the codec or the timeout is invalid.
+        ConfigError: A config file, a key file or the public key is invalid.
+    """
+
+    _link: AsyncLink
+
+    @overload
+    def __init__(
+        self: "AsyncClerk[bytes]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["bytes"] = "bytes",
+        **options: Unpack[ClerkOptions],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "AsyncClerk[str]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["text"],
+        **options: Unpack[ClerkOptions],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "AsyncClerk[Any]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Literal["json", "msgpack"],
+        **options: Unpack[ClerkOptions],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: "AsyncClerk[V]",
+        endpoints: Endpoints = None,
+        *,
+        codec: Codec[V],
+        **options: Unpack[ClerkOptions],
+    ) -> None: ...
+    @hints.argument_hints(hints.CLERK_ARGUMENTS)
+    def __init__(
+        self,
+        endpoints: Endpoints = None,
+        *,
+        codec: str | Codec[Any] = "bytes",
+        timeout: Duration | None = TIMEOUT_S,
+        login: LoginArgument = None,
+        public_key: str | None = None,
+    ) -> None:
+        self._codec = resolve_codec(codec)
+        target = resolve_target(endpoints, login, public_key)
+        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
+        if not seconds > 0:
+            raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")
+        super().__init__(AsyncLink(target, seconds, has_login=login is not None))
+        if endpoints is None:
+            default_links.add(self._link)
+        self._owns_transport = True
+
+    # Single keys
+
+    @overload
+    async def get(self: "AsyncClerk[bytes]", key: Text, **options: Unpack[GetOptions]) -> bytes: ...
+    @overload
+    async def get(self: "AsyncClerk[str]", key: Text, **options: Unpack[GetOptions]) -> str: ...
+    @overload
+    async def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
+    @overload
+    async def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
+    async def get(
+        self,
+        key: Text,
+        default: object = UNSET,
+        *,
+        ttl: Duration | None = None,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> object:
+        """Return a key's value.
+
+        A missing key yields `default` if it is given. Otherwise it yields the empty value: `b""`
+        with the bytes codec, `""` with the text codec, and None with all others. Use
+        `get(key, None)` to tell a missing key from an empty one.
+
+        With `ttl` (seconds or a timedelta), an existing key atomically gets that TTL, as with
+        `expire`. This keeps a session alive while it is used. The call is then a write.
+
+        Raises:
+            ValueError: `ttl` was combined with `revision` or `consistency`.
+        """
+        if ttl is not None:
+            if revision or consistency != "linearizable":
+                raise ValueError(
+                    "a get with a ttl is a write, so it takes no revision or consistency"
+                )
+            renewal = await self.txn(
+                then=[op.expire(key, ttl), op.get(key, default)], timeout=timeout
+            )
+            return renewal.results[-1]
+        # The hot path: it builds the request directly, which saves a third of the client's time.
+        command = Get(encode_key(key), revision, 0, Name(self._space) or None)
+        level = consistency_code(consistency)
+        value: bytes | None = await self._transport.call(Request(command, timeout, level))
+        if value is None:
+            return self._codec.empty if default is UNSET else default
+        return decode_value(self._codec, command.key, value)
+
+    async def lookup(
+        self,
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> Item[V] | None:
+        """Return a key's value together with its revisions and lease, or None if it is missing."""
+        return await self._call(
+            op.lookup(key, revision=revision, consistency=consistency, timeout=timeout)
+        )
+
+    async def exists(
+        self,
+        key: Text,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> bool:
+        """Return whether a key exists."""
+        return await self._call(
+            op.contains(key, revision=revision, consistency=consistency, timeout=timeout)
+        )
+
+    @overload
+    async def put(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        previous: Literal[False] = False,
+        **options: Unpack[PutOptions],
+    ) -> int: ...
+    @overload
+    async def put(
+        self, key: Text, value: V | Text, *, previous: Literal[True], **options: Unpack[PutOptions]
+    ) -> Item[V] | None: ...
+    # sync-only: @hints.argument_hints(hints.PUT_ARGUMENTS)
+    async def put(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        keep_lease: bool = False,
+        must_exist: bool = False,
+        previous: bool = False,
+        timeout: float | None = None,
+    ) -> object:
+        """Set a key's value, and return the new revision.
+
+        Args:
+            key: The key.
+            value: The value.
+            ttl: Delete the key after this many seconds, or this timedelta. Without `ttl`, `lease`
+                or `keep_lease`, the key loses any TTL or lease that it had.
+            lease: Delete the key when this lease expires or is revoked.
+            keep_lease: Keep the key's current TTL or lease.
+            must_exist: Raise `KeyNotFound` instead of creating the key.
+            previous: Return the key's previous `Item`, or None, instead of the revision.
+            timeout: How long to wait, in seconds.
+
+        Raises:
+            TooLarge: The key or the value exceeds the cluster's limit.
+            LeaseExpired: The lease does not exist.
+            KeyNotFound: `must_exist` is set, and the key does not exist.
+            ValueError: More than one of `ttl`, `lease` and `keep_lease` was given.
+        """
+        if ttl is None and not (lease or keep_lease or must_exist or previous):
+            # The hot path skips the deferred encoding of `op.put`, which costs a fifth of its time.
+            encode: Callable[[Any], Any] = self._codec.encode
+            command = Put(encode_key(key), encode(value), Name(self._space) or None)
+            return await self._transport.call(Request(command, timeout))
+        request: Request[Any] = op.put(
+            key,
+            value,
+            ttl=ttl,
+            lease=lease,
+            keep_lease=keep_lease,
+            must_exist=must_exist,
+            timeout=timeout,
+        )
+        return await self._call(op.previous(request) if previous else request)
+
+    async def create(
+        self,
+        key: Text,
+        value: V | Text,
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        timeout: float | None = None,
+    ) -> bool:
+        """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
+
+        The new key is deleted after `ttl` (seconds or a timedelta), or when `lease` expires or is
+        revoked. An existing key keeps its TTL or lease.
+
+        Raises:
+            TooLarge: The key or the value exceeds the cluster's limit.
+            LeaseExpired: The lease does not exist.
+            ValueError: Both `ttl` and `lease` were given.
+        """
+        return await self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
+
+    async def compare_and_set(
+        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+    ) -> bool:
+        """Set a key only if its current value is `expected`. Return whether it was set.
+
+        A missing key matches None and the codec's empty value, so
+        `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
+        the key's TTL or lease.
+
+        Raises:
+            TooLarge: The key or one of the values exceeds the cluster's limit.
+        """
+        if await self._call(op.compare_and_set(key, expected, value, timeout=timeout)):
+            return True
+        if self._codec.name in ("bytes", "text"):
+            return False
+        # Equal values can have different encodings, such as JSON with other spacing or key order.
+        with suppress(DecodeError):
+            while (item := await self.lookup(key, timeout=timeout)) and item.value == expected:
+                unchanged = op.mod_revision(key) == item.mod_revision
+                if (await self.txn([unchanged], [op.put(key, value)], timeout=timeout)).succeeded:
+                    return True
+        return False
+
+    @overload
+    async def append(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        previous: Literal[False] = False,
+        timeout: float | None = None,
+    ) -> int: ...
+    @overload
+    async def append(
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+    ) -> Item[V] | None: ...
+    async def append(
+        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+    ) -> object:
+        """Append to a key's value, and return the new revision. A missing key counts as empty.
+
+        The key keeps its TTL or lease. With `previous`, it returns the previous `Item`, or None.
+
+        Raises:
+            TooLarge: The value would exceed the size limit.
+            TypeError: The codec is neither bytes nor text.
+        """
+        request: Request[Any] = op.append(key, value, timeout=timeout)
+        return await self._call(op.previous(request) if previous else request)
+
+    @overload
+    async def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: Literal[False] = False,
+        timeout: float | None = None,
+    ) -> int: ...
+    @overload
+    async def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: Literal[True],
+        timeout: float | None = None,
+    ) -> Item[V] | None: ...
+    async def increment(
+        self,
+        key: Text,
+        amount: int = 1,
+        *,
+        ttl: Duration | None = None,
+        previous: bool = False,
+        timeout: float | None = None,
+    ) -> object:
+        """Atomically add to a counter, and return the new count. A missing key counts as 0.
+
+        The counter is stored as decimal digits. `ttl` (seconds or a timedelta) applies only if this
+        call creates the key, which makes a fixed-window rate limiter a single call. With
+        `previous`, it returns the previous `Item`, or None, instead.
+
+        Raises:
+            NotANumber: The value is not a 64-bit integer, or the result would overflow.
+            TypeError: The codec does not support counters, as with msgpack. Nothing is sent.
+        """
+        request: Request[Any] = op.increment(key, amount, ttl=ttl, timeout=timeout)
+        return await self._call(op.previous(request) if previous else request)
+
+    @overload
+    async def delete(
+        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+    ) -> bool: ...
+    @overload
+    async def delete(
+        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+    ) -> Item[V] | None: ...
+    @overload
+    async def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    async def delete(
+        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+    ) -> object:
+        """Delete a key, and return whether it existed.
+
+        If `previous` is set, return the deleted `Item` instead, or None if the key did not exist.
+        With several keys, this is the same as `delete_many`.
+
+        Raises:
+            TypeError: `previous` was given with several keys.
+        """
+        if others:
+            if previous:
+                raise TypeError("previous=True needs a single key")
+            return await self.delete_many((key, *others), timeout=timeout)
+        request: Request[Any] = op.delete(key, timeout=timeout)
+        return await self._call(op.previous(request) if previous else request)
+
+    async def ttl(
+        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> float | None:
+        """Return the seconds until a key expires, or None if it has no TTL or does not exist.
+
+        For a key that is attached to a lease, use `time_to_live`.
+        """
+        return await self._call(op.ttl(key, consistency=consistency, timeout=timeout))
+
+    async def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+        """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
+
+        `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
+        can delay its expiry.
+
+        Raises:
+            QuotaExceeded: A NOSPACE alarm is active.
+        """
+        return await self._call(op.expire(key, ttl, timeout=timeout))
+
+    async def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+        """Remove a key's TTL. Return False if it has none or does not exist."""
+        return await self._call(op.persist(key, timeout=timeout))
+
+    # Several keys
+
+    @overload
+    async def get_many(
+        self: "AsyncClerk[bytes]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+    ) -> list[bytes]: ...
+    @overload
+    async def get_many(
+        self: "AsyncClerk[str]", keys: Iterable[Text], **options: Unpack[ReadOptions]
+    ) -> list[str]: ...
+    @overload
+    async def get_many(
+        self, keys: Iterable[Text], **options: Unpack[ReadOptions]
+    ) -> list[V | None]: ...
+    @overload
+    async def get_many(
+        self, keys: Iterable[Text], default: T, **options: Unpack[ReadOptions]
+    ) -> list[V | T]: ...
+    async def get_many(
+        self,
+        keys: Iterable[Text],
+        default: object = UNSET,
+        *,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[Any]:
+        """Return the values of several keys, in order and as of one moment.
+
+        A missing key yields `default` or the codec's empty value, as with `get`.
+
+        Raises:
+            TypeError: `keys` is a single key.
+            CrossShard: A `revision` was given for several shard keys.
+            Conflict: The keys are in a sharded space, and kept changing.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("get_many takes a list of keys; use get for a single key")
+        missing = self._codec.empty if default is UNSET else default
+        encoded: list[bytes] = list(map(encode_key, keys))
+        read = GetMany(self._transport, self._space, encoded, missing, consistency, timeout)
+        return await drive(read.at(revision) if revision else read.latest(), self._read_all)
+
+    async def _read_all(self, requests: Sequence[Request[Any]]) -> list[Any]:
+        try:
+            return await self.batch(requests)
+        except BatchFailed as failure:
+            raise next(one for one in failure.results if isinstance(one, Exception)) from None
+
+    async def put_many(
+        self,
+        items: Mapping[str, V | Text] | Mapping[bytes, V | Text],
+        *,
+        ttl: Duration | None = None,
+        lease: SupportsIndex = 0,
+        timeout: float | None = None,
+    ) -> int:
+        """Atomically set several keys, and return the new revision.
+
+        `ttl` (seconds or a timedelta) or `lease` applies to every key, as with `put`. In a sharded
+        space, the revision is that of the first key.
+
+        Raises:
+            TooLarge: There are more than 1,024 keys, or they exceed the request size limit (2 MiB
+                by default). If the writes need not be atomic, use `batch`.
+            LeaseExpired: The lease does not exist.
+            ValueError: Both `ttl` and `lease` were given.
+        """
+        request = op.with_revision(op.put_many(items, ttl=ttl, lease=lease, timeout=timeout))
+        result = await self._call(request)
+        return result.revision
+
+    async def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+        """Atomically delete several keys, and return how many of them existed.
+
+        Raises:
+            TooLarge: There are more than 1,024 keys. If this need not be atomic, use `batch`.
+            TypeError: `keys` is a single key.
+        """
+        if isinstance(keys, str | bytes):
+            raise TypeError("delete_many takes a list of keys; use delete for a single key")
+        return (await self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
+
+    async def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+        """Atomically delete all keys in `[start, end)`, and return how many there were.
+
+        An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
+        has finished.
+        """
+        return await self._call(op.delete_range(start, end, timeout=timeout))
+
+    async def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+        """Atomically delete all keys with a prefix, and return how many there were."""
+        return await self._call(op.delete_prefix(prefix, timeout=timeout))
+
+    async def scan(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        reverse: bool = False,
+        limit: int | None = None,
+        keys_only: bool = False,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> AsyncIterator[Item[V]]:
+        """Iterate over a range in key order. It reads one page at a time, all at one revision.
+
+        Args:
+            prefix: The keys with this prefix. The default is all keys.
+            start: The start of an explicit range, inclusive.
+            end: The end of that range, exclusive. Empty means no upper bound.
+            reverse: Iterate in descending order.
+            limit: Stop after this many keys.
+            keys_only: Do not transfer values; each item has the codec's empty value.
+            min_create_revision: Skip keys created before this revision.
+            max_create_revision: Skip keys created after this revision.
+            min_mod_revision: Skip keys last changed before this revision.
+            max_mod_revision: Skip keys last changed after this revision.
+            revision: Read the state as of this revision.
+            consistency: See `AsyncClerk`.
+            timeout: How long to wait for each page, in seconds.
+
+        Raises:
+            Compacted: The scan took so long that the revision it reads was compacted.
+            ValueError: Both a prefix and `start` or `end` were given.
+        """
+        paginator = Paginator(
+            prefix,
+            start=start,
+            end=end,
+            reverse=reverse,
+            limit=limit,
+            keys_only=keys_only,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        while (request := paginator.next()) is not None:
+            for item in paginator.take(await self._call(request)):
+                yield item
+
+    async def sort(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        by: SortOrder = "key",
+        reverse: bool = False,
+        limit: int | None = None,
+        keys_only: bool = False,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> list[Item[V]]:
+        """Return the items of a range in the given order, or only the first `limit` of them.
+
+        `by` is "key", "create_revision", "mod_revision", "version" or "value". The other arguments
+        are those of `scan`.
+
+        Raises:
+            ValueError: `by` is not one of these, or both a prefix and `start` or `end` were given.
+        """
+        request = op.sort(
+            prefix,
+            start=start,
+            end=end,
+            by=by,
+            reverse=reverse,
+            limit=limit,
+            keys_only=keys_only,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        return await self._call(request)
+
+    async def count(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        revision: int = 0,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> int:
+        """Count the keys with a prefix, or in `[start, end)`; by default all keys.
+
+        Raises:
+            ValueError: Both a prefix and `start` or `end` were given.
+        """
+        request = op.count(
+            prefix,
+            start=start,
+            end=end,
+            revision=revision,
+            consistency=consistency,
+            timeout=timeout,
+        )
+        return await self._call(request)
+
+    # Transactions
+
+    async def txn(
+        self,
+        when: Iterable[Compare] = (),
+        then: Iterable[Request[Any]] = (),
+        otherwise: Iterable[Request[Any]] = (),
+        *,
+        timeout: float | None = None,
+    ) -> op.TxnResult:
+        """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
+
+        Build the compares and requests with the `op` module. If a request fails, for example with
+        `NotANumber`, its exception is raised and nothing is written.
+
+        A transaction without writes in either branch is a linearizable read, and bypasses the log.
+
+        Example:
+            >>> result = await db.txn(
+            ...     when=[op.version("lock") == 0],
+            ...     then=[op.put("lock", "mine")],
+            ...     otherwise=[op.get("lock")],
+            ... )
+            >>> result.succeeded, result.results
+
+        Returns:
+            Whether the compares held, and the result of each request in the branch that ran.
+
+        Raises:
+            TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
+                (2 MiB by default).
+        """
+        request = op.txn(when, then, otherwise, timeout=timeout)
+        if is_read_only(request.command):
+            with suppress(Compacted):  # writes can overtake a long read, but not a log entry
+                return await self._call(request._replace(consistency=LINEARIZABLE))
+        return await self._call(request)
+
+    def transaction(self, *, timeout: float | None = None) -> AsyncTransaction[V]:
+        """Begin an optimistic transaction, for use in an `async with` block.
+
+        Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
+        exception discards it. To retry conflicts automatically, use `transact`.
+
+        `timeout` applies to each read and to the commit separately.
+        """
+        return AsyncTransaction(
+            self._transport, TxnBuffer(timeout, self._sharding_of), self._space, self._codec
+        )
+
+    async def transact(
+        self,
+        function: Callable[[AsyncTransaction[V]], Awaitable[T]],
+        *,
+        timeout: float | None = None,
+    ) -> T:
+        """Run a function in a transaction, and return its result.
+
+        The function runs again if a key that it read has changed before the commit, so it must not
+        have other side effects. If it raises, nothing is written, unless it has called `commit`
+        itself. It never runs again after a commit that was, or may have been, applied.
+
+        Reads of different shard keys may be inconsistent with each other. The function then runs
+        again, so that the caller sees neither its result nor its exception.
+
+        `function` receives the transaction. `timeout` applies to each read and to the commit
+        separately.
+
+        Raises:
+            Conflict: All 32 attempts had a conflict.
+            OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
+                raised even if the function has caught it.
+        """
+        for attempt in range(ATTEMPTS_MAX):
+            buffer = TxnBuffer(timeout, self._sharding_of)
+            transaction = AsyncTransaction(self._transport, buffer, self._space, self._codec)
+            try:
+                result = await function(transaction)
+                if buffer.committed is None and buffer.commit_error is None:
+                    await transaction.commit()
+                if buffer.committed:
+                    return result
+            except Compacted as error:  # the attempt outlasted the history
+                if buffer.committed:
+                    error.add_note("The transaction had already been committed.")
+                    raise
+            except Exception as error:
+                if await transaction._discard(type(error)):  # noqa: SLF001 - not for applications
+                    raise
+            finally:
+                buffer.close()
+            if buffer.commit_error and not isinstance(buffer.commit_error, Compacted):
+                raise buffer.commit_error
+            await asyncio.sleep(random.uniform(0, TRANSACT_BACKOFF_S * attempt))
+        raise Conflict(
+            f"the transaction had a conflict in all {ATTEMPTS_MAX} attempts; nothing was written"
+        )
+
+    # Watches
+
+    @hints.argument_hints(hints.WATCH_ARGUMENTS)
+    def watch(  # noqa: PLR0913
+        self,
+        prefix: Text | None = None,
+        *,
+        key: Text | None = None,
+        start: Text = b"",
+        end: Text = b"",
+        after: int | None = None,
+        cursor: str | None = None,
+        previous: bool = False,
+        puts: bool = True,
+        deletes: bool = True,
+        progress: float | None = None,
+    ) -> AsyncWatch[V]:
+        """Stream the changes to a range of keys, in order and without gaps or duplicates.
+
+        The watch survives leader changes and reconnects by itself. Iterating over it raises
+        `Compacted` if unread changes were compacted; then reread the range and start a new watch.
+        It raises `QuotaExceeded` if the user has too many watches on the node.
+
+        Example:
+            >>> async with db.watch("config/") as events:
+            ...     async for event in events:
+            ...         print(event.key, event.value)
+
+        Args:
+            prefix: Watch the keys with this prefix. The default is all keys.
+            key: Watch only this key.
+            start: The start of an explicit range, inclusive.
+            end: The end of that range, exclusive.
+            after: Start with the changes after this revision. The default is the current revision.
+                In a sharded space, all watched keys must have the same shard key (their prefix
+                through the first separator, such as `user1/`).
+            cursor: Resume where an earlier watch on the same keys stopped; see `Watch.cursor`.
+            previous: Include the key's previous item in each event.
+            puts: Whether to report writes.
+            deletes: Whether to report deletions and expirations.
+            progress: Emit a progress notification after this many seconds without an event.
+
+        Raises:
+            ValueError: More than one of a prefix, a key and a range was given, `progress` is not
+                positive, or `cursor` belongs to a watch on other keys or in another space.
+        """
+        loop = WatchLoop(
+            prefix,
+            key=key,
+            start=start,
+            end=end,
+            after=after,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            progress=progress,
+        )
+        return AsyncWatch(self._transport, loop, self._space, self._codec, cursor)
+
+    # Leases
+
+    def lease(self, ttl: Duration, *, time_limit: Duration | None = None) -> Opening[AsyncLease]:
+        """Grant a lease that the clerk renews in the background until it is revoked.
+
+        If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
+        its keys are deleted. With `time_limit`, it also expires once it has existed that long.
+
+        Example:
+            >>> async with db.lease(10) as lease:
+            ...     await db.put("workers/7", "ready", lease=lease)
+
+        Raises:
+            QuotaExceeded: The user owns too many leases, or has used up its headroom.
+        """
+        return self._link.lease_keeper.grant(ttl, time_limit)
+
+    async def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+        """Grant a lease that is not renewed automatically, and return its ID.
+
+        The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
+        `lease` requests a specific ID. If that ID is taken, nothing changes and the result is 0.
+
+        Raises:
+            QuotaExceeded: The user owns too many leases, or has used up its headroom.
+        """
+        return await self._call(op.grant(ttl, lease=lease, timeout=timeout))
+
+    async def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+        """Renew up to 1,024 leases once.
+
+        Returns:
+            One boolean per lease: True if it was renewed, False if it no longer exists.
+
+        Raises:
+            TooLarge: There are more than 1,024 leases.
+            PermissionDenied: Another user owns one of the leases.
+        """
+        return await self._call(op.keep_alive(*leases, timeout=timeout))
+
+    async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+        """Revoke a lease and delete its keys. Return whether the lease existed.
+
+        Keys in sharded spaces are deleted shortly afterwards.
+
+        Raises:
+            PermissionDenied: Another user owns the lease. Revoking it is then allowed only if it
+                has keys, and the caller may write all of them.
+        """
+        return await self._call(op.revoke(lease, timeout=timeout))
+
+    async def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+        """Attach a key to a lease without changing its value, and return the new revision.
+
+        A lease of 0 detaches the key.
+
+        Raises:
+            KeyNotFound: The key does not exist.
+            LeaseExpired: The lease does not exist.
+        """
+        return await self._call(op.attach(key, lease, timeout=timeout))
+
+    async def time_to_live(
+        self,
+        lease: SupportsIndex,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> op.LeaseInfo | None:
+        """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
+        return await self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
+
+    async def leases(
+        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> list[int]:
+        """Return the IDs of all leases, in ascending order."""
+        ids: list[int] = []
+        while True:
+            page = await self._call(
+                list_leases(ids[-1] if ids else 0, consistency=consistency, timeout=timeout)
+            )
+            ids += page
+            if len(page) < PAGE_LEASES:
+                return ids
+
+    # Recipes
+
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> AsyncLock:
+        """Return a distributed lock, which an `async with` block acquires and releases.
+
+        Example:
+            >>> async with db.lock("migrations", timeout=5) as lock:
+            ...     await db.txn(when=[lock.fence], then=[op.put("schema", "7")])
+
+        Args:
+            name: The lock's name. The lock stores its keys under the prefix `name//`.
+            ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
+            timeout: Raise `TimeoutError` after waiting this many seconds. None waits forever.
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
+        """
+        return AsyncLock(self, name, ttl=ttl, timeout=timeout)
+
+    def semaphore(
+        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: float | None = None
+    ) -> AsyncSemaphore:
+        """Return a lock that up to `limit` clients can hold at once.
+
+        The other arguments are those of `lock`.
+
+        Example:
+            >>> async with db.semaphore("exports", 3):
+            ...     await export()
+
+        Raises:
+            ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
+        """
+        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
+
+    def election(
+        self,
+        name: Text,
+        value: V | Text = "",
+        *,
+        ttl: Duration = 10.0,
+        timeout: float | None = None,
+    ) -> AsyncElection[V]:
+        """Return a candidate for a leader election, for use in an `async with` block.
+
+        Entering the block waits until the candidate is elected, and leaving it resigns.
+
+        `value` is what others see while this candidate leads, such as its address. The other
+        arguments are those of `lock`.
+
+        Example:
+            >>> async with db.election("scheduler", "10.0.0.7:80"):
+            ...     await run_scheduler()
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
+        """
+        return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
+
+    def queue(
+        self,
+        name: Text,
+        *,
+        ttl: Duration = 30.0,
+        max_attempts: int | None = 10,
+        backoff: Backoff = default_backoff,
+        time_limit: Duration | None = None,
+    ) -> AsyncQueue[V]:
+        """Return a durable job queue. The options matter only in the processes that take jobs.
+
+        Example:
+            >>> await db.queue("mails").put("to Ann")
+            >>> await db.queue("mails").work(send_mail, concurrency=8)
+
+        Args:
+            name: The queue's name. The queue stores its keys under the prefix `name//`.
+            ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
+            max_attempts: A job becomes a dead letter when it has failed this often. None retries
+                forever. The first time that a job loses its worker does not count.
+            backoff: The pause after the first failure, which then doubles up to an hour; or a
+                function from the number of failures to the pause. By default the pauses are 0, 1,
+                2, 4 and more seconds.
+            time_limit: An attempt fails when it has run this long. `work` then kills a child
+                process, and cancels a coroutine. A thread continues, but cannot complete the job.
+
+        Raises:
+            ValueError: An option is out of range, or the name contains `//` or ends with `/`.
+        """
+        return AsyncQueue(
+            self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
+        )
+
+    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> AsyncScheduler:
+        """Return a scheduler, which runs each firing of a job in one of the processes that have it.
+
+        Example:
+            >>> scheduler = db.scheduler()
+            >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
+            ... async def nightly_report(run): ...
+            >>> async with scheduler:
+            ...     await serve()
+
+        Args:
+            name: Schedulers with the same name share their jobs, under the prefix `name//`.
+            ttl: How long a claim outlives a process that has died, in seconds or as a timedelta.
+
+        Raises:
+            ValueError: The name contains `//` or ends with `/`.
+        """
+        return AsyncScheduler(self, name, ttl=ttl)
+
+    def cache(self, prefix: Text = "") -> AsyncCache[V]:
+        """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
+
+        Example:
+            >>> async with db.cache("config/") as config:
+            ...     config.get("config/colour")
+        """
+        return AsyncCache(self, prefix)
+
+    # Spaces
+
+    async def create_space(
+        self,
+        name: Text,
+        *,
+        history: int = INTEGER_MAX,
+        value_bytes_max: int = VALUE_BYTES_LIMIT,
+        sharded: bool = False,
+        shard_separator: Text | None = None,
+        replicas: int | None = None,
+        splittable: bool | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Create a named keyspace (a "space"). Return False if it exists with the same options.
+
+        Its keys are separate from those of every other keyspace, like a Redis database.
+
+        Args:
+            name: 1 to 64 bytes.
+            history: How many recent revisions stay readable in this space. The default is every
+                revision that has not been compacted. With 0, the space cannot be watched.
+            value_bytes_max: The size limit for the values in this space, in bytes.
+            sharded: Divide the space into regions, which split and spread over the nodes as it
+                grows. Revisions and the order of events are then limited to one shard key.
+                See docs/scaling.md.
+            shard_separator: The delimiter that ends a key's shard key. With "/", the shard key of
+                "ann/cart" is "ann/". Keys with the same shard key stay in one region. By default,
+                the shard key is the whole key.
+            replicas: The number of nodes that store each region. The default is 3.
+            splittable: If False, the space stays in one region, and counts as one shard key.
+            timeout: How long to wait, in seconds.
+
+        Raises:
+            ValueError: The name is empty or longer than 64 bytes, or a sharding option is invalid.
+            InvalidRequest: The space exists with different options.
+            TooLarge: The cluster already has 64 unsharded spaces, including the default one.
+        """
+        request = op.create_space(
+            name,
+            history=history,
+            value_bytes_max=value_bytes_max,
+            sharded=sharded,
+            shard_separator=shard_separator,
+            replicas=replicas,
+            splittable=splittable,
+            timeout=timeout,
+        )
+        return await perform(self, create_space(request))
+
+    async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+        """Delete a named keyspace and all of its keys. Return whether it existed.
+
+        An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
+        at a time, and the call returns once all of its regions are gone.
+
+        Raises:
+            ValueError: The name is empty or longer than 64 bytes.
+        """
+        return await perform(self, drop_space(name, timeout))
+
+    async def spaces(
+        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    ) -> list[op.SpaceInfo]:
+        """List the cluster's named keyspaces."""
+        return await self._call(op.spaces(consistency=consistency, timeout=timeout))
+
+    # Derived clerks
+
+    @overload
+    def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerk[bytes]": ...
+    @overload
+    def with_codec(self, codec: Literal["text"]) -> "AsyncClerk[str]": ...
+    @overload
+    def with_codec(self, codec: Literal["json", "msgpack"]) -> "AsyncClerk[Any]": ...
+    @overload
+    def with_codec(self, codec: Codec[T]) -> "AsyncClerk[T]": ...
+    def with_codec(self, codec: str | Codec[Any]) -> "AsyncClerk[Any]":
+        """Return a client that encodes values with another codec and shares these connections.
+
+        Raises:
+            ValueError: There is no codec with this name.
+        """
+        return self._derive(self._chosen_space, resolve_codec(codec))
+
+    def as_user(self, login: LoginArgument) -> "AsyncClerk[V]":
+        """Return a client for the same cluster, keyspace and codec, logged in as another user.
+
+        The new client opens its own connections and must be closed separately. If `login` is None,
+        the client is anonymous.
+
+        Raises:
+            ConfigError: `login` names a key file that is invalid.
+        """
+        target = self.target._replace(credentials=None)
+        clerk = AsyncClerk(target, codec=self._codec, timeout=self._transport.timeout, login=login)
+        clerk._chosen_space = self._chosen_space
+        if self._link in default_links:
+            default_links.add(clerk._link)
+        return clerk
+
+    # Requests built with `op`
+
+    async def call(self, request: Request[T]) -> T:
+        """Execute a request built with the `op` module, and return its result.
+
+        Example:
+            >>> revision, value = await db.call(op.with_revision(op.get("key")))
+        """
+        check_request(request)
+        return await self._call(request)
+
+    def submit(self, request: Request[T]) -> Future[T]:
+        """Send a request built with the `op` module, and return a future for its result.
+
+        Writes are applied in the order of submission, but a read may overtake an unfinished write.
+        The future fails with `Overloaded` if 65,536 writes or reads are already pending.
+        """
+        check_request(request)
+        return self._transport.submit(bind(request, self._space, self._codec))
+
+    async def batch(self, requests: Iterable[Request[Any]]) -> list[Any]:
+        """Send many independent requests together, and return their results in order.
+
+        Unlike `txn`, it is not atomic and has no size limit.
+
+        Raises:
+            BatchFailed: Some requests failed, and the others were executed. Its `results` holds
+                the result or the exception of each request.
+        """
+        bound = []
+        for request in requests:  # so that an invalid argument is found before anything is sent
+            check_request(request)
+            bound.append(bind(request, self._space, self._codec))
+        results: list[Any] = []
+        for offset in range(0, len(bound), IN_FLIGHT_MAX):
+            for call in [self._start(one) for one in bound[offset : offset + IN_FLIGHT_MAX]]:
+                try:
+                    results.append(
+                        call if isinstance(call, KvorumError) else await self._transport.wait(call)
+                    )
+                except (KvorumError, DecodeError) as error:
+                    results.append(error)
+        if errors := [
+            result for result in results if isinstance(result, KvorumError | DecodeError)
+        ]:
+            raise BatchFailed(results, errors)
+        return results
+
+    def pipeline(self, *, timeout: float | None = None) -> "AsyncPipeline":
+        """Return a pipeline, which streams any number of requests with backpressure.
+
+        `timeout` applies to each request that has no timeout of its own.
+
+        Example:
+            >>> async with db.pipeline() as pipeline:
+            ...     for key, value in rows:
+            ...         await pipeline.submit(op.put(key, value))
+        """
+        return AsyncPipeline(self._transport, self._space, self._codec, timeout)
+
+    # Properties and lifecycle
+
+    @property
+    def admin(self) -> AsyncAdmin:
+        """The administrative API: node status, membership, compaction, alarms, users and roles."""
+        return AsyncAdmin(self._link, self._chosen_space)
+
+    # async-only: begin
+
+    async def aclose(self) -> None:
+        """Close the connections, like `close`."""
+        self.close()
+
+    # async-only: end
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    # sync-only: def __contains__(self, key: Text) -> bool:
+    # sync-only:     """Return whether a key exists, like `exists`."""
+    # sync-only:     return self.exists(key)
+
+    def _call(self, request: Request[T]) -> Awaitable[T]:
+        return self._transport.call(bind(request, self._space, self._codec))
+
+    def _start(self, request: Request[T]) -> AsyncPendingCall[T] | KvorumError:
+        try:
+            return self._transport.start(request)
+        except KvorumError as error:
+            return error
+
+
+class AsyncPipeline(BasePipeline[AsyncTransport]):
+    """Sends requests without waiting for their results; see `AsyncClerk.pipeline`.
+
+    Writes are applied in order. A failed request does not stop the others. Leaving the
+    `async with` block waits for all requests, and raises the first error.
+    """
+
+    _calls: deque[AsyncPendingCall[Any]]
+
+    async def submit(self, request: Request[T]) -> AsyncPendingCall[T]:
+        """Send a request without waiting for its result. Blocks while too many are in flight.
+
+        Returns:
+            A handle for the request. Call its `result()` after `wait`, or after leaving the
+            pipeline's block.
+        """
+        check_request(request)
+        if len(self._calls) >= IN_FLIGHT_MAX:
+            await self._wait_for_oldest()
+        if request.timeout is None and self._timeout is not None:
+            request = request._replace(timeout=self._timeout)
+        call = self._transport.start(bind(request, self._space, self._codec))
+        self._calls.append(call)
+        return call
+
+    async def wait(self) -> None:
+        """Wait for this pipeline's requests, and raise the first error since the last `wait`."""
+        while self._calls:
+            await self._wait_for_oldest()
+        error, self._error = self._error, None
+        if error is not None:
+            raise error
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is None:
+            await self.wait()
+
+    async def _wait_for_oldest(self) -> None:
+        try:
+            await self._transport.wait(self._calls.popleft())
+        except (KvorumError, DecodeError) as error:
+            self._error = self._error or error

@@ -1,0 +1,110 @@
+"""The base class and the helper functions that the recipes share."""
+
+import math
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any, Literal, Protocol, TypeVar
+
+from ...actors.clerk.connections import Target
+from ...kv.clerk import op
+from ...kv.clerk.op import Request, Text
+from ...kv.clerk.op.values import Codec, V
+from ...kv.commands.transaction import Compare
+from ...messages.regions import Sharding
+from ..errors import Compacted, KvorumError
+from ..lease import AsyncLease
+from ..link import AsyncLink
+from ..opening import Opening
+from ..watch import AsyncWatch
+from .common import together
+
+T = TypeVar("T")
+
+
+class AsyncClerkLike(Protocol[V]):
+    """The part of `AsyncClerk` that the recipes use."""
+
+    _link: AsyncLink
+
+    @property
+    def codec(self) -> Codec[V]: ...
+    @property
+    def target(self) -> Target: ...
+    def _sharding_of(self, space: bytes) -> Sharding | None: ...
+    def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerkLike[bytes]": ...
+    async def call(self, request: Request[T]) -> T: ...
+    async def batch(self, requests: Iterable[Request[Any]]) -> list[Any]: ...
+    async def txn(
+        self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
+    ) -> op.TxnResult: ...
+    def lease(
+        self, ttl: op.Duration, *, time_limit: op.Duration | None = None
+    ) -> Opening[AsyncLease]: ...
+    def watch(
+        self,
+        prefix: Text | None = None,
+        *,
+        start: Text = b"",
+        end: Text = b"",
+        after: int | None = None,
+        cursor: str | None = None,
+        puts: bool = True,
+    ) -> AsyncWatch[V]: ...
+
+
+def check_clerk(clerk: object, recipe: str) -> None:
+    """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
+    if not isinstance(getattr(clerk, "_link", None), AsyncLink):
+        raise TypeError(
+            f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
+            f" use clerk.{recipe}(...) to get the matching class"
+        )
+
+
+def is_sharded(clerk: AsyncClerkLike[Any]) -> bool:
+    """Return whether a clerk's space is sharded. It must have completed a call in that space."""
+    sharding = clerk._sharding_of(clerk.target.space)  # noqa: SLF001 - not for applications
+    return sharding is not None
+
+
+async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
+    """Return the current revision, and the results of several reads at that revision."""
+    revision, transaction = await clerk.call(together(*reads))
+    return revision, transaction.results
+
+
+async def read_clock(clerk: AsyncClerkLike[Any], key: bytes) -> tuple[int, int]:
+    """Return the revision and the wall clock of the region that holds a key."""
+    revision, (now_ms, _) = await read_together(clerk, op.wall_clock(), op.contains(key))
+    return revision, now_ms
+
+
+async def wait_for_change(
+    clerk: AsyncClerkLike[Any],
+    key_range: tuple[bytes, bytes],
+    after: int,
+    deadline: float = math.inf,
+    *,
+    puts: bool = True,
+) -> bool:
+    """Wait for a key in `key_range` to change after revision `after`.
+
+    Returns False if `deadline`, on the monotonic clock, passes first. Returns True after a change,
+    and also if a change may have been missed, for example because the revision was compacted.
+    If `puts` is False, only deletions count.
+    """
+    if time.monotonic() >= deadline:
+        return False
+    start, end = key_range
+    async with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
+        try:
+            return await watch.poll(deadline - time.monotonic()) is not None
+        except Compacted:
+            return True
+
+
+async def abandon(lease: AsyncLease) -> None:
+    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
+    with suppress(KvorumError):
+        await lease.revoke()

@@ -1,0 +1,131 @@
+"""A local, read-only copy of a key prefix that a watch keeps up to date."""
+
+import asyncio
+import logging
+import math
+from contextlib import suppress
+from typing import Self
+
+from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import V
+from ...kv.clerk.watch import encode_cursor
+from ..errors import (
+    ClerkClosed,
+    Compacted,
+    KvorumError,
+    OutcomeUnknown,
+    Overloaded,
+    Unavailable,
+    UsageError,
+)
+from ..link import drive
+from .background import AsyncGroup
+from .base import AsyncClerkLike, check_clerk
+from .cache_contents import BaseCache, BaseMirror
+
+logger = logging.getLogger("kvorum")
+
+RETRY_S = 0.1
+"""The pause before a cache tries again to follow changes."""
+
+
+class _Mirror(BaseMirror):
+    """Keeps a snapshot up to date with a watch."""
+
+    def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
+        super().__init__(clerk._link, prefix)  # noqa: SLF001 - not for applications
+        self._clerk = clerk
+
+    async def start(self) -> Self:
+        await drive(self.contents.load(), self._clerk.call)
+        AsyncGroup().spawn(self._follow, "kvorum-cache")
+        return self
+
+    async def _follow(self) -> None:
+        try:
+            while not self.stop_reason:
+                try:
+                    with suppress(Compacted):  # the watch fell behind
+                        await self._apply_events()
+                        return
+                    await drive(self.contents.load(math.inf), self._clerk.call)
+                except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
+                    await asyncio.sleep(RETRY_S)
+        except KvorumError as error:
+            if not isinstance(error, ClerkClosed):
+                logger.error("the cache of %r has stopped: %s", self._prefix, error)  # noqa: TRY400 - expected
+            self.stop_reason = self.stop_reason or error.message
+        finally:
+            self.stop_reason = self.stop_reason or "the cache has stopped following changes"
+
+    async def _apply_events(self) -> None:
+        cursor = encode_cursor(self._clerk.target.space, self.contents.snapshot.positions)
+        async with self._clerk.watch(self._prefix, cursor=cursor) as watch:
+            self._watch = watch
+            while not self.stop_reason and (events := await watch.poll_batch()):
+                positions = watch._loop.positions  # noqa: SLF001 - not for applications
+                self.contents.publish(positions, events)
+
+
+class AsyncCache(BaseCache[V]):
+    """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
+
+    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
+    stopped raises `ClerkClosed`, instead of returning stale data.
+    """
+
+    _mirror: _Mirror | None
+
+    def __init__(self, clerk: AsyncClerkLike[V], prefix: Text = "") -> None:
+        check_clerk(clerk, "cache")
+        super().__init__(clerk.codec, prefix)
+        self._clerk = clerk.with_codec("bytes")
+
+    async def open(self) -> Self:
+        """Load the keys, start following changes, and return the cache.
+
+        An `async with` block does this for you.
+
+        Raises:
+            UsageError: The cache has been opened before.
+        """
+        if self._mirror or self._is_closed:
+            raise UsageError("a cache can be opened only once")
+        self._mirror = await _Mirror(self._clerk, self._prefix).start()
+        if self._is_closed:  # while it was loading
+            self._mirror.stop()
+        return self
+
+    async def refresh(self) -> None:
+        """Wait until the cache reflects every write that completed before this call."""
+        await drive(self._current().contents.refresh(), self._clerk.call)
+
+    async def __aenter__(self) -> Self:
+        return await self.open()
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    def _current(self) -> _Mirror:
+        mirror = self._mirror
+        if self._is_closed:
+            raise ClerkClosed("the cache is closed")
+        if mirror is None:
+            raise UsageError(
+                "the cache is not open; use it in an `async with` block or call open()"
+            )
+        if mirror.is_outdated:
+            # async-only: begin
+            raise UsageError(
+                "this cache belongs to the parent process or to another cluster; open a new one"
+            )
+            # async-only: end
+            # sync-only: mirror.stop()
+            # sync-only: mirror = _Mirror(self._clerk, self._prefix).start()
+            # sync-only: if self._mirror and not self._mirror.is_outdated:  # another thread won
+            # sync-only:     mirror.stop()
+            # sync-only:     return self._mirror
+            # sync-only: self._mirror = mirror
+        if mirror.stop_reason:
+            raise ClerkClosed(mirror.stop_reason)
+        return mirror

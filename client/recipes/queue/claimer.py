@@ -1,0 +1,308 @@
+"""Claims a queue's jobs under one lease, waits for more, and recovers those of dead workers."""
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+from ....kv.clerk import op
+from ....kv.clerk.op import Request
+from ....kv.clerk.op.values import key_range
+from ...errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
+from ...lease import Terms
+from ...watch import AsyncWatch
+from ..base import AsyncClerkLike, is_sharded, read_clock, read_together
+from ..common import random_lease_id
+from .claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
+from .keys import TIMER_MS, Step, Tickets
+from .surveys import Listing
+
+
+class _Written(NamedTuple):
+    revision: int
+    results: list[Any]
+    is_full: bool  # the write was sent in its form for a full store
+
+
+class AsyncClaimer(BaseClaimer):
+    """Sends a worker's requests, through a clerk with the bytes codec.
+
+    Any task may call `finish` and `interrupt`. The other methods are for one task at a time.
+    """
+
+    def __init__(self, clerk: AsyncClerkLike[bytes], tickets: Tickets, ttl: float) -> None:
+        keeper = clerk._link.lease_keeper  # noqa: SLF001 - not for applications
+        super().__init__(keeper, clerk.target.space, tickets, ttl)
+        self._clerk = clerk
+        self._watch: AsyncWatch | None = None
+        self._is_interrupted = False
+
+    async def claim(self, demand: Demand) -> list[ClaimedJob]:
+        """End attempts and claim jobs, in one write.
+
+        After an error, the next call of `claim` or `leave` returns any jobs that were claimed.
+        """
+        self.may_sleep = False
+        if self._surveys.is_due:
+            await self.survey()
+        terms = Terms.starting_now(self._ttl, None)
+        offer = self._offer(demand, await self._find_lease())
+        try:
+            written = await self._send_offer(offer)
+        except TooLarge:
+            if not demand.endings:
+                raise
+            await self.finish(demand.endings)
+            return await self.claim(demand._replace(endings=()))
+
+        taken, _, ended, look, *turn = written.results
+        self._unconfirmed = [offer.prefix] if taken.succeeded else []
+        self._on_ended(ended)
+        self._on_look(offer.idle_key, written.revision, look.results)
+        if not taken.succeeded:  # the lease has ended, so begin a new one
+            self.close(is_reusable=False)
+            return await self.claim(demand._replace(endings=()))
+        if offer.lease.is_new:
+            self._lease = self._keeper.hold(offer.lease.id, terms)
+        self._noted = offer.time
+
+        claims = await self._accept(offer, moved=taken.results[-1])
+        if turn and turn[0].succeeded:
+            await self.survey()
+        # If large values have cut the batch short, the claim has postponed the timer although
+        # jobs are still due. Another worker must then be woken for them.
+        if self.look.is_timer_late and not written.is_full:
+            await self._write(partial(self.tickets.wake, 1))
+        self._unconfirmed = []
+        will_be_woken = self._idle_since > 0 and self._is_timer_set(offer)
+        self.may_sleep = (will_be_woken or written.is_full) and not self.look.next
+        self._uses_alarm |= bool(claims)
+        return claims
+
+    async def finish(self, endings: Sequence[Ending]) -> None:
+        """End attempts. Repeating this does no harm."""
+        build = partial(self._end, now_ms=await self._now_for(endings))
+        for ended in await self._write_all(build, endings):
+            self._on_ended(ended)
+
+    async def apply(self, steps: Sequence[Step]) -> list[bool]:
+        """Change jobs, whoever has claimed them. Return whether each was still under its key."""
+        results = await self._write_all(self._apply, steps)
+        return [result.succeeded for result in results if isinstance(result, op.TxnResult)]
+
+    async def leave(self) -> None:
+        """Stop being idle, and return the jobs that a failed `claim` may have taken."""
+        if cleanup := self._cleanup():
+            with suppress(KvorumError):  # the lease and the idle key expire instead
+                await self._clerk.txn(then=cleanup)
+                self._idle_key = b""
+                self._unconfirmed = []
+
+    async def revoke(self) -> None:
+        """Revoke the lease, so that other workers recover whatever it still holds."""
+        if lease := self._lease:
+            self.close(is_reusable=False)
+            await self._clerk.call(op.revoke(lease))
+
+    async def sleep(self, deadline: float) -> None:
+        """After a claim that has set `may_sleep`, wait until another claim is worthwhile."""
+        if not self._idle_since:  # the store is too full for an idle key
+            await self._wait(min(deadline, time.monotonic() + TIMER_MS / 1000))
+        while self._idle_since and not self.look.next:
+            alarm_at = self._alarm_at()
+            woken_by = await self._wait(min(deadline, alarm_at, self._survey_at()))
+            if self._idle_key in woken_by or self._is_interrupted or time.monotonic() >= deadline:
+                return
+            # Only the worker that gets a delayed job sets an alarm for the next one.
+            self._uses_alarm = bool(woken_by) or (self._uses_alarm and time.monotonic() < alarm_at)
+            if time.monotonic() >= alarm_at:
+                return
+            is_timer = self.tickets.timer in woken_by
+            if woken_by and not is_timer:
+                await self._on_workers_ended(revision=max(woken_by.values()))
+                continue
+            await self.survey()
+            if is_timer and self._idle_since and not self.look.next:
+                await asyncio.sleep(FALSE_ALARM_S)
+
+    def interrupt(self) -> None:
+        """Make the current call of `sleep`, and all later ones, return at once."""
+        self._is_interrupted = True
+        if watch := self._watch:
+            watch.close()
+
+    async def survey(self) -> None:
+        """Update `look`, recover dead workers' jobs, and restart delays set by a wrong clock."""
+        tickets = self.tickets
+        self._surveys.begin()
+        while True:
+            revision, (workers, latest_start, *look) = await self._read(
+                self._surveys.read(),
+                op.sort(tickets.starts, limit=1, reverse=True),
+                *self._look_at(self._idle_key or tickets.idle),
+            )
+            self._on_look(self._idle_key, revision, look)
+            listing = self._surveys.on_read(workers)
+            future_start, _ = tickets.future_starts(self.look.wall_ms)
+            if listing is None:
+                continue
+            if listing.orphans:
+                await self._recover(listing.orphans)
+            elif latest_start and latest_start[0].key >= future_start:
+                await self._restart_delays()
+            else:
+                await self._end_survey(listing, revision)
+                return
+
+    async def _recover(self, orphans: list[bytes]) -> None:
+        size = self.tickets.batch_max
+        for start in range(0, len(orphans), size):
+            await self.apply([self.tickets.recover(key) for key in orphans[start : start + size]])
+
+    async def _restart_delays(self) -> None:
+        """Restart one batch of the delays that began while the clock was ahead."""
+        tickets = self.tickets
+        start, end = tickets.future_starts(self.look.wall_ms)
+        starts = await self._clerk.call(op.sort(start=start, end=end, limit=tickets.batch_max))
+        await self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
+        # The steps skip jobs that a worker has claimed, so their `start/` keys are deleted here.
+        await self._clerk.txn(then=[op.delete(item.key) for item in starts])
+
+    async def _end_survey(self, listing: Listing, revision: int) -> None:
+        if record_census := self._surveys.end(listing, revision):
+            with suppress(DiskFull):  # the next survey then lists the claims again
+                await self._clerk.call(record_census)
+
+    async def _on_workers_ended(self, revision: int) -> None:
+        """Make sure that one of the idle workers, which have all been woken, surveys the queue."""
+        if self._surveys.is_crowded:
+            # A write that raises an error may still have taken the turn, so the survey stays due.
+            self._surveys.begin()
+            written = await self._write(partial(self._surveys.take_turn, revision))
+            (turn,) = written.results
+            if not turn.succeeded:
+                self._surveys.skip()
+                self._idle_since = revision
+                return
+        # Workers of older versions join without deleting the census.
+        self._surveys.distrust_census()
+        await self.survey()
+
+    async def _find_lease(self) -> ClaimLease:
+        if self._lease and not self._lease.is_lost:
+            return ClaimLease(self._lease.id, is_new=False, needs_grant=False)
+        self.close(is_reusable=False)
+        lease = random_lease_id()
+        if not is_sharded(self._clerk):
+            return ClaimLease(lease, is_new=True, needs_grant=True)
+        await self._clerk.call(op.grant(self._ttl, lease=lease))  # leases are in another region
+        return ClaimLease(lease, is_new=True, needs_grant=False)
+
+    async def _send_offer(self, offer: Offer) -> _Written:
+        ended_at_ms = await self._now_for(offer.demand.endings)
+        self._idle_since = 0
+        try:
+            return await self._write(partial(self._claim, offer, ended_at_ms))
+        except NotApplied:
+            raise
+        except BaseException:
+            self._on_uncertain(offer)
+            raise
+
+    async def _accept(
+        self, offer: Offer, moved: Sequence[tuple[bytes, bytes | None]]
+    ) -> list[ClaimedJob]:
+        """Return the jobs that a claim has moved, after putting back those it must not keep."""
+        # `take(timeout=0)` can run one job, but reports no free runner to avoid becoming idle.
+        runners = max(offer.demand.free, 1)
+        claims: list[ClaimedJob] = []
+        unwanted: list[Step] = []
+        for key, small_value in moved:
+            ticket = self.tickets.ticket_of(key)
+            if step := self._put_back(key, ticket, has_runner=len(claims) < runners):
+                unwanted.append(step)
+                continue
+            value = small_value
+            if value is None:
+                value = await self._clerk.call(op.get(key, None))
+            # The value is missing if another worker recovered the job while this one was paused.
+            if value is not None and self._lease:
+                claims.append(ClaimedJob(key, ticket, value, self._lease, offer.time))
+        if unwanted:
+            await self.apply(unwanted)
+            await self.survey()
+        return claims
+
+    async def _now_for(self, endings: Sequence[Ending]) -> int:
+        """Return the time at which backoffs begin. An estimate could shorten them."""
+        if any(step.wait_ms for _, step in endings):
+            _revision, now_ms = await read_clock(self._clerk, self.tickets.timer)
+            return now_ms
+        return 0
+
+    async def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:
+        try:
+            return await read_together(self._clerk, *reads)
+        except Compacted:
+            # The revision of a long read can be compacted before the read ends. That cannot
+            # happen to reads that go through the Raft log, so send them as a write.
+            written = await self._write(lambda **_: list(reads))
+            return written.revision, written.results
+
+    async def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:
+        """Send the requests that `build(is_full=False)` returns, as one transaction.
+
+        If the store is full or the transaction is too large, send those of `build(is_full=True)`,
+        which leave out the writes that a queue can do without.
+        """
+
+        async def send(*, is_full: bool) -> _Written:
+            request = op.with_revision(op.txn(then=build(is_full=is_full)))
+            revision, transaction = await self._clerk.call(request)
+            return _Written(revision, transaction.results, is_full)
+
+        try:
+            return await send(is_full=False)
+        except (DiskFull, TooLarge):
+            return await send(is_full=True)
+
+    async def _write_all(self, build: Callable[..., Any], jobs: Sequence[object]) -> list[Any]:
+        """Change jobs in one write, or in several if their values are too large for one."""
+        try:
+            return (await self._write(partial(build, jobs))).results
+        except TooLarge:
+            if len(jobs) <= 1:
+                raise
+        half = len(jobs) // 2
+        first_results = await self._write_all(build, jobs[:half])
+        second_results = await self._write_all(build, jobs[half:])
+        return first_results + second_results
+
+    async def _wait(self, deadline: float) -> dict[bytes, int]:
+        """Wait until this worker's idle key, the timer or any worker's key is deleted.
+
+        Returns:
+            The revision at which each such key was deleted. It is empty after the deadline.
+        """
+        timer = self.tickets.timer
+        _, end = key_range(self.tickets.workers)
+        async with self._clerk.watch(
+            start=self._idle_key or timer, end=end, after=self._idle_since or None, puts=False
+        ) as self._watch:
+            try:
+                while not self._is_interrupted:
+                    seconds = deadline - time.monotonic()
+                    if seconds <= 0:
+                        break
+                    deleted = {
+                        event.key: event.revision
+                        for event in await self._watch.poll_batch(seconds)
+                        if event.key == self._idle_key or event.key >= timer
+                    }
+                    if deleted:
+                        return deleted
+            except Compacted:
+                return {timer: 0}
+        return {}

@@ -1,0 +1,135 @@
+"""When and how a worker looks for the jobs of dead workers. This module sends no requests.
+
+A *survey* lists the claims and the live workers, and recovers each claim that has no worker. A
+worker surveys before it claims jobs, at most once a second. An idle one surveys when a worker's key
+is deleted.
+
+That is too expensive in a *crowded* queue, where hundreds of workers would list thousands of
+claims. Two keys keep the cost there constant:
+
+- The *turn* expires after a second. Only the worker that creates it surveys.
+- The *census* holds the number of workers at the last listing, and each new worker deletes it. So
+  while it equals the number of workers, none has died, and a survey need not list anything.
+"""
+
+import math
+import time
+from typing import Any, NamedTuple
+
+from ....kv.clerk import op
+from ....kv.clerk.op import Request
+from ....kv.clerk.op.values import key_range
+from .keys import Tickets
+
+SURVEY_S = 1.0
+"""The time between the surveys of a busy worker, or between those of a whole crowded queue."""
+
+IDLE_SURVEY_S = 2.0
+"""A worker surveys once after being idle for this long.
+
+Its watch does not report the workers that died before it became idle.
+"""
+
+CROWD_WORKERS = 10
+"""A queue with this many workers is crowded."""
+
+CENSUS_TTL_S = 60
+"""The census expires, because workers of older versions can come and go without deleting it."""
+
+
+class Listing(NamedTuple):
+    """What one read of a survey has found."""
+
+    workers: int
+    orphans: list[bytes]  # the keys of the jobs whose workers are gone
+    is_from_census: bool
+
+
+class Surveys:
+    """The surveys of one worker.
+
+    Attributes:
+        surveyed_at: When the last one ended, on the monotonic clock.
+        is_crowded: Whether the last one found the queue crowded.
+    """
+
+    def __init__(self, tickets: Tickets) -> None:
+        self.surveyed_at = -math.inf
+        self.is_crowded = False
+        self._tickets = tickets
+        self._is_unfinished = False
+        self._trusts_census = True
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the worker must survey before its next claim."""
+        return self._is_unfinished or (self._is_stale and not self.is_crowded)
+
+    @property
+    def wants_turn(self) -> bool:
+        """Whether the worker's next claim should try to take the turn."""
+        return self._is_stale and self.is_crowded
+
+    def join(self) -> Request[Any]:
+        """Return the request that accompanies the creation of a worker's key."""
+        return op.delete(self._tickets.census)
+
+    def take_turn(self, since: int = 1, *, is_full: bool) -> list[Request[Any]]:
+        """Return one transaction, which succeeds if this worker gets the turn.
+
+        It fails if the turn's key exists, and was written at or after the revision `since`. A full
+        store has no room for the key, so every worker succeeds there.
+        """
+        turn = self._tickets.turn
+        put = [] if is_full else [op.put(turn, b"", ttl=SURVEY_S)]
+        return [op.txn([op.mod_revision(turn) < since], put)]
+
+    def begin(self) -> None:
+        """Keep a survey due until it ends, because other workers may rely on it."""
+        self._is_unfinished = True
+
+    def skip(self) -> None:
+        """Leave the survey to the worker that has the turn."""
+        self._is_unfinished = False
+
+    def distrust_census(self) -> None:
+        """List the claims in the next survey, whatever the census says."""
+        self._trusts_census = False
+
+    def read(self) -> Request[op.TxnResult]:
+        """Return a read that checks the census, or lists the claims if there is none to trust."""
+        tickets = self._tickets
+        return op.txn(
+            when=[op.missing(tickets.census)] if self._trusts_census else [],
+            then=tickets.read_taken(),
+            otherwise=[op.get(tickets.census), op.count(tickets.workers)],
+        )
+
+    def on_read(self, result: op.TxnResult) -> Listing | None:
+        """Interpret the result of `read`. Return None if the census is outdated: read again."""
+        if result.succeeded:
+            taken, workers = result.results
+            orphans = self._tickets.orphans(taken, workers)
+            return Listing(len(workers), orphans, is_from_census=False)
+        census, alive = result.results
+        if census == b"%d" % alive:
+            return Listing(alive, [], is_from_census=True)
+        self.distrust_census()
+        return None
+
+    def end(self, listing: Listing, revision: int) -> Request[Any] | None:
+        """End a survey that found no orphan at a revision. Return a new census, if one is due."""
+        self.surveyed_at = time.monotonic()
+        self.is_crowded = listing.workers >= CROWD_WORKERS
+        self._is_unfinished = False
+        self._trusts_census = True
+        if listing.is_from_census or not self.is_crowded:
+            return None
+        start, end = key_range(self._tickets.workers)
+        nobody_has_joined = op.create_revision(start=start, end=end) < revision + 1
+        census = op.put(self._tickets.census, b"%d" % listing.workers, ttl=CENSUS_TTL_S)
+        return op.txn([nobody_has_joined], [census])
+
+    @property
+    def _is_stale(self) -> bool:
+        return time.monotonic() >= self.surveyed_at + SURVEY_S
