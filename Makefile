@@ -20,7 +20,7 @@ PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
-.PHONY: help env up test sim lint coverage docs check check-all exhaustive wheel clean
+.PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel clean
 .PHONY: needs-go etcd-reference compat
 
 help:
@@ -28,6 +28,7 @@ help:
 	@echo 'make env       Install into .venv with the development tools'
 	@echo 'make test      Run the fast tests, including some against real clusters'
 	@echo 'make sim       Run the node simulation: make sim SEEDS=1000 FROM=0'
+	@echo 'make generate  Update the blocking client, the list of the stable API and the tour'
 	@echo 'make lint      Check formatting, lint and types'
 	@echo 'make coverage  Check that the tests cover every branch of Raft and the messages'
 	@echo 'make docs      Build the documentation site into build/site'
@@ -68,6 +69,12 @@ test: $(TESTERS)
 
 sim: $(NODES)
 	@$(BIN)/python -m kvorum.sim --nodes --seeds=$(SEEDS) --from=$(FROM)
+
+# The blocking client comes first, because the list of the API imports it.
+generate: env
+	@$(BIN)/python -m tests.unasync
+	@$(BIN)/python -m tests.client.surface
+	@$(BIN)/python -m tests.tour
 
 lint: env
 	@$(BIN)/ruff format --check .

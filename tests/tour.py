@@ -1,4 +1,4 @@
-"""Updates the excerpts and links of docs/tour.md from the source: `python -m tests.tour`.
+"""Updates the excerpts and links of docs/tour.md from the source: `make generate`.
 
 A link whose text is a name in backticks, such as [`Peer.turn`](../raftstore/peer.py), must point at
 the file that defines that name. If the link is alone on its line, the definition's source follows.

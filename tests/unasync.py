@@ -1,4 +1,4 @@
-"""Generates the blocking twins of the async client and recipe modules: `python -m tests.unasync`.
+"""Generates the blocking twins of the async client and recipe modules: `make generate`.
 
 The substitutions are textual, so that they also convert the examples in docstrings. Lines between
 `# async-only: begin` and `# async-only: end` are left out, and `# sync-only:` lines are
@@ -9,27 +9,30 @@ import re
 import subprocess
 import sys
 from importlib.util import resolve_name
+from pathlib import Path
 
 from tests import ROOT
 
-TWINS = {
-    "client/admin/admin.py": "client/admin/_sync/admin.py",
-    "client/clerk.py": "client/_sync/clerk.py",
-    "client/link.py": "client/_sync/link.py",
-    "client/txn.py": "client/_sync/txn.py",
-    "client/recipes/base.py": "client/recipes/_sync/base.py",
-    "client/recipes/cache.py": "client/recipes/_sync/cache.py",
-    "client/recipes/election.py": "client/recipes/_sync/election.py",
-    "client/recipes/lock.py": "client/recipes/_sync/lock.py",
-    "client/recipes/queue/claimer.py": "client/recipes/queue/_sync/claimer.py",
-    "client/recipes/queue/attempt.py": "client/recipes/queue/_sync/attempt.py",
-    "client/recipes/runners/process.py": "client/recipes/runners/_sync/process.py",
-    "client/recipes/queue/job.py": "client/recipes/queue/_sync/job.py",
-    "client/recipes/queue/worker.py": "client/recipes/queue/_sync/worker.py",
-    "client/recipes/queue/queue.py": "client/recipes/queue/_sync/queue.py",
-    "client/recipes/scheduler/runs.py": "client/recipes/scheduler/_sync/runs.py",
-    "client/recipes/scheduler/scheduler.py": "client/recipes/scheduler/_sync/scheduler.py",
-}
+SOURCES = [
+    "client/admin/admin.py",
+    "client/clerk.py",
+    "client/link.py",
+    "client/recipes/base.py",
+    "client/recipes/cache.py",
+    "client/recipes/election.py",
+    "client/recipes/lock.py",
+    "client/recipes/queue/attempt.py",
+    "client/recipes/queue/claimer.py",
+    "client/recipes/queue/job.py",
+    "client/recipes/queue/queue.py",
+    "client/recipes/queue/worker.py",
+    "client/recipes/runners/process.py",
+    "client/recipes/scheduler/runs.py",
+    "client/recipes/scheduler/scheduler.py",
+    "client/txn.py",
+]
+
+TWINS = {source: str(Path(source).parent / "_sync" / Path(source).name) for source in SOURCES}
 
 SUBSTITUTIONS = [
     (r"(?s) *# async-only: begin\n.*?# async-only: end\n", ""),
@@ -58,7 +61,7 @@ def convert(text: str) -> str:
 def generate(source: str) -> str:
     """Return the blocking twin of an async module."""
     text = convert(_redirect_imports((ROOT / source).read_text(), source))
-    text = f"# Generated from {source} by `python -m tests.unasync`. Do not edit.\n{text}"
+    text = f"# Generated from {source} by `make generate`. Do not edit.\n{text}"
     for arguments in (
         ["check", "--fix-only", "--unsafe-fixes", "--select", "I,F401,UP028"],
         ["format"],

@@ -1,4 +1,4 @@
-# Generated from client/clerk.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/clerk.py by `make generate`. Do not edit.
 """Clerk, the client of a Kvorum cluster."""
 
 import math

@@ -1,4 +1,4 @@
-# Generated from client/link.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/link.py by `make generate`. Do not edit.
 """A clerk's link to its cluster, and the drivers of operations that take several steps."""
 
 import time

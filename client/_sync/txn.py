@@ -1,4 +1,4 @@
-# Generated from client/txn.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/txn.py by `make generate`. Do not edit.
 """Interactive transactions: read, decide, and commit all writes or none."""
 
 from typing import Self, TypeVar, overload

@@ -1,4 +1,4 @@
-"""Lists the stable API in surface.txt: `python -m tests.client.surface`.
+"""Lists the stable API in surface.txt: `make generate`.
 
 docs/api/stability.md explains what belongs there. Type annotations are left to typing_cases.py,
 because their text differs between versions of Python.

@@ -32,7 +32,7 @@ def parameters(method: Callable[..., object]) -> list[tuple[object, ...]]:
 
 
 def test_the_stable_api_is_as_recorded():
-    """If the change is intended, run `python -m tests.client.surface` and edit the changelog."""
+    """If the change is intended, run `make generate` and edit the changelog."""
     assert surface.describe().splitlines() == surface.RECORD.read_text().splitlines()
 
 
@@ -44,7 +44,7 @@ def test_op_has_no_unlisted_names():
 @pytest.mark.slow
 @pytest.mark.parametrize("source", unasync.TWINS)
 def test_generated_modules_are_up_to_date(source):
-    """If this fails, run `python -m tests.unasync`."""
+    """If this fails, run `make generate`."""
     assert (ROOT / unasync.TWINS[source]).read_text() == unasync.generate(source)
 
 

@@ -5,4 +5,4 @@ from tests.tour import TOUR, updated
 
 def test_the_excerpts_and_links_of_the_tour_are_current():
     tour = TOUR.read_text()
-    assert tour == updated(tour), "run `python -m tests.tour`, and check the text around the change"
+    assert tour == updated(tour), "run `make generate`, and check the text around the change"

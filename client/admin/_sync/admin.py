@@ -1,4 +1,4 @@
-# Generated from client/admin/admin.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/admin/admin.py by `make generate`. Do not edit.
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
 from collections.abc import Iterable

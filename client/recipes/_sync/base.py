@@ -1,4 +1,4 @@
-# Generated from client/recipes/base.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/base.py by `make generate`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
 import math

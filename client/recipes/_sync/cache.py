@@ -1,4 +1,4 @@
-# Generated from client/recipes/cache.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/cache.py by `make generate`. Do not edit.
 """A local, read-only copy of a key prefix that a watch keeps up to date."""
 
 import logging

@@ -1,4 +1,4 @@
-# Generated from client/recipes/election.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/election.py by `make generate`. Do not edit.
 """Leader election: a lock whose holder publishes a value."""
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-# Generated from client/recipes/lock.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/lock.py by `make generate`. Do not edit.
 """A fair distributed lock with fencing tokens, and a semaphore.
 
 Each client creates a key attached to its lease, and the oldest key holds the lock. The key's create

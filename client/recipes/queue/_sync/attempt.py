@@ -1,4 +1,4 @@
-# Generated from client/recipes/queue/attempt.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/attempt.py by `make generate`. Do not edit.
 """One attempt at a job of a queue, in the process that holds its claim."""
 
 import time

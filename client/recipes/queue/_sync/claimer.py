@@ -1,4 +1,4 @@
-# Generated from client/recipes/queue/claimer.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/claimer.py by `make generate`. Do not edit.
 """Claims a queue's jobs under one lease, waits for more, and recovers those of dead workers."""
 
 import time

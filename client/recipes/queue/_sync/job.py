@@ -1,4 +1,4 @@
-# Generated from client/recipes/queue/job.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/job.py by `make generate`. Do not edit.
 """A job of a queue, as the application sees it."""
 
 from collections.abc import Sequence

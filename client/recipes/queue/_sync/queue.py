@@ -1,4 +1,4 @@
-# Generated from client/recipes/queue/queue.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/queue.py by `make generate`. Do not edit.
 """A durable job queue with at-least-once delivery. tickets.py describes its keys."""
 
 import inspect

@@ -1,4 +1,4 @@
-# Generated from client/recipes/queue/worker.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/queue/worker.py by `make generate`. Do not edit.
 """Runs a handler for each job of a queue.
 
 The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the

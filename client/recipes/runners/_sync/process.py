@@ -1,4 +1,4 @@
-# Generated from client/recipes/runners/process.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/runners/process.py by `make generate`. Do not edit.
 """A runner that calls a function in a long-lived child process."""
 
 import inspect

@@ -1,4 +1,4 @@
-# Generated from client/recipes/scheduler/runs.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/scheduler/runs.py by `make generate`. Do not edit.
 """Claims and runs a scheduler's jobs in one process."""
 
 import logging

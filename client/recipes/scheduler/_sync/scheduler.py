@@ -1,4 +1,4 @@
-# Generated from client/recipes/scheduler/scheduler.py by `python -m tests.unasync`. Do not edit.
+# Generated from client/recipes/scheduler/scheduler.py by `make generate`. Do not edit.
 """Runs each firing of a job in one of many processes."""
 
 import logging
