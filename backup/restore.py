@@ -1,8 +1,8 @@
 """Restores a backup into a running cluster.
 
 The restore first raises the cluster's revision to a base value above any that clients can have seen
-before (see client/admin/revisions.py), and records that value in the cluster. It then writes the n-th
-batch of keys (block) at revision base + n. The revision therefore shows how far an interrupted
+before (see client/admin/revisions.py), and records that value in the cluster. It then writes the
+n-th batch of keys (block) at revision base + n. The revision therefore shows how far an interrupted
 restore has come, and whether another client has written.
 
 Three kinds of data would break this numbering. Keys with a TTL or a lease advance the revision when

@@ -3,8 +3,10 @@
 Kvorum's own tools import these names from here. Applications import from `kvorum`, which has the
 stable ones.
 
-`clerk.py`, `admin.py`, `link.py` and `txn.py` are generated from their `async_` twins.
-Code that never waits is in `base.py`, which the blocking and the asyncio client share.
+Read clerk.py first. It has the asyncio client, from which `make generate` writes the blocking twin
+in _sync/. The subpackages do the same. Code that never waits is in base.py, which both share.
+
+admin/ manages the cluster, and recipes/ has the lock, election, cache, queue and scheduler.
 """
 
 from ..actors.clerk.connections import Target

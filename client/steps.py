@@ -1,6 +1,6 @@
 """Operations that take several requests, written once for the blocking and the asyncio client.
 
-Such an operation is a generator that yields its steps. `perform`, in async_link.py and link.py,
+Such an operation is a generator that yields its steps. `perform`, in link.py and its twin,
 takes each step, and sends the result or throws the error into the generator.
 """
 

@@ -15,16 +15,16 @@ TOUR = ROOT / "docs/tour.md"
 LINK = r"\[`(?P<name>[\w.]+)`\]\(\.\./(?P<file>[\w/]+\.py)\)"
 EXCERPT = re.compile(rf"^(?P<link>{LINK})\n(\n```py\n.*?^```\n)?", re.MULTILINE | re.DOTALL)
 
+Definition = ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
+
 
 def source_of(file: str, name: str) -> str:
     """Return the source of a function, class or method. Raise LookupError if there is none."""
     text = (ROOT / file).read_text()
-    node: ast.Module | ast.ClassDef | ast.FunctionDef = ast.parse(text)
+    node: ast.Module | Definition = ast.parse(text)
     for part in name.split("."):
         matches = [
-            child
-            for child in node.body
-            if isinstance(child, ast.ClassDef | ast.FunctionDef) and child.name == part
+            child for child in node.body if isinstance(child, Definition) and child.name == part
         ]
         if not matches:
             raise LookupError(f"{TOUR.name} mentions {name}, which {file} does not define")

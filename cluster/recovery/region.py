@@ -1,4 +1,7 @@
-"""Describes what the recovery of a region would lose. client/admin/recovery.py decides if it may run."""
+"""Describes what the recovery of a region would lose.
+
+client/admin/recovery.py decides if it may run.
+"""
 
 from contextlib import suppress
 

@@ -1,1 +1,9 @@
-"""The job queue."""
+"""The durable job queue of `clerk.queue`, and its workers.
+
+Read keys.py first. It lays out the keys that store a job.
+
+- queue.py and job.py are what the application calls, and job_ids.py names new jobs.
+- worker.py runs a handler for each job, and dispatcher.py makes its decisions without I/O.
+- claimer.py claims jobs with the requests that claims.py builds, and attempt.py ends an attempt.
+- surveys.py decides when to look for the jobs of dead workers.
+"""

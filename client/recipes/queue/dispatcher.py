@@ -1,6 +1,6 @@
 """The core of a worker: how many jobs to claim, which to start, and when to report their ends.
 
-It has no clock, threads or requests. async_worker.py tells it what has happened and what time it
+It has no clock, threads or requests. worker.py tells it what has happened and what time it
 is, and does what it returns. A *runner* is a thread, task or child process that runs one job at a
 time. An *ending* is the write that completes a job, fails it or gives it back.
 

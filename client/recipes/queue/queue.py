@@ -1,4 +1,4 @@
-"""A durable job queue with at-least-once delivery. tickets.py describes its keys."""
+"""A durable job queue with at-least-once delivery. keys.py describes its keys."""
 
 import inspect
 import logging

@@ -1,1 +1,9 @@
-"""The scheduler."""
+"""The scheduler of `clerk.scheduler`, which runs each firing of a job in one of many processes.
+
+Read scheduler.py first. The application calls it, and defines its jobs through definitions.py.
+
+- schedules.py computes when a job fires.
+- firings.py has a job's stored state, and the rules that change it.
+- keys.py lays out the keys that hold this state, and reads and writes them.
+- runs.py claims the firings that are due, and runs them.
+"""

@@ -17,7 +17,6 @@ from kvorum.client.recipes.monitoring import discovery, schedules
 from kvorum.client.recipes.monitoring.discovery import Search
 from kvorum.client.recipes.monitoring.queues import QueueReader
 from kvorum.client.recipes.monitoring.schedules import RECENT_ATTEMPTS, read_schedules
-from kvorum.client.recipes.scheduler import keys as job_store
 from kvorum.cluster.doctor.jobs import check_jobs
 from tests.cluster.harness.cluster import until
 from tests.gateways.test_metrics import promtool
@@ -237,7 +236,7 @@ def test_the_largest_jobs_are_listed_in_a_space_without_history(clerk):
 @pytest.mark.parametrize("recorded_by", ["this version", "an older version"])
 def test_the_last_success_survives_later_failures(db, monkeypatch, recorded_by):
     if recorded_by == "this version":  # the history forgets it
-        monkeypatch.setattr(job_store, "HISTORY_MAX", RECENT_ATTEMPTS)
+        monkeypatch.setattr("kvorum.client.recipes.scheduler.keys.HISTORY_MAX", RECENT_ATTEMPTS)
     scheduler = db.scheduler()
     results = ["only one"]
     scheduler.cron(RARELY, name="job")(lambda: results.pop())

@@ -1,5 +1,5 @@
 # Generated from client/recipes/queue/queue.py by `make generate`. Do not edit.
-"""A durable job queue with at-least-once delivery. tickets.py describes its keys."""
+"""A durable job queue with at-least-once delivery. keys.py describes its keys."""
 
 import inspect
 import logging
