@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Iterable, Iterator
 from typing import Any
-from weakref import finalize
 
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
@@ -72,8 +71,6 @@ class JobCollector(Collector):
             raise ValueError("two of the clerks have the same space; pass one clerk for each")
         self._clerks = [Clerk(target, timeout=timeout) for target in targets]
         self._searches = [Search(each) for each in self._clerks]
-        for each in self._clerks:
-            finalize(self, each.close)
 
     def describe(self) -> list[Metric]:
         """Return the metrics without samples, so that registering them sends no request."""

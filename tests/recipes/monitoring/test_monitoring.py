@@ -2,6 +2,8 @@
 
 import random
 import shutil
+import subprocess
+import sys
 import threading
 import time
 from contextlib import closing
@@ -291,3 +293,27 @@ def test_the_commands_that_doctor_suggests_name_the_space(db):
     (finding,) = [each for each in check_jobs(db.target) if "'suggested'" in each.detail]
 
     assert f"`clerk queue discard NAME --space {db.target.space.decode()} --all`" in finding.fix
+
+
+def test_a_collector_may_be_garbage_collected_while_a_clerk_connects(cluster):
+    """Connecting creates a pipe while it holds a lock, which `Clerk.close` also takes."""
+    program = f"""
+import gc, os, threading
+from kvorum import Clerk, JobCollector
+
+clerk = Clerk({",".join(cluster.endpoints)!r}, timeout=30)
+collectors = [JobCollector(clerk, timeout=30)]
+collectors[0].collect()
+(thread,) = (each for each in threading.enumerate() if each.name == "kvorum-clerk")
+pipe = os.pipe
+
+def collect_garbage_and_pipe():
+    collectors.clear()
+    gc.collect()
+    return pipe()
+
+os.pipe = collect_garbage_and_pipe
+clerk.get("key")
+thread.join()  # the collector's connections are closed
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
