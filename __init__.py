@@ -6,7 +6,7 @@
     db.put("colour", "red")
     db.get("colour")
 
-docs/api/stability.md says what is stable. The names are imported on first use, so that
+docs/reference/api/stability.md says what is stable. The names are imported on first use, so that
 `kvorum.raft` loads without ZeroMQ and a node does not load the client library.
 """
 

@@ -1,7 +1,7 @@
 # Configuration of a Kvorum cluster. Every value shown is the default, so any line can be omitted.
 # Names end in their unit: _ms for milliseconds, _bytes for bytes.
 # Use the same file on every host. A variable such as KVORUM_LOGGING_LEVEL overrides a setting;
-# see docs/configuration.md.
+# see docs/reference/configuration.md.
 
 cluster: kvorum       # the name shown in status output and metrics; must be the same on all hosts
 data_directory: data  # holds one subdirectory per node; relative to this file
@@ -20,7 +20,7 @@ raft:  # elections and leadership; § refers to the Raft paper
 replication:  # log compaction
   log_trailing_entries: 10000  # kept in the log; a follower that misses more needs a snapshot
 
-limits:  # client requests; see docs/limits.md
+limits:  # client requests; see docs/reference/limits.md
   value_bytes_max: 1572864  # 1.5 MiB, as in etcd; at most 16 MiB. Requests may be 512 KiB larger
 
 storage:  # history and disk space
@@ -29,18 +29,18 @@ storage:  # history and disk space
   disk_reserve_bytes: 67108864  # reserved so that a node with a full disk can still vote and delete
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 
-regions:  # only for sharded spaces; see docs/scaling.md
+regions:  # only for sharded spaces; see docs/guides/applications/scaling.md
   region_bytes_max: 268435456  # split a region whose current keys and values exceed this size
   store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
   balance: true                # move peers and leaders to even out the nodes
 
-quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/security.md
+quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/guides/operations/security.md
   bytes_per_space: 0    # total size of a space's current keys and values
   leases_per_user: 0    # leases that one user owns
   sessions_per_user: 0  # a clerk that writes has one; a new one displaces the oldest
   watches_per_user: 0   # watches of one user on each node, per region
 
-security:  # encryption between clients and nodes; see docs/security.md
+security:  # encryption between clients and nodes; see docs/guides/operations/security.md
   client_encryption: auto  # auto (encrypt unless a node uses only loopback), always or never
   public_key: null         # for clients that do not have cluster.key; printed by `kvorum key show`
   initial_admin: null      # set by `kvorum init`: bootstrap with authentication and this admin key

@@ -8,7 +8,7 @@ hooks: [docs/hooks.py]
 exclude_docs: |
   /*.py
   __pycache__
-not_in_nav: /decisions/0*.md
+not_in_nav: /internals/decisions/0*.md
 validation:
   omitted_files: warn
   unrecognized_links: warn
@@ -86,71 +86,71 @@ nav:
       - tutorials/sharded-cluster.md
   - How-to guides:
       - Applications:
-          - Embed a node: embedded.md
-          - Use the Python client: client.md
-          - Use Kvorum from a shell: shell.md
-          - Use locks, elections and caches: recipes.md
-          - Run a job queue: queue.md
-          - Run scheduled jobs: scheduler.md
-          - Run Celery beat with failover: celery.md
-          - Share APScheduler jobs: apscheduler.md
-          - Shard a space: scaling.md
-          - Test your application: testing.md
-          - Serve etcd clients: etcd.md
-          - Migrate from etcd: etcd-migration.md
+          - Embed a node: guides/applications/embedded.md
+          - Use the Python client: guides/applications/client.md
+          - Use Kvorum from a shell: guides/applications/shell.md
+          - Use locks, elections and caches: guides/applications/recipes.md
+          - Run a job queue: guides/applications/queue.md
+          - Run scheduled jobs: guides/applications/scheduler.md
+          - Run Celery beat with failover: guides/applications/celery.md
+          - Share APScheduler jobs: guides/applications/apscheduler.md
+          - Shard a space: guides/applications/scaling.md
+          - Test your application: guides/applications/testing.md
+          - Serve etcd clients: guides/applications/etcd.md
+          - Migrate from etcd: guides/applications/etcd-migration.md
       - Operations:
-          - Deploy three hosts: deploy.md
-          - Run in containers: containers.md
-          - Run in Kubernetes: kubernetes.md
-          - Operate a cluster: operating.md
-          - Back up and restore: backup.md
-          - Check a cluster: doctor.md
-          - Test the guarantees: torture.md
-          - Troubleshoot and recover: troubleshooting.md
-          - Secure a cluster: security.md
-          - Rotate the cluster key: key-rotation.md
-          - Use the web page: web.md
+          - Deploy three hosts: guides/operations/deploy.md
+          - Run in containers: guides/operations/containers.md
+          - Run in Kubernetes: guides/operations/kubernetes.md
+          - Operate a cluster: guides/operations/operating.md
+          - Back up and restore: guides/operations/backup.md
+          - Check a cluster: guides/operations/doctor.md
+          - Test the guarantees: guides/operations/torture.md
+          - Troubleshoot and recover: guides/operations/troubleshooting.md
+          - Secure a cluster: guides/operations/security.md
+          - Rotate the cluster key: guides/operations/key-rotation.md
+          - Use the web page: guides/operations/web.md
   - Reference:
       - Python API:
-          - api/stability.md
-          - api/embedded.md
-          - api/clerk.md
-          - api/async-clerk.md
-          - api/op.md
-          - api/recipes.md
-          - api/admin.md
-          - api/errors.md
-          - api/testing.md
+          - reference/api/stability.md
+          - reference/api/embedded.md
+          - reference/api/clerk.md
+          - reference/api/async-clerk.md
+          - reference/api/op.md
+          - reference/api/recipes.md
+          - reference/api/admin.md
+          - reference/api/errors.md
+          - reference/api/testing.md
       - Commands:
-          - kvorum: commands/kvorum.md
-          - clerk: commands/clerk.md
-          - scripting.md
-      - Configuration: configuration.md
-      - settings.md
-      - Metrics: metrics.md
-      - logs.md
-      - audit.md
-      - data-directory.md
-      - Limits: limits.md
-      - platforms.md
+          - kvorum: reference/commands/kvorum.md
+          - clerk: reference/commands/clerk.md
+          - reference/commands/scripting.md
+      - Configuration: reference/configuration.md
+      - reference/settings.md
+      - Metrics: reference/metrics.md
+      - reference/logs.md
+      - reference/audit.md
+      - reference/data-directory.md
+      - Limits: reference/limits.md
+      - reference/platforms.md
       - Benchmarks:
-          - Running benchmarks: benchmarks/README.md
-          - Compared with etcd: benchmarks/versus.md
-          - Production sizes: benchmarks/production.md
+          - Running benchmarks: reference/benchmarks/README.md
+          - Compared with etcd: reference/benchmarks/versus.md
+          - Production sizes: reference/benchmarks/production.md
       - Security policy: SECURITY.md
   - Internals:
-      - tour.md
-      - architecture.md
-      - storage.md
-      - regions.md
-      - transactions.md
-      - wire.md
+      - internals/tour.md
+      - internals/architecture.md
+      - internals/storage.md
+      - internals/regions.md
+      - internals/transactions.md
+      - internals/wire.md
       - Testing:
-          - invariants.md
-          - papermap.md
-          - scenarios.md
-          - simulation.md
-          - etcd-testing.md
+          - internals/testing/invariants.md
+          - internals/testing/papermap.md
+          - internals/testing/scenarios.md
+          - internals/testing/simulation.md
+          - internals/testing/etcd-testing.md
       - Contributing: CONTRIBUTING.md
-      - adding-an-operation.md
-      - Decision records: decisions/README.md
+      - internals/adding-an-operation.md
+      - Decision records: internals/decisions/README.md

@@ -1,4 +1,4 @@
-"""Benchmarks. Run them with `python -m kvorum.bench.NAME`; docs/benchmarks lists them.
+"""Benchmarks. Run them with `python -m kvorum.bench.NAME`; docs/reference/benchmarks lists them.
 
 Read `load.py` first, which generates the load for most of them.
 """

@@ -28,7 +28,7 @@ except ModuleNotFoundError as missing:
         raise
     sys.exit("kvorum.bench.scale needs matplotlib: pip install 'kvorum[bench]'")
 
-OUTPUT_DIRECTORY = CHECKOUT / "docs/benchmarks"
+OUTPUT_DIRECTORY = CHECKOUT / "docs/reference/benchmarks"
 RESULTS_FILE = "scale.json"
 
 Results = dict[str, list[Point]]

@@ -47,7 +47,7 @@ from .workloads import (
 
 OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway, Redis, PySyncObj)
 WITHOUT_FRESH_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
-OUTPUT_DIRECTORY = CHECKOUT / "docs/benchmarks"
+OUTPUT_DIRECTORY = CHECKOUT / "docs/reference/benchmarks"
 CHART = "![Kvorum's speed relative to etcd with peer TLS](versus.svg)"
 ROWS = [*LOADS, *FRESH_ROWS]
 
@@ -125,7 +125,9 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--keys", type=int, help="number of keys in each load")
     parser.add_argument("--many-keys", type=int, help="number of keys in the `keys` row")
     parser.add_argument("--watch-s", type=float, help="seconds to measure after a kill, or idle")
-    parser.add_argument("--save", action="store_true", help="write results to docs/benchmarks/")
+    parser.add_argument(
+        "--save", action="store_true", help="write results to docs/reference/benchmarks/"
+    )
     return parser.parse_args()
 
 

@@ -69,7 +69,7 @@ class LimitSettings(Struct, frozen=True):
 class StorageSettings(Struct, frozen=True):
     """Settings for flushing to disk, history retention, disk space limits and corruption checks."""
 
-    # The state is flushed when one of these three is reached; see docs/storage.md.
+    # The state is flushed when one of these three is reached; see docs/internals/storage.md.
     flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
     flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
     flush_ms: Timeout = 5_000

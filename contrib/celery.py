@@ -1,4 +1,4 @@
-"""Celery beat with failover: `celery beat -S kvorum`. See docs/celery.md.
+"""Celery beat with failover: `celery beat -S kvorum`. See docs/guides/applications/celery.md.
 
 Beat's own loop renews the lease. An `Election` would renew it in the background, and so keep a
 process active while it hangs on the broker.

@@ -1,4 +1,4 @@
-# Three nodes, scheduled backups, Prometheus and Grafana. See docs/containers.md. In this directory:
+# Three nodes, scheduled backups, Prometheus and Grafana. See docs/guides/operations/containers.md. In this directory:
 #
 #   docker compose run --rm --build admin key create  # once
 #   docker compose up --detach --wait

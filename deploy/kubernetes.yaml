@@ -1,4 +1,4 @@
-# A three-node cluster. See docs/kubernetes.md for the setup steps.
+# A three-node cluster. See docs/guides/operations/kubernetes.md for the setup steps.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: kvorum}

@@ -23,7 +23,7 @@ from kvorum.cli.kvorum.main import root as kvorum
 
 ROOT = Path(__file__).resolve().parent.parent
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
-SETTINGS_PAGE = "settings.md"  # config.yaml as a page, because the search indexes only pages
+SETTINGS_PAGE = "reference/settings.md"  # config.yaml as a page: the search indexes only pages
 MERMAID = "assets/javascripts/mermaid.js"
 API_SOURCES = ("__init__.py", "config", "platforms.py", "client", "cluster", "kv", "messages")
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
@@ -51,7 +51,7 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
         files.append(File.generated(config, name, abs_src_path=str(ROOT / name)))
     for name, command in {"kvorum": kvorum, "clerk": clerk}.items():
         content = "\n\n".join(_help_sections(click.Context(command, info_name=name)))
-        files.append(File.generated(config, f"commands/{name}.md", content=content))
+        files.append(File.generated(config, f"reference/commands/{name}.md", content=content))
     settings = (ROOT / "config.yaml").read_text(encoding="utf-8")
     content = f"# All settings\n\n```yaml\n{settings}```"
     files.append(File.generated(config, SETTINGS_PAGE, content=content))

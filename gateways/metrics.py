@@ -1,4 +1,6 @@
-"""Converts a node's status and counters to Prometheus metrics. docs/metrics.md lists them.
+"""Converts a node's status and counters to Prometheus metrics.
+
+docs/reference/metrics.md lists them.
 
 The actors keep plain integers, which are converted only for a scrape. Recording a value in a
 `prometheus_client` histogram would take about 20 times as long.
@@ -23,7 +25,10 @@ from ..version import __version__
 from .readiness import readiness_problem
 
 Counters = Mapping[str, int]
-"""Maps counter names to values: those in docs/wire.md, and those derived from the node's status."""
+"""Maps counter names to values.
+
+It has those in docs/internals/wire.md, and those derived from the node's status.
+"""
 
 NS = 1_000_000_000
 """Nanoseconds per second. Counters whose names end in _ns are exported in seconds."""

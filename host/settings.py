@@ -10,7 +10,7 @@ VERSION_COUNTERS = (VERSION_PREFIX + __version__, 1), ("protocol", VERSION)
 def reported_settings(config: Config, node: NodeAddress) -> CounterList:
     """Return a node's version and main settings as `(name, integer)` pairs, for remote checks.
 
-    docs/wire.md describes each name.
+    docs/internals/wire.md describes each name.
     """
     hosts = node.host, config.listen_address(node, "client")[0] or node.host
     is_on_network = not all(map(is_loopback, hosts))

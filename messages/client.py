@@ -1,4 +1,6 @@
-"""The protocol between clients and servers. docs/wire.md specifies it for other languages.
+"""The protocol between clients and servers.
+
+docs/internals/wire.md specifies it for other languages.
 
 A session numbers its writes without gaps. They take effect in that order and exactly once, however
 often they are sent, so the single number `WriteResponse.through` acknowledges all writes up to it.
@@ -52,7 +54,7 @@ CounterList = tuple[tuple[str, Natural], ...]
 """Named integers, in no particular order."""
 
 TraceRow = Annotated[tuple[Natural, ...], Meta(min_length=1)]
-"""One row of a diagnostic table, such as a Raft trace. docs/wire.md lists the columns."""
+"""One row of a diagnostic table, such as a Raft trace. docs/internals/wire.md lists the columns."""
 
 
 # Connections and sessions
@@ -380,7 +382,10 @@ class CountersRequest(NamedTuple):
 
 
 class Counters(NamedTuple):
-    """A node's metrics: current gauges, and counters since startup. docs/wire.md lists them."""
+    """A node's metrics: current gauges, and counters since startup.
+
+    docs/internals/wire.md lists them.
+    """
 
     request_id: Natural
     counters: CounterList

@@ -1,7 +1,8 @@
 """Encodes and decodes peer messages.
 
-A message is the msgpack array `[tag, *fields]`, as specified in docs/wire.md. Bytes from a peer are
-untrusted until `decode` has validated them. `encode` only asserts, because its input is our own.
+A message is the msgpack array `[tag, *fields]`, as specified in docs/internals/wire.md. Bytes from
+a peer are untrusted until `decode` has validated them. `encode` only asserts, because its input is
+our own.
 """
 
 from types import GenericAlias

@@ -1,7 +1,7 @@
 """The bootstrap handshake, by which nodes learn whether their cluster already exists.
 
 raftstore/bootstrap.py uses it to decide which nodes may vote. A `PeerHello` is always the only
-message in its envelope; docs/wire.md has the encoding.
+message in its envelope; docs/internals/wire.md has the encoding.
 """
 
 import re

@@ -2,7 +2,8 @@
 
 The caller (the *driver*) feeds in messages, ticks and proposals, and gets back a `Ready` that
 lists what to send, persist and apply. Names follow the extended Raft paper; "§5.2" refers to the
-paper and "thesis §4.3" to Ongaro's dissertation. docs/papermap.md maps both to the code.
+paper and "thesis §4.3" to Ongaro's dissertation. docs/internals/testing/papermap.md maps both to
+the code.
 
     core         the public API and message dispatch; start reading here
     ready        builds each Ready, and handles reports of completed I/O

@@ -26,17 +26,17 @@ Element.prototype.attachShadow = function () { return attach.call(this, { mode: 
 def test_the_site_shows_diagrams_and_default_values_offline(tmp_path):
     build = ["mkdocs", "build", "--quiet", "-f", ROOT / "mkdocs.yml", "--site-dir", tmp_path]
     subprocess.run([sys.executable, "-m", *map(str, build)], check=True)
-    diagrams = (ROOT / "docs/architecture.md").read_text().count("```mermaid")
+    diagrams = (ROOT / "docs/internals/architecture.md").read_text().count("```mermaid")
     requests, signatures = [], []
     with chromium() as browser:
         page = browser.new_page(offline=True)
         page.add_init_script(OPEN_SHADOW_ROOTS)
         page.on("request", lambda request: requests.append(request.url))
-        page.goto((tmp_path / "architecture.html").as_uri())
+        page.goto((tmp_path / "internals/architecture.html").as_uri())
         expect(page.locator(".mermaid svg", has_text="Raft")).to_have_count(
             diagrams, timeout=60_000
         )
-        for file in tmp_path.glob("api/*.html"):
+        for file in tmp_path.glob("reference/api/*.html"):
             page.goto(file.as_uri())
             signatures += page.locator(".doc-signature").all_inner_texts()
 

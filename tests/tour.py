@@ -1,7 +1,8 @@
-"""Updates the excerpts and links of docs/tour.md from the source: `make generate`.
+"""Updates the excerpts and links of docs/internals/tour.md from the source: `make generate`.
 
-A link whose text is a name in backticks, such as [`Peer.turn`](../raftstore/peer.py), must point at
-the file that defines that name. If the link is alone on its line, the definition's source follows.
+A link whose text is a name in backticks, such as [`Peer.turn`](../../raftstore/peer.py), must point
+at the file that defines that name. If the link is alone on its line, the definition's source
+follows.
 """
 
 import ast
@@ -10,9 +11,9 @@ from textwrap import dedent
 
 from tests import ROOT
 
-TOUR = ROOT / "docs/tour.md"
+TOUR = ROOT / "docs/internals/tour.md"
 
-LINK = r"\[`(?P<name>[\w.]+)`\]\(\.\./(?P<file>[\w/]+\.py)\)"
+LINK = r"\[`(?P<name>[\w.]+)`\]\(\.\./\.\./(?P<file>[\w/]+\.py)\)"
 EXCERPT = re.compile(rf"^(?P<link>{LINK})\n(\n```py\n.*?^```\n)?", re.MULTILINE | re.DOTALL)
 
 Definition = ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef

@@ -36,7 +36,7 @@ jobs:
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
 
-  # This job has not been run yet. Update docs/platforms.md once it has passed.
+  # This job has not been run yet. Update docs/reference/platforms.md once it has passed.
   macos:
     runs-on: macos-15
     timeout-minutes: 30

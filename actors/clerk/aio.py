@@ -2,7 +2,7 @@
 
 All clients on one event loop share a timer and send their frames in one burst. Waking libzmq's I/O
 thread costs more than sending a frame, and a burst wakes it only once. See
-docs/decisions/0006-clerk-io-thread.md.
+docs/internals/decisions/0006-clerk-io-thread.md.
 """
 
 import threading

@@ -4,7 +4,7 @@ One thread at a time runs the I/O loop. Only that thread uses the router and the
 threads queue their calls for it. If no thread is running the loop, a caller runs it until its own
 call completes, which saves two context switches. A background thread handles calls that no caller
 is blocked on, and under gevent all calls.
-See docs/decisions/0006-clerk-io-thread.md.
+See docs/internals/decisions/0006-clerk-io-thread.md.
 """
 
 import math

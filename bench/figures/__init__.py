@@ -1,4 +1,4 @@
-"""Data series and plots for docs/benchmarks.
+"""Data series and plots for docs/reference/benchmarks.
 
 Read `sweeps.py` first.
 """

@@ -1071,7 +1071,7 @@ class Clerk(BaseClerk[Transport, V]):
             value_bytes_max: The size limit for the values in this space, in bytes.
             sharded: Divide the space into regions, which split and spread over the nodes as it
                 grows. Revisions and the order of events are then limited to one shard key.
-                See docs/scaling.md.
+                See docs/guides/applications/scaling.md.
             shard_separator: The delimiter that ends a key's shard key. With "/", the shard key of
                 "ann/cart" is "ann/". Keys with the same shard key stay in one region. By default,
                 the shard key is the whole key.

@@ -1,7 +1,7 @@
 """The checks of `kvorum doctor`, which find problems in a cluster and say how to fix them.
 
-They evaluate a `Survey`, the facts collected from the nodes and this host. docs/doctor.md lists the
-thresholds.
+They evaluate a `Survey`, the facts collected from the nodes and this host.
+docs/guides/operations/doctor.md lists the thresholds.
 """
 
 import math

@@ -1,4 +1,6 @@
-"""A job store that several APScheduler 3 schedulers can share. See docs/apscheduler.md.
+"""A job store that several APScheduler 3 schedulers can share.
+
+See docs/guides/applications/apscheduler.md.
 
 Read `store.py` first.
 """

@@ -62,7 +62,7 @@ class Record(msgspec.Struct, frozen=True):
         return None if self.job else self.tombstone_s
 
     def state(self) -> dict[str, Any]:
-        return dict(pickle.loads(self.job))  # noqa: S301 - see "Security" in docs/apscheduler.md
+        return dict(pickle.loads(self.job))  # noqa: S301 - see "Security" in docs/guides/applications/apscheduler.md
 
     def with_job(self, state: dict[str, Any]) -> "Record":
         """Return the record of this job state, skipping the firings that have been claimed."""

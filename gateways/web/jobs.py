@@ -1,4 +1,4 @@
-"""The API behind the web page's Jobs tab. docs/web.md describes the responses."""
+"""The API behind the web page's Jobs tab. docs/guides/operations/web.md describes the responses."""
 
 import asyncio
 from base64 import b64decode

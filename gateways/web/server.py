@@ -1,4 +1,7 @@
-"""The web gateway's routes: static files and the JSON API. docs/web.md lists them."""
+"""The web gateway's routes: static files and the JSON API.
+
+docs/guides/operations/web.md lists them.
+"""
 
 import asyncio
 import json

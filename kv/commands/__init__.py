@@ -4,7 +4,7 @@ Read delete.py first, for two small commands. spec.py defines what a command dec
 command.py what it runs against.
 
 On the wire and in the log, a command is an *operation*: the plain tuple `(opcode, *fields)`.
-docs/adding-an-operation.md explains how to add one.
+docs/internals/adding-an-operation.md explains how to add one.
 """
 
 from collections.abc import Iterator

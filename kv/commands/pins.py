@@ -1,4 +1,4 @@
-"""The commands that attach the keys of sharded spaces to leases (docs/regions.md#leases).
+"""The commands that attach the keys of sharded spaces to leases (docs/internals/regions.md#leases).
 
 A *pin* is a number that the system region gives to a lease before its first such key. It tells one
 grant of a lease ID from another, and whether a replica of the system region has seen that grant.

@@ -1,4 +1,6 @@
-"""The commands of a transaction across regions. docs/transactions.md describes the protocol.
+"""The commands of a transaction across regions.
+
+docs/internals/transactions.md describes the protocol.
 
 A *part* is what one region does for such a transaction. The clerk has already chosen the branch, so
 a part runs its `then` commands if exactly the compares at the indexes `failing` are false. Its

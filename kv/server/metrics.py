@@ -205,7 +205,10 @@ class OperationTotals:
 
 
 class SampleHistory:
-    """One row of metrics per second for the last ten minutes. docs/wire.md lists the columns."""
+    """One row of metrics per second for the last ten minutes.
+
+    docs/internals/wire.md lists the columns.
+    """
 
     def __init__(self) -> None:
         self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)

@@ -1,7 +1,7 @@
 """Lists the stable API in surface.txt: `make generate`.
 
-docs/api/stability.md explains what belongs there. Type annotations are left to typing_cases.py,
-because their text differs between versions of Python.
+docs/reference/api/stability.md explains what belongs there. Type annotations are left to
+typing_cases.py, because their text differs between versions of Python.
 """
 
 import inspect

@@ -203,7 +203,7 @@ def test_unknown_tag_is_rejected(tag):
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
 def test_wrong_field_count_is_rejected(message):
-    """A new field requires a new tag (docs/wire.md)."""
+    """A new field requires a new tag (docs/internals/wire.md)."""
     array = [TAGS[type(message)], *message]
 
     assert_rejected(frame_of(*array[:-1]), "malformed")

@@ -1,4 +1,4 @@
-"""Checks that the tables in docs/wire.md match the client protocol."""
+"""Checks that the tables in docs/internals/wire.md match the client protocol."""
 
 import re
 
@@ -7,7 +7,7 @@ from kvorum.messages.client_codec import TAGS
 from kvorum.messages.errors import ErrorCode
 from tests import ROOT
 
-PAGE = (ROOT / "docs" / "wire.md").read_text()
+PAGE = (ROOT / "docs/internals/wire.md").read_text()
 
 
 def rows(heading):

@@ -1,4 +1,7 @@
-"""Replays every transcript in tests/scenarios and compares the output (docs/scenarios.md)."""
+"""Replays every transcript in tests/scenarios and compares the output.
+
+See docs/internals/testing/scenarios.md.
+"""
 
 from difflib import unified_diff
 from pathlib import Path

@@ -1,7 +1,7 @@
 """Permission changes.
 
 They are recorded in the unsharded space, and checked only there. A region may honor a revoked
-permission for a while (docs/security.md).
+permission for a while (docs/guides/operations/security.md).
 """
 
 from bisect import bisect_right

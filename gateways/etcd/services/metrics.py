@@ -1,4 +1,7 @@
-"""A node's metrics under the names that etcd's dashboard and alerts use. See docs/etcd.md."""
+"""A node's metrics under the names that etcd's dashboard and alerts use.
+
+See docs/guides/applications/etcd.md.
+"""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,7 @@
-"""The Prometheus metrics of an etcd gateway and its node. docs/etcd.md lists them."""
+"""The Prometheus metrics of an etcd gateway and its node.
+
+docs/guides/applications/etcd.md lists them.
+"""
 
 from collections.abc import Iterator
 

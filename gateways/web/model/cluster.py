@@ -344,7 +344,10 @@ class ClusterModel:
         return "starting" if is_starting else "unreachable"
 
     def _node_json(self, node: NodeStatus, now: int) -> dict[str, Any]:
-        """Return one node's state as JSON for the web page. docs/web.md describes the fields."""
+        """Return one node's state as JSON for the web page.
+
+        docs/guides/operations/web.md describes the fields.
+        """
         state = self._states[node.id]
         status = self._group_status(node.id)
         last = state.report

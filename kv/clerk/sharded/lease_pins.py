@@ -1,4 +1,4 @@
-"""Prepares a write that attaches sharded keys to leases (docs/regions.md#leases).
+"""Prepares a write that attaches sharded keys to leases (docs/internals/regions.md#leases).
 
 Pins are not cached, so that the system region checks the lease and the permissions for each write.
 """

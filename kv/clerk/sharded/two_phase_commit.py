@@ -1,4 +1,4 @@
-"""The clerk's side of a transaction across regions (docs/transactions.md).
+"""The clerk's side of a transaction across regions (docs/internals/transactions.md).
 
 The protocol is written as generators. They yield a list of requests, which are sent in parallel and
 come back as a list of outcomes; one request, whose outcome is ignored; or a number of seconds to

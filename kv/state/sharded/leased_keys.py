@@ -1,4 +1,4 @@
-"""The keys of a sharded region that are attached to leases (docs/regions.md#leases)."""
+"""The keys of a sharded region that are attached to leases (docs/internals/regions.md#leases)."""
 
 from collections.abc import Iterable
 from itertools import islice

@@ -1,4 +1,4 @@
-"""A region's replicated share of the transactions across regions (docs/transactions.md).
+"""A region's replicated share of the transactions across regions (docs/internals/transactions.md).
 
 As a *participant*, a region holds locks. As a *decider*, it holds decisions. It is sealed only once
 it has neither, so a split or a merge copies none of this state.

@@ -1,4 +1,4 @@
-"""Runs the examples in docs/client.md and docs/recipes.md, in order, against a real cluster."""
+"""Runs the examples in the guides to the client and its recipes against a real cluster."""
 
 import ast
 import asyncio
@@ -40,7 +40,7 @@ def namespace(tmp_path, monkeypatch):
     [("client.md", 6), ("recipes.md", 4), ("queue.md", 4), ("scheduler.md", 1)],
 )
 def test_examples_run_and_their_assertions_hold(namespace, page, examples_min):
-    text = (ROOT / "docs" / page).read_text()
+    text = (ROOT / "docs/guides/applications" / page).read_text()
     examples = re.findall(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     examples = [example for example in examples if "import pytest" not in example]
     assert len(examples) >= examples_min

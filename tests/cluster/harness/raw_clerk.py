@@ -1,4 +1,4 @@
-"""A minimal client written from docs/wire.md, which makes one call at a time to one node.
+"""A minimal client written from docs/internals/wire.md, which makes one call at a time to one node.
 
 Most tests use the real Clerk. This one lets a test control exactly what is sent to which node.
 """
@@ -28,7 +28,7 @@ from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.net.keys import CurveKeys
 
 PUT, APPEND, GET = 1, 2, 20
-"""Opcodes, as listed in docs/wire.md."""
+"""Opcodes, as listed in docs/internals/wire.md."""
 
 
 class RawClerk:

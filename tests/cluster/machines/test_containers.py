@@ -49,7 +49,7 @@ def network(tmp_path) -> Iterator[Network]:
 
 def documented(page: str, prefix: str) -> list[list[str]]:
     """Return the rest of each command that starts with `prefix`, in a page's first code block."""
-    block = (ROOT / "docs" / page).read_text().split("```")[1]
+    block = (ROOT / "docs/guides/operations" / page).read_text().split("```")[1]
     commands = re.findall(f"^{prefix} (.*)", block, re.MULTILINE)
     return [shlex.split(command, comments=True) for command in commands]
 
@@ -255,7 +255,7 @@ def test_manifests_run_as_documented(network):
     assert "Read-only file system" in pods[0].container.run("touch", "/file", code=1)
 
     # The first step of a key rotation, up to the restart of the first pod.
-    page = (ROOT / "docs/kubernetes.md").read_text().replace('"$@"', "introduce")
+    page = (ROOT / "docs/guides/operations/kubernetes.md").read_text().replace('"$@"', "introduce")
     commands = re.findall(r"kubectl exec kvorum-0 -- (.*/tmp/key[\w/.]*)", page)
     *_, introduced = (pods[0].container.run(*shlex.split(command)) for command in commands)
     (network.volume("secret") / FILE).unlink()  # running pods keep the old file

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/deploy.md on hosts that are network and mount namespaces."""
+"""Runs the commands of the deployment guide on hosts that are network and mount namespaces."""
 
 import json
 import os
@@ -66,7 +66,12 @@ FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).r
 
 def blocks(section: str, language: str = "sh") -> str:
     """Return the code in a section of the page."""
-    text = (ROOT / "docs/deploy.md").read_text().split(f"\n## {section}\n")[1].split("\n## ")[0]
+    text = (
+        (ROOT / "docs/guides/operations/deploy.md")
+        .read_text()
+        .split(f"\n## {section}\n")[1]
+        .split("\n## ")[0]
+    )
     code = re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
     assert code
     return "".join(code)

@@ -1,4 +1,4 @@
-"""The entries of the threat model in docs/security.md that no other test proves."""
+"""The entries of the threat model in the security guide that no other test proves."""
 
 import time
 from contextlib import closing

@@ -52,7 +52,7 @@ class Comparison(NamedTuple):
             for name in dict.fromkeys(expected)
             if self.kvorum.outcomes.get(name) != Outcome.PASSED and not self._is_excused(name)
         ] + [
-            f"docs/etcd-testing.md excuses {pattern}, but no such test failed on Kvorum"
+            f"etcd-testing.md excuses {pattern}, but no such test failed on Kvorum"
             for pattern in self.excuses
             if not any(fnmatchcase(name, pattern) for name in failed)
         ]

@@ -131,8 +131,12 @@ def run_on_clusters(suite: str, program: Path, directory: Path, cwd: Path, *flag
 
 
 def excused_tests() -> tuple[str, ...]:
-    """Return the patterns in the table of excused tests in docs/etcd-testing.md."""
-    table = (ROOT / "docs" / "etcd-testing.md").read_text().partition("| Excused test |")[2]
+    """Return the patterns in the table of excused tests in etcd-testing.md."""
+    table = (
+        (ROOT / "docs/internals/testing/etcd-testing.md")
+        .read_text()
+        .partition("| Excused test |")[2]
+    )
     return tuple(re.findall(r"^\| `(\S+)` \|", table.partition("\n\n")[0], re.MULTILINE))
 
 

@@ -42,7 +42,7 @@ def go_run(parent, first, second):
         (
             "PASS PASS PASS",
             ("Test*",),
-            ["docs/etcd-testing.md excuses Test*, but no such test failed on Kvorum"],
+            ["etcd-testing.md excuses Test*, but no such test failed on Kvorum"],
         ),
     ],
 )

@@ -132,7 +132,7 @@ def may_put_a_deleted_key(request: pb.TxnRequest) -> bool:
 
 
 def has_no_known_difference(request: pb.TxnRequest) -> bool:
-    """Exclude negative numbers (see docs/etcd.md), and transactions that make etcd crash."""
+    """Exclude negative numbers (see the etcd guide), and transactions that make etcd crash."""
     puts = puts_in(request)
     revisions = [each.request_range.revision for each in all_operations(request)]
     is_negative = any(number < 0 for number in (*revisions, *(put.lease for put in puts)))

@@ -1,4 +1,4 @@
-/* What the page derives from the region map; docs/web.md describes the map's fields. */
+/* What the page derives from the region map; docs/guides/operations/web.md describes the map's fields. */
 
 import { joinNames } from "./format.js";
 
