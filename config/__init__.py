@@ -24,6 +24,7 @@ from .nodes import (
     checked_node,
     local_nodes,
     member_address,
+    parse_zone,
     without_address,
 )
 from .paths import CONFIG_FILE, DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS
@@ -84,6 +85,7 @@ __all__ = [
     "member_address",
     "normalize_host",
     "parse_public_key",
+    "parse_zone",
     "raft_config",
     "seconds",
     "setting_variables",

@@ -16,6 +16,7 @@ from .values import (
     Host,
     Name,
     Port,
+    Zone,
     convert,
     invalid,
     suggest,
@@ -34,6 +35,7 @@ class NodeAddress(NamedTuple):
     host: str  # an IPv6 address has no brackets
     client_port: int  # both ports are 0 if the node has only its Unix socket
     peer_port: int
+    zone: str = ""  # empty if the config names none
 
     @property
     def client(self) -> str:
@@ -83,9 +85,10 @@ def parse_node(label: str, raw: object) -> NodeAddress:
     keys = ", ".join(_NODE_KEYS)
     if not isinstance(raw, dict):
         raise invalid(label, raw, f"a mapping with the keys {keys}")
+    allowed = [*_NODE_KEYS, "zone"]
     for key in raw:
-        if key not in _NODE_KEYS:
-            raise ConfigError(f"unknown key {label}.{key}: {suggest(key, _NODE_KEYS)}")
+        if key not in allowed:
+            raise ConfigError(f"unknown key {label}.{key}: {suggest(key, allowed)}")
     if missing := [key for key in _NODE_KEYS if key not in raw]:
         raise ConfigError(f"{label} is missing {', '.join(missing)}: a node needs {keys}")
     node = NodeAddress(
@@ -99,12 +102,23 @@ def parse_node(label: str, raw: object) -> NodeAddress:
     is_numeric = ":" in host or host.replace(".", "").isdigit()
     if host in ALL_INTERFACES or (is_numeric and not is_ip_address(host)):
         raise invalid(f"{label}.host", node.host, HOST_DESCRIPTION)
-    return node._replace(host=host)
+    zone = parse_zone(f"{label}.zone", raw["zone"]) if "zone" in raw else ""
+    return node._replace(host=host, zone=zone)
+
+
+def parse_zone(label: str, value: object) -> str:
+    """Return the value if it is a valid zone, or raise a `ConfigError` that calls it `label`."""
+    zone: str = convert(label, value, Zone)
+    return zone
 
 
 def checked_node(label: str, node: NodeAddress) -> NodeAddress:
     """Validate and normalize an address like `parse_node`."""
-    return parse_node(label, dict(zip(_NODE_KEYS, node, strict=True)))
+    *required, zone = node
+    entry = dict(zip(_NODE_KEYS, required, strict=True))
+    if zone:
+        entry["zone"] = zone
+    return parse_node(label, entry)
 
 
 def member_address(member: ListedMember) -> NodeAddress | None:

@@ -9,6 +9,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, inspect
 
+from ..messages.meta import ZONE
+
 KIB, MIB = 2**10, 2**20
 MS_MAX = 3_600_000
 BYTES_MAX = 2**40
@@ -28,6 +30,13 @@ HOST_DESCRIPTION = "a host name or IP address that clients and other nodes can c
 # Node names become directory names and table cells, so they are restricted to a single word.
 Name = Annotated[
     str, _pattern(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}", "1 to 63 letters, digits, - or _")
+]
+Zone = Annotated[
+    str,
+    _pattern(
+        ZONE.pattern,
+        "a string such as eu-1a: a letter or digit, then up to 62 letters, digits, ., - or _",
+    ),
 ]
 _IPV6 = r"[0-9A-Fa-f]*:[0-9A-Fa-f:.]+"  # only the characters; `ipaddress` checks the rest
 Host = Annotated[

@@ -103,9 +103,18 @@ def read_members_file(data: Path) -> KnownMembers:
 
 def write_members_file(data: Path, members: KnownMembers) -> None:
     """Record membership changes in the data directory's members.json, atomically and durably."""
-    text = json.dumps([*members, _checksum(members)], indent=1) + "\n"
+    text = json.dumps([*_stored_form(members), _checksum(members)], indent=1) + "\n"
     write_private_file(data / FILE, text, mode=0o644)
 
 
 def _checksum(members: KnownMembers) -> int:
-    return crc32(json.dumps(members).encode())
+    return crc32(json.dumps(_stored_form(members)).encode())
+
+
+def _stored_form(members: KnownMembers) -> list[object]:
+    """Leave out the zones, which the cluster records, and which older versions could not read."""
+
+    def rows(nodes: Nodes) -> list[object]:
+        return [(n.name, n.node_id, n.host, n.client_port, n.peer_port) for n in nodes]
+
+    return [members.cluster_id, rows(members.updated), rows(members.removed)]

@@ -17,6 +17,9 @@ from .regions import NO_REGIONS, REGION_DATABASE, RegionCatalog, Shard, Sharding
 ENDPOINT = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:.]+\]):[0-9]{1,5}")
 """Matches host:port. ZeroMQ raises an error when asked to connect to anything else."""
 
+ZONE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+"""Matches the name of a zone. It allows every value of a Kubernetes label."""
+
 SPACES_MAX = 64
 """The maximum number of keyspaces.
 

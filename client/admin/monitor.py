@@ -95,6 +95,7 @@ class ClusterStatus(NamedTuple):
     addresses: Mapping[int, NodeAddress]  # those known in full, also of removed nodes
     configured: Nodes = ()  # empty without a config
     listed_index: int = 0  # the applied index of the node that `listed` is from
+    zones: Mapping[int, str] = {}  # as the cluster has recorded them, for the members that have one
 
     @property
     def members(self) -> list[NodeStatus]:

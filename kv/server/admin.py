@@ -86,6 +86,7 @@ class NodeInfo(NamedTuple):
     key_generation: int = 0
     key_fingerprint: str = ""
     lineage: int = 0  # see `Welcome`
+    zone: str = ""  # the zone that the node was started with, if any
 
 
 class AdminService:

@@ -62,6 +62,7 @@ class Catalog(NamedTuple):
     regions: RegionCatalog = NO_REGIONS
     backups: BackupRecord = BackupRecord()
     outages: Mapping[int, int] = {}  # by server ID: when its reservation expires
+    zones: Mapping[int, str] = {}  # by node ID, for the members that have one
 
     @property
     def is_out_of_space(self) -> bool:
