@@ -1,7 +1,11 @@
-"""Pure functions that choose which nodes host each region's replicas, and which one leads."""
+"""Pure functions that choose which nodes host each region's replicas, and which one leads.
 
-from collections import Counter, deque
-from collections.abc import Collection, Iterable, Mapping, Sequence
+One rule places replicas: spread them over zones, then over hosts, and then even out the sizes.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import combinations
 from typing import NamedTuple
 
 GAIN_MIN = 1.5
@@ -14,11 +18,25 @@ TOLERANCE = 0.05
 """Two stores are balanced if their sizes differ by less than this fraction of the larger size."""
 
 
+class Location(NamedTuple):
+    """Where a node runs. Nodes in the same zone, or on the same host, may fail together."""
+
+    zone: str
+    host: str
+
+
+class Crowding(NamedTuple):
+    """How many pairs of a region's replicas share a zone, and a host. Less is better."""
+
+    zone_pairs: int
+    host_pairs: int
+
+
 class StoreLoad(NamedTuple):
     """A node that could host another region replica, with its current load and free disk space."""
 
     node: int
-    host: str
+    location: Location
     size: int  # the total bytes of its peers
     peers: int
     free_bytes: int
@@ -41,41 +59,64 @@ class Move(NamedTuple):
     target: int
 
 
-def best_store(stores: Iterable[StoreLoad], hosts: Collection[str]) -> StoreLoad | None:
+def crowding(replicas: Sequence[Location]) -> Crowding:
+    """Count the pairs of replicas that may fail together."""
+    zone_pairs = host_pairs = 0
+    for one, other in combinations(replicas, 2):
+        zone_pairs += one.zone == other.zone
+        host_pairs += one.host == other.host
+    return Crowding(zone_pairs, host_pairs)
+
+
+def best_store(stores: Iterable[StoreLoad], others: Sequence[Location]) -> StoreLoad | None:
     """Choose the node for a region's new replica, or return None if `stores` is empty.
 
-    `hosts` lists the machines of the region's other replicas. The machine with the fewest of them
-    is preferred, and then the node with the least data.
+    `others` has the locations of the region's other replicas.
     """
-    used = Counter(hosts)
-    return min(stores, key=lambda one: (used[one.host], one.size, one.peers), default=None)
+    return min(
+        stores,
+        key=lambda store: (crowding([*others, store.location]), store.size, store.peers),
+        default=None,
+    )
 
 
 def peer_move(stores: Mapping[int, StoreLoad], regions: Sequence[Placed]) -> Move | None:
-    """Return the replica move that best balances the stores, or None if they are balanced.
+    """Return the replica move that improves the placement most, or None if none does.
 
-    Spreading a region over more machines takes priority over evening out the stores' sizes. Every
-    replica of `regions` must be on one of `stores`.
+    Every replica of `regions` must be on one of `stores`.
     """
-    ascending = sorted(stores.values(), key=lambda store: (store.size, store.node))
-    best: tuple[tuple[int, int], Move] | None = None
+    best: tuple[tuple[int, ...], Move] | None = None
     for region in regions:
-        hosts = Counter(stores[node].host for node in region.nodes)
-        for source in map(stores.__getitem__, region.nodes):
-            for target in ascending:
-                if target.node in region.nodes or target.free_bytes < 2 * region.size:
-                    continue
-                crowding = hosts[target.host] - (target.host == source.host)
-                spread = hosts[source.host] - 1 - crowding
-                gap = source.size - target.size
-                is_worthwhile = gap > max(GAIN_MIN * region.size, TOLERANCE * source.size)
-                # The second number is how much the move reduces the sum of the squared sizes.
-                benefit = spread, region.size * (gap - region.size)
-                if (spread > 0 or (spread == 0 and is_worthwhile)) and (
-                    best is None or benefit > best[0]
-                ):
-                    best = benefit, Move(region.id, source.node, target.node)
+        replicas = [stores[node] for node in region.nodes]
+        before = crowding([store.location for store in replicas])
+        targets = [
+            store
+            for store in stores.values()
+            if store.node not in region.nodes and store.free_bytes >= 2 * region.size
+        ]
+        for source in replicas:
+            others = [store.location for store in replicas if store is not source]
+            # A crowded region may gain from any move, and the others only from an emptier store.
+            useful = (each for each in targets if any(before) or _evens_out(region, source, each))
+            target = best_store(useful, others)
+            if target is None:
+                continue
+            after = crowding([*others, target.location])
+            if after > before or (after == before and not _evens_out(region, source, target)):
+                continue
+            benefit = (
+                before.zone_pairs - after.zone_pairs,
+                before.host_pairs - after.host_pairs,
+                # How much the move reduces the sum of the stores' squared sizes.
+                region.size * (source.size - target.size - region.size),
+            )
+            if best is None or benefit > best[0]:
+                best = benefit, Move(region.id, source.node, target.node)
     return best[1] if best else None
+
+
+def _evens_out(region: Placed, source: StoreLoad, target: StoreLoad) -> bool:
+    return source.size - target.size > max(GAIN_MIN * region.size, TOLERANCE * source.size)
 
 
 def leader_moves(counts: Mapping[int, int], regions: Sequence[Placed]) -> list[Move]:

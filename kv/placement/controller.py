@@ -10,8 +10,8 @@ of the catalog record that it was based on, and has no effect if that record has
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Mapping
-from itertools import filterfalse, pairwise
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import filterfalse, pairwise, product
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -84,6 +84,15 @@ class Cluster(NamedTuple):
     space_bytes_max: int = 0  # 0 for no quota
     reserved: Collection[int] = ()  # the servers that are about to be restarted or wiped
     is_restoring: bool = False  # empty regions are about to be filled from a backup
+    zones: Mapping[int, str] = {}  # by node; a node that is missing counts its host as its zone
+
+    def location(self, node: int) -> balance.Location:
+        host = self.hosts.get(node) or f"node {node}"
+        return balance.Location(self.zones.get(node) or host, host)
+
+    def crowding(self, nodes: Iterable[int]) -> balance.Crowding:
+        """Return how crowded a region with replicas on these nodes would be."""
+        return balance.crowding([self.location(node) for node in nodes])
 
 
 class Controller:
@@ -123,6 +132,10 @@ def _leader(reports: list[PeerReport]) -> PeerReport | None:
 def _size(reports: list[PeerReport]) -> int:
     """Return a region's size, as reported by its most up-to-date peer."""
     return max(reports, key=attrgetter("applied_index")).size if reports else 0
+
+
+def _nodes(record: RegionRecord) -> set[int]:
+    return {peer.node for peer in record.peers}
 
 
 class _Decision:
@@ -235,9 +248,6 @@ class _Decision:
         leader = self._leaders[record.id]
         return bool(leader and leader.flags & DRAINED and leader.generation == record.generation)
 
-    def _host(self, node: int) -> str:
-        return self._cluster.hosts.get(node) or str(node)
-
     def _usable_stores(self) -> dict[int, balance.StoreLoad]:
         """Return a dict from node ID to current load, for the nodes that can take new replicas.
 
@@ -260,7 +270,9 @@ class _Decision:
                     self._changes[peer.node] += can_finish and (is_splitting or is_new)
         ids = Counter(map(node_of, self._cluster.servers))
         return {
-            node: balance.StoreLoad(node, self._host(node), sizes[node], peers[node], free_bytes)
+            node: balance.StoreLoad(
+                node, self._cluster.location(node), sizes[node], peers[node], free_bytes
+            )
             for store, free_bytes in sorted(self._free_bytes.items())
             if ids[node := node_of(store)] == 1 and node not in self._cluster.draining
             if store not in self._cluster.reserved
@@ -343,7 +355,7 @@ class _Decision:
         are chosen.
         """
         candidates = self._stores_with_space(record, {*others, *excluded})
-        store = balance.best_store(candidates, [self._host(node) for node in others])
+        store = balance.best_store(candidates, [self._cluster.location(node) for node in others])
         if store is None or (record.peers and self._changes[store.node] >= CHANGES_PER_STORE_MAX):
             return 0
         size = store.size + self._weight(record)
@@ -550,18 +562,29 @@ class _Decision:
         return 0 < settings.merge_idle_ms <= idle_ms and self._held.isdisjoint((left.id, right.id))
 
     def _merge(self, left: RegionRecord, right: RegionRecord) -> Iterator[Command]:
-        """Move one peer of the smaller region to the larger one's stores, or start the merge."""
+        """Move one peer of a region to its neighbor's stores, or start the merge.
+
+        The region that is spread better stays where it is, or else the larger one.
+        """
         if not all(self._is_settled(each) and self._can_drain(each) for each in (left, right)):
             return
-        smaller, larger = sorted((right, left), key=lambda each: self._sizes[each.id])
-        sources, targets = ({peer.node for peer in each.peers} for each in (smaller, larger))
+        crowding = self._cluster.crowding
+        staying, moving = sorted(
+            (left, right), key=lambda each: (crowding(_nodes(each)), -self._sizes[each.id])
+        )
+        sources = _nodes(moving)
+        targets = _nodes(staying)
         size = self._sizes[left.id] + self._sizes[right.id]
         if len(sources) != len(targets) or not all(self._can_merge(n, size) for n in targets):
             return
         if sources != targets:
-            target = min(targets - sources)
+            # An arbitrary move could put two replicas into one zone until the next move.
+            _, source, target = min(
+                (crowding((sources - {source}) | {target}), source, target)
+                for source, target in product(sources - targets, targets - sources)
+            )
             self._changes[target] += 1
-            yield MovePeer(smaller.id, smaller.generation, min(sources - targets), target)
+            yield MovePeer(moving.id, moving.generation, source, target)
             return
         self._changes.update(targets)
         (left_revision, left_ms), (right_revision, right_ms) = map(self._progress, (left, right))

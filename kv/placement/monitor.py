@@ -180,13 +180,22 @@ class ClusterReports:
         *_, source, target = command
         if not source:
             return f"add a peer on node {target}", "it is short of replicas"
-        goal = "prepares a merge" if record.id in self._merging else "spreads the data more evenly"
-        reason = self._failure(record, source) or f"that {goal}"
+        reason = self._failure(record, source) or f"that {self._goal(command, record)}"
         if not target:
             return f"remove its peer on node {source}", reason
         if source == target:
             return f"replace its peer on node {source}", reason
         return f"move its peer from node {source} to node {target}", reason
+
+    def _goal(self, command: MovePeer, record: RegionRecord) -> str:
+        """Return what the move of a healthy peer achieves."""
+        if record.id in self._merging:
+            return "prepares a merge"
+        before = {peer.node for peer in record.peers}
+        after = (before - {command.source}) | {command.target}
+        if self._cluster.crowding(after) < self._cluster.crowding(before):
+            return "spreads its replicas over more zones or hosts"
+        return "spreads the data more evenly"
 
     def _describe_advance(
         self, command: AdvanceRegion, record: RegionRecord

@@ -311,4 +311,5 @@ class Placement:
             host.limits.quotas.bytes_per_space,
             system.machine.catalog.reserved_servers(now_ms),
             is_restoring=backups.restore_revision > 0 and not backups.is_restore_finished,
+            zones=system.machine.catalog.zones,
         )

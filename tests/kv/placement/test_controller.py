@@ -58,10 +58,11 @@ class Stores:
         is_frozen: Whether the Raft groups make no progress, so that moves never finish.
     """
 
-    def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS) -> None:
+    def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS, zones=None) -> None:
         self.catalog, self.servers = NO_REGIONS, list(range(1, nodes + 1))
         self.controller, self.now_ms = Controller(settings), 0
         self.hosts = hosts or {}
+        self.zones = zones or {}
         self.down, self.draining, self.full = set[int](), set[int](), set[int]()
         self.sizes, self.flags = dict[int, int](), dict[int, int]()
         self.reserved = set[int]()
@@ -117,7 +118,7 @@ class Stores:
 
     def decide(self):
         args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota, self.reserved
-        return self.controller.decide(Cluster(self.catalog, *args), self.now_ms)
+        return self.controller.decide(Cluster(self.catalog, *args, zones=self.zones), self.now_ms)
 
     def run(self, seconds=10):
         commands = []
