@@ -194,7 +194,7 @@ class StateMachine:
 
         A flush writes this metadata and the keys to disk in one transaction.
         """
-        spaces, last_space_id, members, alarms, regions, backups, outages = self.catalog
+        spaces, last_space_id, members, alarms, regions, backups, outages, _ = self.catalog
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
