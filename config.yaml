@@ -6,6 +6,7 @@
 cluster: kvorum       # the name shown in status output and metrics; must be the same on all hosts
 data_directory: data  # holds one subdirectory per node; relative to this file
 
+# An entry may add a zone, as in `zone: eu-1a`. The replicas of each region are spread over zones.
 nodes:  # the initial members; never change or reuse an id; other nodes must reach each host
   - {name: node1, id: 1, host: 127.0.0.1, client_port: 7101, peer_port: 7201}
   - {name: node2, id: 2, host: 127.0.0.1, client_port: 7102, peer_port: 7202}
@@ -65,6 +66,7 @@ host:  # how a node uses its machine
   listen_peer_port: null    # likewise; null: the node's peer_port
   listen_web_port: null     # likewise; null: the node's client_port + web.port_offset
   listen_etcd_port: null    # likewise; null: the node's port from the etcd section
+  zone: null                # the zone of this machine; null: the zone in the node's entry, if any
 
 logging:  # the nodes' event logs
   level: info               # debug, info, warning or error

@@ -402,6 +402,7 @@ class Node:
             self._cluster_id,
             self._server,
             names={node.node_id: node.name for node in config.nodes},
+            zone=config.host.zone or address.zone,
             lineage=crc32(
                 f"{self._cluster_id} {self._directory.member.state.initial_members}".encode()
             ),

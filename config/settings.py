@@ -31,6 +31,7 @@ from .values import (
     Size,
     Timeout,
     Window,
+    Zone,
     invalid,
 )
 
@@ -129,13 +130,14 @@ class EtcdSettings(Struct, frozen=True):
 
 
 class HostSettings(Struct, frozen=True):
-    """Where a node listens."""
+    """Where a node runs and listens."""
 
     listen_address: ListenAddress | None = None
     listen_client_port: Port | None = None
     listen_peer_port: Port | None = None
     listen_web_port: Port | None = None
     listen_etcd_port: Port | None = None
+    zone: Zone | None = None
 
 
 class SupervisorSettings(Struct, frozen=True):

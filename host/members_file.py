@@ -30,7 +30,10 @@ class KnownMembers(NamedTuple):
 
     def nodes(self, configured: Nodes) -> Nodes:
         """Return the current members: the configured nodes with the recorded changes applied."""
-        updated = {node.node_id: node for node in self.updated}
+        zones = {node.node_id: node.zone for node in configured}  # this file has only addresses
+        updated = {
+            node.node_id: node._replace(zone=zones.get(node.node_id, "")) for node in self.updated
+        }
         updated_names = {node.name for node in self.updated}
         removed_ids = {node.node_id for node in self.removed}
         remaining = {
@@ -57,7 +60,7 @@ class KnownMembers(NamedTuple):
             if member.kind == "removed":
                 updated.pop(node_id, None)
                 if node_id in addresses:
-                    removed[node_id] = addresses[node_id]
+                    removed[node_id] = addresses[node_id]._replace(zone="")
             else:
                 removed.pop(node_id, None)
                 address = member_address(member)

@@ -372,6 +372,22 @@ class MemberList(NamedTuple):
     members: tuple[ListedMember, ...]
 
 
+class ZonesRequest(NamedTuple):
+    """Ask a node for the members' zones. The response is `ZoneList`.
+
+    Send it only to a node that has the counter `zoned_members`. To older ones, it is malformed.
+    """
+
+    request_id: Natural
+
+
+class ZoneList(NamedTuple):
+    """The node ID and the recorded zone of each member that has one."""
+
+    request_id: Natural
+    zones: tuple[tuple[Natural, str], ...]
+
+
 class CountersRequest(NamedTuple):
     """Ask a node for its current metrics. The response is `Counters`.
 
@@ -515,6 +531,7 @@ ClientRequest = (
     | StatusRequest
     | CountersRequest
     | MembersRequest
+    | ZonesRequest
     | RaftViewRequest
     | SamplesRequest
     | ClientsRequest
@@ -534,6 +551,7 @@ ClientReply = (
     | ErrorResponse
     | Counters
     | MemberList
+    | ZoneList
     | RaftView
     | Samples
     | ClientList

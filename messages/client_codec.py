@@ -49,6 +49,8 @@ from .client import (
     Welcome,
     WriteRequest,
     WriteResponse,
+    ZoneList,
+    ZonesRequest,
 )
 from .codec import CodecError
 from .packing import pack
@@ -95,6 +97,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     CheckWatches: 17,
     Forward: 24,
     DefragmentRequest: 26,
+    ZonesRequest: 27,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -112,6 +115,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     PeerList: 79,
     WatchEvents: 81,
     DefragmentResponse: 86,
+    ZoneList: 87,
 }
 _FIRST_REPLY_TAG = 65
 

@@ -44,6 +44,7 @@ from .peer import (
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
+    ZoneReport,
 )
 
 FRAME_BYTES_MAX = 21 * 1024 * 1024
@@ -93,6 +94,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     Ping: 26,
     CommitNotice: 27,
     FullDisk: 28,
+    ZoneReport: 29,
 }
 
 

@@ -131,6 +131,7 @@ class Meta(NamedTuple):
     outages: Mapping[int, int] = {}  # by server ID: when its outage reservation expires
     transactions: tuple[Any, ...] = ()  # see kv/state/sharded/two_phase_commit.py
     headroom: tuple[Any, ...] = ()  # see kv/state/headroom.py
+    zones: Mapping[int, str] = {}  # by node ID; empty below feature level 3
 
 
 def encode_meta(meta: Meta) -> bytes:
@@ -138,7 +139,8 @@ def encode_meta(meta: Meta) -> bytes:
 
     The bytes are identical on every replica at the same log index.
     """
-    return pack(meta)
+    # Versions without zones cannot read that field, even if it is empty.
+    return pack(meta if meta.zones else meta[:-1])
 
 
 def decode_meta(data: bytes) -> Meta:

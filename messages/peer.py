@@ -313,6 +313,15 @@ class SupportedLevel(NamedTuple):
     level: int
 
 
+class ZoneReport(NamedTuple):
+    """Tells the system region's leader the zone that the sender was started with."""
+
+    group: int
+    source: int
+    target: int
+    zone: bytes
+
+
 class FullDisk(NamedTuple):
     """Tells a region's leader that the sender's disk is full."""
 
@@ -428,6 +437,7 @@ ServerMessage = (
     StateHashRequest
     | StateHashReply
     | SupportedLevel
+    | ZoneReport
     | FullDisk
     | StateRequest
     | StateChunk

@@ -57,6 +57,7 @@ from ..messages.peer import (
     StoreMessage,
     StoreReport,
     SupportedLevel,
+    ZoneReport,
 )
 from ..raft import core, timeouts, transfer
 from ..raft.membership import membership_at
@@ -526,6 +527,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     StateHashRequest: Peer._relay,
     StateHashReply: Peer._relay,
     SupportedLevel: Peer._relay,
+    ZoneReport: Peer._relay,
     FullDisk: Peer._relay,
     StateChunk: Peer._relay,
     StoreReport: Peer._relay,

@@ -28,6 +28,8 @@ from ...messages.client import (
     ReadResponse,
     Status,
     StatusRequest,
+    ZoneList,
+    ZonesRequest,
 )
 from ...messages.errors import ErrorCode
 from ...net.curve import WITHOUT_KEY, Encryption
@@ -52,6 +54,7 @@ COUNTERS_INTERVAL_S = 1.0
 """The interval between polls of a node's counters, which cost more to produce than its status."""
 
 _ANY_READ = (encode(op.get("-").command),)
+_ZONED_MEMBERS = "zoned_members"
 
 
 class Rates(NamedTuple):
@@ -91,6 +94,12 @@ class NodeReport(NamedTuple):
     members: tuple[ListedMember, ...] = ()  # empty while the node is bootstrapping
     counters: Mapping[str, int] = MappingProxyType({})
     rates: Rates = NO_RATES  # between the last two readings of `counters`
+    zones: Mapping[int, str] = MappingProxyType({})  # of the members; polled after `counters`
+
+    @property
+    def awaits_zones(self) -> bool:
+        """Whether the node knows of zones, but has not listed them yet."""
+        return _ZONED_MEMBERS in self.counters and not self.zones
 
 
 class _Silence(NamedTuple):
@@ -134,7 +143,7 @@ class StatusPoller:
         interval_s: How often to poll each node.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for `has_majority` and `permit_bootstrap`.
-        with_counters: Whether reports include the nodes' counters.
+        with_counters: Whether reports include the nodes' counters, and the members' zones.
 
     Attributes:
         is_adaptive: Whether `Patience` decides when a node is down, instead of `STALE_S`. That
@@ -282,6 +291,8 @@ class StatusPoller:
             needs_turn = connections.recheck()
         for (node, kind), outcome in completed:
             node.on_outcome(kind, outcome)
+            if kind == "counters" and isinstance(outcome, Ok) and node.has_zones:
+                self._send(node, "zones", ZonesRequest)
         return bool(completed)
 
 
@@ -297,6 +308,11 @@ class _PolledNode:
         self._counters: Mapping[str, int] = {}
         self._counters_at = -NEVER
         self._rates = NO_RATES
+        self._zones: Mapping[int, str] = {}
+
+    @property
+    def has_zones(self) -> bool:
+        return _ZONED_MEMBERS in self._counters
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
@@ -313,11 +329,19 @@ class _PolledNode:
             self._counters = dict(response.counters)
             self._rates = rates_between(before, self._counters, now - self._counters_at)
             self._counters_at = now
+            if not self.has_zones:
+                self._zones = {}
             if self.report:
                 self.report = self.report._replace(counters=self._counters, rates=self._rates)
+        elif isinstance(response, ZoneList):
+            self._zones = dict(response.zones)
+            if self.report:
+                self.report = self.report._replace(zones=self._zones)
         elif isinstance(response, Status):
             self.patience.on_response(now)
-            self.report = NodeReport(response, now, self._members, self._counters, self._rates)
+            self.report = NodeReport(
+                response, now, self._members, self._counters, self._rates, self._zones
+            )
 
 
 def poll_once(

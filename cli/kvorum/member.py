@@ -36,6 +36,7 @@ class MemberRow(NamedTuple):
     lag: int | None  # committed entries that it has not applied; None if it is down
     client: str
     note: str
+    zone: str | None
 
 
 def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., None]]:
@@ -87,28 +88,28 @@ def list_members(selector: Selector, connection: ConnectionOptions) -> None:
     if not view.listed:
         raise OperationError(view.silence)
     rows = _rows(view)
-    table = format_table(
-        ("NAME", "ID", "ROLE", "CLIENT", "LAG", ""),
-        [
-            (row.name, row.id, row.role, row.client, "-" if row.lag is None else row.lag, row.note)
-            for row in rows
-        ],
-    )
-    report(table, members=[row._asdict() for row in rows])
+    report(_table(rows), members=[row._asdict() for row in rows])
 
 
-@member.command(examples=["kvorum member add node4", "kvorum member add node4 --learner"])
+@member.command(
+    examples=[
+        "kvorum member add node4",
+        "kvorum member add node4 --learner",
+        "kvorum member add node4 --zone eu-1a",
+    ]
+)
 @node_argument()
 @click.option("--learner", is_flag=True, help="Keep it a non-voting learner until it is promoted.")
+@click.option("--zone", metavar="ZONE", help="The node's zone, if the config does not name it.")
 @force_option
 @member_change(needs_directory=True)
-def add(changes: MemberChanges, name: str, *, learner: bool) -> ChangeResult:
+def add(changes: MemberChanges, name: str, *, learner: bool, zone: str | None) -> ChangeResult:
     """Add a node to the cluster.
 
     The node joins as a learner and becomes a voter once it has caught up. If NODE is not in the
     config file, it gets a new ID and free ports on this machine, and the supervisor starts it.
     """
-    return changes.add(name, learner=learner)
+    return changes.add(name, learner=learner, zone=zone)
 
 
 @member.command(examples=["kvorum member remove node1"])
@@ -179,6 +180,17 @@ def transfer(changes: MemberChanges, name: str) -> ChangeResult:
     return changes.transfer(name)
 
 
+def _table(rows: list[MemberRow]) -> str:
+    has_zones = any(row.zone for row in rows)
+    lines = []
+    for row in rows:
+        zone = [row.zone or "-"] if has_zones else []
+        lag = "-" if row.lag is None else row.lag
+        lines.append((row.name, row.id, row.role, row.client, *zone, lag, row.note))
+    zone_heading = ["ZONE"] if has_zones else []
+    return format_table(("NAME", "ID", "ROLE", "CLIENT", *zone_heading, "LAG", ""), lines)
+
+
 def _rows(view: ClusterStatus) -> list[MemberRow]:
     rows = {
         listed.node: MemberRow(
@@ -189,6 +201,7 @@ def _rows(view: ClusterStatus) -> list[MemberRow]:
             lag=None,
             client=listed.client,
             note="address unknown",
+            zone=view.zones.get(listed.node),
         )
         for listed in view.listed.values()
     }
@@ -205,5 +218,7 @@ def _rows(view: ClusterStatus) -> list[MemberRow]:
         elif name == view.leadership.leader:
             role = "leader"
         alive = node.report is not None
-        rows[node_id] = MemberRow(name, node_id, role, alive, view.lag(node), node.endpoint, note)
+        rows[node_id] = MemberRow(
+            name, node_id, role, alive, view.lag(node), node.endpoint, note, view.zones.get(node_id)
+        )
     return [row for _, row in sorted(rows.items()) if row.role != "removed"]

@@ -237,7 +237,7 @@ class ClusterMonitor:
         known: The cluster's ID, and how its membership is known to differ from `nodes`.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for the requests of `poller` that need one.
-        with_counters: Whether reports include the nodes' counters.
+        with_counters: Whether reports include the nodes' counters, and the status has the zones.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
 
     Attributes:
@@ -306,6 +306,7 @@ class ClusterMonitor:
             {node.node_id: node for node in (*self.known.removed, *self.known.nodes(configured))},
             configured,
             index,
+            _latest_zones(nodes),
         )
 
     def poll(
@@ -357,8 +358,10 @@ class ClusterMonitor:
         return {}
 
     def _is_awaited(self, node: NodeStatus) -> bool:
+        if node.report:
+            return node.report.awaits_zones
         may_respond = node.state in {None, *SERVING_STATES} and self.can_connect(node.address)
-        return may_respond and not (node.report or node.is_foreign)
+        return may_respond and not node.is_foreign
 
     def _identify(self, address: NodeAddress, report: NodeReport | None) -> NodeStatus:
         if report is None:
@@ -441,6 +444,12 @@ def monitor_of(
     return ClusterMonitor(
         name, addresses, known, encryption, with_counters=with_counters, has_config=False
     )
+
+
+def _latest_zones(nodes: Iterable[NodeStatus]) -> Mapping[int, str]:
+    reports = (node.report for node in nodes if node.report and not node.report.awaits_zones)
+    latest = max(reports, key=lambda report: report.status.applied_index, default=None)
+    return latest.zones if latest else {}
 
 
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:

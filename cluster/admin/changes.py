@@ -10,13 +10,13 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ...client import Target, op
 from ...client._sync.clerk import Clerk
 from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
-from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
+from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable, WrongVersion
 from ...client.target import operator_target
 from ...config import (
     DAMAGED,
@@ -28,9 +28,10 @@ from ...config import (
     checked_node,
     is_loopback,
     join_endpoint,
+    parse_zone,
     split_endpoint,
 )
-from ...kv.clerk.op.admin import remove_member, set_member, set_outage
+from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
@@ -60,6 +61,10 @@ _MOVE_RISK = (
 _REBUILD_RISK = (
     "too few voters are healthy to continue without {name}, and the quorum is lost permanently"
     " unless the others return with their data: start them first, or use --force"
+)
+_NOT_UPGRADED = (
+    "cannot give {name} a zone until every member runs a version that supports zones: upgrade and"
+    " start all members first, or omit --zone"
 )
 _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.LAST_VOTER: "{name} is the last voter and cannot be removed",
@@ -148,17 +153,19 @@ class MemberChanges:
         if not self._snapshot.listed:
             raise ConfigError(self._snapshot.silence)
 
-    def add(self, name: str, *, learner: bool = False) -> ChangeResult:
+    def add(self, name: str, *, learner: bool = False, zone: str | None = None) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
 
         If `name` is not a known node, it is assigned a new ID and free ports on this machine.
+        `zone` is recorded as its zone, even if it is a member already.
         """
+        zone = "" if zone is None else self._checked_zone(name, zone)
         node = self._node_to_add(name)
         if not learner:
-            return self._make_voter(node)
+            return self._make_voter(node, zone)
         if self._snapshot.kind(node.node_id) == "voter":
             raise ConfigError(f"{name} is already a voter: remove it before adding it as a learner")
-        return self._make_learner(node)
+        return self._make_learner(node, zone)
 
     def promote(self, name: str) -> ChangeResult:
         """Promote a learner to a voter."""
@@ -278,8 +285,8 @@ class MemberChanges:
             f"{name} did not become the leader: it may be lagging", node, done=False
         )
 
-    def _make_learner(self, node: NodeAddress) -> ChangeResult:
-        self._register(node, voter=False)
+    def _make_learner(self, node: NodeAddress, zone: str = "") -> ChangeResult:
+        self._register(node, voter=False, zone=zone)
 
         def has_caught_up(snapshot: ClusterStatus) -> bool:
             status = snapshot.statuses.get(node.node_id)
@@ -291,10 +298,12 @@ class MemberChanges:
             return ChangeResult(f"{node.name} is a learner and has caught up", node)
         return self._pending(node)
 
-    def _make_voter(self, node: NodeAddress) -> ChangeResult:
+    def _make_voter(self, node: NodeAddress, zone: str = "") -> ChangeResult:
         # Registering a node that is being drained cancels its removal.
         if node.node_id not in self._snapshot.voters - self._snapshot.draining:
-            self._register(node, voter=True)
+            self._register(node, voter=True, zone=zone)
+        elif zone:
+            self._submit(set_zone(node.node_id, zone), node.node_id, node.name, risk="")
 
         def is_voting(snapshot: ClusterStatus) -> bool:
             # A node that lost its disk is still listed as a voter, so check that it is active.
@@ -303,7 +312,9 @@ class MemberChanges:
         is_done = self._wait(node, is_voting)
         return ChangeResult(f"{node.name} is a voter", node) if is_done else self._pending(node)
 
-    def _register(self, node: NodeAddress, *, voter: bool, risk: str = _PROMOTION_RISK) -> None:
+    def _register(
+        self, node: NodeAddress, *, voter: bool, zone: str = "", risk: str = _PROMOTION_RISK
+    ) -> None:
         """Write a node's address and role to the cluster's desired membership.
 
         The leader then makes the corresponding Raft configuration change in the background.
@@ -311,7 +322,10 @@ class MemberChanges:
         build = partial(set_member, learner=not voter)
         is_new = not self._snapshot.is_member(node.node_id)
         fields = node.node_id, node.name, node.client, node.peer
-        self._submit(build(*fields, new=is_new, force=self._force), node.node_id, node.name, risk)
+        request: op.Request[Any] = build(*fields, new=is_new, force=self._force)
+        if zone:  # in one transaction, so that the node gets no replica before it has its zone
+            request = op.txn(then=[request, set_zone(node.node_id, zone)])
+        self._submit(request, node.node_id, node.name, risk)
 
     @contextmanager
     def _outage(self, node: NodeAddress) -> Iterator[float]:
@@ -339,7 +353,7 @@ class MemberChanges:
         with self._clerk() as clerk, suppress(KvorumError):  # the reservation expires anyway
             clerk.call(set_outage(node.node_id, active=False))
 
-    def _submit(self, request: op.Request[bool], node_id: int, name: str, risk: str) -> None:
+    def _submit(self, request: op.Request[Any], node_id: int, name: str, risk: str) -> None:
         """Send a membership command, or raise `ConfigError` if the cluster keeps rejecting it.
 
         `risk` is the error message for a change that could cost the quorum.
@@ -349,6 +363,10 @@ class MemberChanges:
             while True:
                 try:
                     clerk.call(request)
+                except WrongVersion as error:
+                    if error.code != ErrorCode.UNSUPPORTED:
+                        raise
+                    raise ConfigError(_NOT_UPGRADED.format(name=name)) from None
                 except MembershipRejected as error:
                     if error.code not in _TRANSIENT or time.monotonic() >= deadline:
                         voters = self._snapshot.voters
@@ -442,6 +460,19 @@ class MemberChanges:
         if not self._find(name) and name.isdecimal() and int(name) in self._snapshot.listed:
             return int(name)
         return self._node(name).node_id
+
+    def _checked_zone(self, name: str, zone: str) -> str:
+        zone = parse_zone("--zone", zone)
+        node = self._find(name)
+        configured = node.zone if node else ""
+        if node is None or self._cluster.runs(node):
+            configured = self._cluster.config.host.zone or configured
+        if configured and configured != zone:
+            raise ConfigError(
+                f"the config puts {name} in the zone {configured}, not {zone}: change the config,"
+                " or omit --zone"
+            )
+        return zone
 
     def _node_to_add(self, name: str, replacing: int = 0) -> NodeAddress:
         directory, node = self._cluster.data / name, self._find(name)

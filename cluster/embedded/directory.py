@@ -108,7 +108,9 @@ def create_member(
 
 def set_address(data: Path, node: NodeAddress) -> None:
     """Record a new address for the directory's node, which must be stopped."""
-    _write_config(data, yaml.safe_load((data / EMBEDDED_CONFIG).read_text()), node)
+    settings = yaml.safe_load((data / EMBEDDED_CONFIG).read_text())
+    zone = settings["nodes"][0].get("zone", "")
+    _write_config(data, settings, node._replace(zone=zone))
     known = members_file.read_members_file(data)
     updated = tuple(node if other.node_id == node.node_id else other for other in known.updated)
     members_file.write_members_file(data, known._replace(updated=updated))
@@ -162,6 +164,8 @@ def _new_settings(cluster: str) -> dict[str, Any]:
 def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> None:
     entry = node._asdict() if node.client_port else {"name": node.name, "node_id": node.node_id}
     entry["id"] = entry.pop("node_id")
+    if not node.zone:
+        entry.pop("zone", None)
     settings = {**settings, "nodes": [entry]}
     if (
         node.client_port

@@ -237,6 +237,9 @@ class AdminActions(Protocol):
     def edit_members(self) -> AbstractContextManager[MemberEditor]:
         """Return a context manager in which the desired membership can be changed."""
 
+    def set_zone(self, node: int, zone: str) -> None:
+        """Record a node's zone, or reject the command if the ID or the zone is invalid."""
+
     def transfer_leadership(self, node: int) -> None:
         """Ask the leader to transfer leadership to `node` when the transaction commits.
 

@@ -14,6 +14,9 @@ from .spec import Kind, Scope, declare
 ADDRESS_BYTES_MAX = 300
 """The longest node name or host:port address."""
 
+ZONES_LEVEL = 3
+"""The feature level from which the cluster records its members' zones."""
+
 
 @declare(
     11,
@@ -111,6 +114,26 @@ class SetOutage(NamedTuple):
                 members.reserve_outage(self.node, force=bool(self.force))
             else:
                 members.release_outage(self.node)
+        return True
+
+
+@declare(
+    93,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    feature_level=ZONES_LEVEL,
+    on_full_disk=True,
+    needs_admin=True,
+    audit=("member.set_zone", "node", "zone"),
+)
+class SetZone(NamedTuple):
+    """Record a node's zone. A node that was started with another zone changes it back."""
+
+    node: int
+    zone: Value
+
+    def apply(self, txn: Txn) -> bool:
+        txn.admin().set_zone(self.node, self.zone.decode(errors="replace"))
         return True
 
 

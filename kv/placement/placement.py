@@ -14,7 +14,7 @@ from ...messages.hello import node_of
 from ...messages.local import ReadIndexRequest, ReadIndexResponse, Slowness
 from ...messages.notices import decode_notices
 from ...messages.payload import PeerFlags
-from ...messages.peer import SYSTEM_REGION, RegionNotices, StoreReport
+from ...messages.peer import SYSTEM_REGION, RegionNotices, StoreReport, ZoneReport
 from ...messages.regions import (
     SERVING,
     WAITING,
@@ -32,6 +32,7 @@ from .controller import DOWN_REPORTS, Cluster, Controller
 from .courier import Courier
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .peers import LocalPeers, StoreSetup
+from .zones import ZoneRecorder
 
 CONFIRMATION = 0
 """The ReadIndex context for checking that this node's system region replica is up to date.
@@ -65,6 +66,7 @@ class Placement:
         host: The limits and message queues that the node's regions share.
         setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
+        zone: The zone that this node was started with, if any.
     """
 
     def __init__(
@@ -73,12 +75,14 @@ class Placement:
         host: Host,
         setup: StoreSetup,
         on_stopped: Callable[[int], None],
+        zone: str,
     ) -> None:
         self._regions = regions
         self._system = regions[SYSTEM_REGION]
         self.peers = LocalPeers(self._system.replica.server_id, regions, host, setup, on_stopped)
         self._host = host
         self._setup = setup
+        self.zones = ZoneRecorder(zone, self._system, host)
         self._interval_ms = setup.settings.report_ms
         self._courier = Courier(regions, host, self._interval_ms)
         self._controller: Controller | None = None
@@ -161,8 +165,11 @@ class Placement:
             jitter_ms = crc32(b"%d" % self._now_ms) % (2 * delay_ms + 1)
             self._confirm_at_ms = self._now_ms + delay_ms + jitter_ms
 
-    def on_report(self, message: StoreReport | RegionNotices | Slowness) -> None:
-        """Pass another store's report to the controller, and anything else to the courier."""
+    def on_report(self, message: StoreReport | ZoneReport | RegionNotices | Slowness) -> None:
+        """Pass a message to the controller, the zone recorder or the courier."""
+        if isinstance(message, ZoneReport):
+            self.zones.on_report(message)
+            return
         if isinstance(message, Slowness):
             self._courier.commit_ms = message.commit_ms
             return
@@ -266,6 +273,10 @@ class Placement:
         self._reported_ms, self._reported_to = self._now_ms, system.replica.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
         self._is_changing = any(record.is_changing for record in records)
+        if self.zones.is_pending():
+            # The controller would give this store replicas without knowing where it is.
+            self.peers.is_report_due = True
+            return
         free_bytes = self._setup.free_bytes() if self._host.disk.has_space else 0
         status = StoreStatus(free_bytes, tuple(self._reports))
         if system.replica.is_leader:

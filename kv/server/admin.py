@@ -26,6 +26,8 @@ from ...messages.client import (
     Status,
     StatusRequest,
     Welcome,
+    ZoneList,
+    ZonesRequest,
 )
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -67,7 +69,7 @@ LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 Both kinds of request need no login and take up to 2 ms each.
 """
 
-ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | PeersRequest
+ListingRequest = MembersRequest | ZonesRequest | SamplesRequest | ClientsRequest | PeersRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
@@ -325,6 +327,7 @@ class AdminService:
         machine = self._system.machine
         regions = self._regions.values()
         refusals = self._host.outbox.refusals.items()
+        zones = self._list_zones()
         self._totals.update(regions)
         return (
             ("operations", self._totals.writes),
@@ -345,6 +348,7 @@ class AdminService:
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             ("can_defragment", 1),
+            *([("zoned_members", len(zones))] if zones else ()),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
@@ -384,6 +388,8 @@ class AdminService:
     def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
         if isinstance(request, MembersRequest):
             self._reply(client, MemberList(request.request_id, self._list_members()))
+        elif isinstance(request, ZonesRequest):
+            self._reply(client, ZoneList(request.request_id, self._list_zones()))
         elif isinstance(request, PeersRequest):
             rows: Any = tuple(report[:REPORT_NUMBERS] for report in self._placement.reports())
             self._reply(client, PeerList(request.request_id, rows))
@@ -418,6 +424,13 @@ class AdminService:
             client = _valid_endpoint(client) or self._endpoints.get(node, "")
             listed.append(ListedMember(node, kind, name, client, peer))
         return tuple(listed)
+
+    def _list_zones(self) -> tuple[tuple[int, str], ...]:
+        machine = self._system.machine
+        zones = machine.catalog.zones
+        desired = {node for node, member in machine.catalog.members.items() if member}
+        members = desired.union(map(node_of, machine.membership.servers()))
+        return tuple((node, zones[node]) for node in sorted(members) if node in zones)
 
     def _list_clients(self, request_id: int) -> ClientList:
         sessions = self._system.machine.sessions

@@ -60,6 +60,7 @@ from ...messages.peer import (
     StateRequest,
     StoreRemoved,
     StoreReport,
+    ZoneReport,
 )
 from ..audit.auditor import Auditor
 from ..placement.peers import StoreSetup
@@ -164,7 +165,7 @@ class Server:
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
         history_bytes = min(limits.history_bytes, REGION_HISTORY_BYTES_MAX)
         sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
-        self.placement = Placement(self.regions, sharded, store, self._on_region_stopped)
+        self.placement = Placement(self.regions, sharded, store, self._on_region_stopped, info.zone)
         for setup in others:
             self.placement.peers.run(setup)
         self._flush_policy.on_turn(self.system)
@@ -259,7 +260,7 @@ class Server:
             self._on_disk_space(message)
         elif isinstance(message, (LogStatus, RaftView)):
             self._admin.on_raft(message)
-        elif isinstance(message, (StoreReport, RegionNotices, Slowness)):
+        elif isinstance(message, (StoreReport, ZoneReport, RegionNotices, Slowness)):
             self.placement.on_report(message)
         elif isinstance(message, (PeerStopped, StoreRemoved)):
             self.placement.peers.on_message(message)
@@ -335,6 +336,7 @@ class Server:
         if (catalog := self.system.replica.machine.catalog) is not self._catalog:
             self._catalog, self._is_sharded = catalog, self.placement.is_needed
             self._admin.announce_members()
+            self.placement.zones.update()
         for changed in self.placement.turn(now_ms) if self._is_sharded else ():
             self._pending[changed.id] = None
         self._flush_policy.is_measured = False

@@ -109,6 +109,9 @@ class AdminWriter:
         yield editor
         self._txn.update_catalog(editor.catalog)
 
+    def set_zone(self, node: int, zone: str) -> None:
+        self._txn.update_catalog(self._txn.catalog.with_zone(node, zone))
+
     def transfer_leadership(self, node: int) -> None:
         self._txn.defer(partial(self._machine.request_leader_transfer, node))
 

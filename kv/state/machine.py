@@ -170,6 +170,7 @@ class StateMachine:
             meta.regions,
             meta.backups,
             meta.outages,
+            meta.zones,
         )
         if self._last_positions() != meta.last_positions:
             raise CorruptRecord(
@@ -194,7 +195,7 @@ class StateMachine:
 
         A flush writes this metadata and the keys to disk in one transaction.
         """
-        spaces, last_space_id, members, alarms, regions, backups, outages, _ = self.catalog
+        spaces, last_space_id, members, alarms, regions, backups, outages, zones = self.catalog
         return encode_meta(
             Meta(
                 feature_level=self.feature_level,
@@ -217,6 +218,7 @@ class StateMachine:
                 outages=outages,
                 transactions=self.transactions.dump(),
                 headroom=self.headroom.dump(),
+                zones=zones,
             )
         )
 

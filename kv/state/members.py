@@ -77,6 +77,8 @@ class MemberEditor:
             self._check_promotion()
         if is_move and node not in self._leaving and self._servers.keys() != {node}:
             self.reserve_outage(node, force=force, keeps_data=True)
+        if is_new and node in self._leaving:  # a removed node may return in another place
+            self.catalog = self.catalog.without_zone(node)
         self.catalog = self.catalog.with_member(node, member)
 
     def remove_member(self, node: int, *, force: bool) -> None:

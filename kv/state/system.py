@@ -16,6 +16,7 @@ from ...messages.meta import (
     DEFAULT_SPACE,
     NOSPACE,
     SPACES_MAX,
+    ZONE,
     Alarm,
     BackupRecord,
     MemberAddress,
@@ -62,7 +63,7 @@ class Catalog(NamedTuple):
     regions: RegionCatalog = NO_REGIONS
     backups: BackupRecord = BackupRecord()
     outages: Mapping[int, int] = {}  # by server ID: when its reservation expires
-    zones: Mapping[int, str] = {}  # by node ID, for the members that have one
+    zones: Mapping[int, str] = {}  # by node ID; also of removed nodes, which may still be draining
 
     @property
     def is_out_of_space(self) -> bool:
@@ -118,6 +119,19 @@ class Catalog(NamedTuple):
         if len(others) >= REMOVED_MAX or (member and active >= MEMBERS_MAX):
             raise Rejected(ErrorCode.TOO_LARGE, MEMBERS_MAX)
         return self._replace(members=others | {node: member})
+
+    def with_zone(self, node: int, zone: str) -> "Catalog":
+        """Return a copy in which a node has this zone."""
+        if not ZONE.fullmatch(zone):
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        if not 0 < node <= NODE_ID_MAX:
+            raise Rejected(ErrorCode.TOO_LARGE, NODE_ID_MAX)
+        return self._replace(zones={**self.zones, node: zone})
+
+    def without_zone(self, node: int) -> "Catalog":
+        """Return a copy in which a node has no zone."""
+        zones = {other: zone for other, zone in self.zones.items() if other != node}
+        return self._replace(zones=zones)
 
     def with_alarm(self, alarm: Alarm, *, active: bool) -> "Catalog":
         """Return a copy of the catalog with an alarm raised or disarmed."""

@@ -58,6 +58,7 @@ class Contents:
         self.orphans: tuple[Expiry, ...] = ()  # the leased and expiring keys of dropped spaces
         self.members: Members = {}
         self.outages: Mapping[int, int] = {}
+        self.zones: Mapping[int, str] = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.backups = BackupRecord()
         self.leader_transfer: int | None = None
@@ -416,10 +417,19 @@ class Model:
     @contextmanager
     def edit_members(self) -> Iterator[MemberEditor]:
         contents = self.contents
-        catalog = Catalog(members=contents.members, regions=self.regions, outages=contents.outages)
+        catalog = Catalog(
+            members=contents.members,
+            regions=self.regions,
+            outages=contents.outages,
+            zones=contents.zones,
+        )
         editor = MemberEditor(catalog, self.membership, self.voters, self.peer_flags, self.clock_ms)
         yield editor
         contents.members, contents.outages = editor.catalog.members, editor.catalog.outages
+        contents.zones = editor.catalog.zones
+
+    def set_zone(self, node: int, zone: str) -> None:
+        self.contents.zones = Catalog(zones=self.contents.zones).with_zone(node, zone).zones
 
     def transfer_leadership(self, node: int) -> None:
         self.contents.leader_transfer = node

@@ -39,7 +39,14 @@ from ...kv.commands.imports import (
 )
 from ...kv.commands.increment import Increment
 from ...kv.commands.leases import Grant, LeaseIds, ListLeases, Renew, TimeToLive
-from ...kv.commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
+from ...kv.commands.members import (
+    MoveLeader,
+    RemoveMember,
+    SetLearner,
+    SetMember,
+    SetOutage,
+    SetZone,
+)
 from ...kv.commands.noop import Noop
 from ...kv.commands.pins import PinLease
 from ...kv.commands.put import Append, Put
@@ -86,6 +93,7 @@ OPERATOR_COMMANDS = (
     SetLearner,
     RemoveMember,
     SetOutage,
+    SetZone,
     MoveLeader,
     SetAlarm,
     RecordBackup,

@@ -1,5 +1,6 @@
 """Manages the nodes of one simulation: starts, restarts and upgrades them."""
 
+from ...kv.commands import FEATURE_LEVEL
 from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import SYSTEM_REGION, PeerMessage
@@ -12,7 +13,7 @@ from .network import ClientNetwork, PeerNetwork
 from .node import Environment, SimulatedNode
 from .swarm import NodePlan
 
-UPGRADED_LEVEL = INITIAL_FEATURE_LEVEL + 1
+UPGRADED_LEVEL = FEATURE_LEVEL
 
 
 class NodeCluster:

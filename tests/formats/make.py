@@ -92,6 +92,7 @@ def simulated_states() -> Iterator[Any]:
     meta = next(each for each in map(decode_meta, found) if each.transactions)
     bans = ((b"ann", ((((b"a", b"b"),), (), False), 5)),)  # the simulation has none of these
     meta = meta._replace(
+        zones={4: "eu-1a"},
         alarms=(QUOTA_ALARM,),
         transactions=(*meta.transactions[:-1], bans),
         headroom=(True, ((b"row", Loan(1, 2, 3, b"ann")),)),

@@ -50,6 +50,8 @@ from kvorum.messages.client import (
     Welcome,
     WriteRequest,
     WriteResponse,
+    ZoneList,
+    ZonesRequest,
 )
 from kvorum.messages.client_codec import (
     OPERATIONS_MAX,
@@ -82,6 +84,7 @@ REQUESTS: list[ClientRequest] = [
     SamplesRequest(9),
     ClientsRequest(9),
     PeersRequest(9),
+    ZonesRequest(9),
     DefragmentRequest(9),
     BootstrapRequest(9, "00ff"),
     OpenWatch(5, 100, ((24, b"a", b"b", 1, 0, 0, None),), region=7),
@@ -112,6 +115,7 @@ REPLIES: list[ClientReply] = [
     ErrorResponse(3, 4, 1, ""),
     Counters(7, (("frames", 5), ("batches", 0))),
     MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2"),)),
+    ZoneList(9, ((4, "eu-1a"),)),
     RaftView(8, 9, (("role", 3),), ((2, 1), (3, 40)), (), ((7, 2, 0, 3, 1, 0, 4, 5),)),
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),

@@ -61,6 +61,7 @@ from kvorum.messages.peer import (
     SupportedLevel,
     TimeoutNow,
     TransferLeader,
+    ZoneReport,
 )
 
 JOINT = Membership((1, 2, 3), (1, 2, 4, 5), (6,), (5,), (4, 9))
@@ -104,6 +105,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (Ping(0, 1, 2, True, 3, 4, 5, (1,), False, (1, 3)), "9b1a000102 c3 030405 9101 c2 920103"),
     (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
     (FullDisk(0, 1, 2), "941c000102"),
+    (ZoneReport(0, 1, 2, b"a"), "951d000102 c40161"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -24,6 +24,7 @@ from kvorum.messages.peer import (
     StoreRemoved,
     StoreReport,
     SupportedLevel,
+    ZoneReport,
 )
 
 MEMBERSHIP = Membership((1, 2), (3,), (4,), (), (5,))
@@ -66,6 +67,7 @@ MESSAGES = [
     StateHashReply(0, 1, 2, 9, 4711),
     SupportedLevel(0, 1, 2, 3),
     FullDisk(0, 1, 2),
+    ZoneReport(0, 1, 2, b"a"),
     StateRequest(0, 1, 2, 3, 4),
     StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
     RegionNotices(0, 1, 2, b"notices"),

@@ -11,7 +11,7 @@ from ...commands.alarms import ListAlarms, SetAlarm
 from ...commands.backups import GetBackupRecord, RecordBackup, RecordRestore
 from ...commands.command import Bound, Name, Signed
 from ...commands.compact import Compact, RaiseRevision
-from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage
+from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage, SetZone
 from ...commands.regions import CreateShardedSpace, ListRegions
 from ...commands.spaces import CreateSpace, DropSpace, ListSpaces
 from .requests import Request
@@ -134,6 +134,11 @@ def set_member(
     fields = to_bytes(name), to_bytes(client), to_bytes(peer)
     command = SetLearner if learner else SetMember
     return Request(command(node, *fields, int(new), int(force)), timeout)
+
+
+def set_zone(node: int, zone: str) -> Request[bool]:
+    """Record a node's zone. This fails with `WrongVersion` until all members support zones."""
+    return Request(SetZone(node, to_bytes(zone)))
 
 
 def remove_member(node: int, *, force: bool = False, timeout: float | None = None) -> Request[bool]:

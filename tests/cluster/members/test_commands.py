@@ -48,6 +48,18 @@ class Deployment:
         ]
         (self.directory / "config.yaml").write_text(yaml.safe_dump({"nodes": lines}))
 
+    def set_zones(self, *zones: str) -> None:
+        """Give the first nodes in config.yaml these zones."""
+        file = self.directory / "config.yaml"
+        config = yaml.safe_load(file.read_text())
+        for node, zone in zip(config["nodes"], zones, strict=False):
+            node["zone"] = zone
+        file.write_text(yaml.safe_dump(config))
+
+    def zones(self, *options: str) -> list[str | None]:
+        members = json.loads(self.run("member", "list", "--json", *options))["members"]
+        return [member["zone"] for member in members]
+
     def run(self, *words: str, code: int = 0) -> str:
         """Run a command in this process, check its exit code and return its output."""
         out, error = StringIO(), StringIO()
@@ -77,6 +89,40 @@ def deployment(tmp_path) -> Iterator[Deployment]:
     deployment.run("down")
     if (tmp_path / "data-recovered/cluster.key").exists():
         deployment.run("down", "--data", "data-recovered")
+
+
+@pytest.mark.slow
+def test_zones_come_from_the_config_or_from_member_add(deployment):
+    deployment.configure(1, 2)
+    deployment.set_zones("a")
+    deployment.run("up", "--detach")
+    until(lambda: deployment.zones() == ["a", None])
+
+    assert "--zone" in deployment.run("member", "add", "node3", "--zone", "a b", code=2)
+    assert "zone a, not b" in deployment.run("member", "add", "node1", "--zone", "b", code=2)
+    deployment.run("member", "add", "node3", "--zone", "c")
+    deployment.run("member", "add", "node2", "--zone", "b")
+    assert deployment.zones() == ["a", "b", "c"]
+
+    deployment.set_zones("a", "changed")
+    # After the move, members.json has the node's address, and only config.yaml has its zone.
+    deployment.run("member", "move", "node2", f"127.0.0.1:{deployment.base_port + 9}")
+    until(lambda: deployment.zones() == ["a", "changed", "c"])
+
+    deployment.run("down")
+    deployment.run("up", "--detach")
+    deployment.run("node", "stop", "node3")
+    endpoint = f"127.0.0.1:{deployment.base_port + 1}"
+    assert deployment.zones("--endpoints", endpoint) == ["a", "changed", "c"]
+    assert "changed" in deployment.run("member", "list")
+
+
+def test_the_zone_of_the_host_overrides_the_entry(deployment, monkeypatch):
+    monkeypatch.setenv("KVORUM_HOST_ZONE", "1")
+    deployment.configure(1)
+    deployment.set_zones("a")
+    deployment.run("up", "--detach")
+    until(lambda: deployment.zones() == ["1"])
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from kvorum.kv.clerk.op.admin import (
     set_alarm,
     set_member,
     set_outage,
+    set_zone,
     transfer_leadership,
 )
 from kvorum.kv.clerk.op.requests import list_leases, read_changes
@@ -152,6 +153,7 @@ GOLDEN = [
     (op.Request(RestoreLease(7, 9, 5)), (90, 7, 9, 5)),
     (op.Request(SkipIds(7)), (91, 7)),
     (op.Request(ReissueLeases()), (92,)),
+    (set_zone(4, "eu-1a"), (93, 4, b"eu-1a")),
     (
         op.Request(pins.ListPinned(Bound(b"a"), Bound(b"b"), 7, 9), consistency=0),
         (83, b"a", b"b", 7, 9, None),

@@ -1,0 +1,74 @@
+"""Gets the zone that each node was started with into the system region's catalog.
+
+A node reports its zone to the leader for as long as the catalog says otherwise, and the leader
+records it. A node that was started without a zone leaves the catalog as it is (decision 0100).
+"""
+
+from ...messages.hello import node_of
+from ...messages.meta import ZONE
+from ...messages.peer import NOBODY, SYSTEM_REGION, ZoneReport
+from ..commands import encode
+from ..commands.command import Value
+from ..commands.members import ZONES_LEVEL, SetZone
+from ..region.host import Host
+from ..region.region import Region
+
+RETRY_MS = 100
+
+
+class ZoneRecorder:
+    """Reports this node's zone and, on the leader, proposes the zones that nodes have reported."""
+
+    def __init__(self, zone: str, system: Region, host: Host) -> None:
+        self._zone = zone
+        self._system = system
+        self._host = host
+        self._server_id = system.replica.server_id
+        self._to_propose: dict[int, str] = {}  # by node
+
+    def is_pending(self) -> bool:
+        """Return whether the cluster can record this node's zone, but has yet to do so."""
+        return self._is_unrecorded() and self._system.machine.feature_level >= ZONES_LEVEL
+
+    def on_report(self, report: ZoneReport) -> None:
+        """Record a member's zone, if this node is the leader."""
+        machine = self._system.machine
+        if machine.feature_level < ZONES_LEVEL or report.source not in machine.membership.servers():
+            return
+        zone = report.zone.decode(errors="replace")
+        if ZONE.fullmatch(zone):
+            self._to_propose[node_of(report.source)] = zone
+            self._propose()
+
+    def update(self) -> None:
+        """Report and propose what the catalog lacks. Call this whenever the catalog has changed."""
+        if self._is_unrecorded():
+            self._host.timers.call_within(RETRY_MS, self.update)
+        if self.is_pending():
+            self._report()
+        self._propose()
+
+    def _is_unrecorded(self) -> bool:
+        recorded = self._system.machine.catalog.zones.get(node_of(self._server_id))
+        return bool(self._zone) and self._zone != recorded
+
+    def _report(self) -> None:
+        leader = self._system.replica.role.leader_id
+        report = ZoneReport(SYSTEM_REGION, self._server_id, leader, self._zone.encode())
+        if leader == self._server_id:
+            self.on_report(report)
+        elif leader != NOBODY:
+            self._host.outbox.to_raft.append(report)
+
+    def _propose(self) -> None:
+        if self._system.writes.has_internal_operations:
+            return
+        recorded = self._system.machine.catalog.zones
+        operations = [
+            encode(SetZone(node, Value(zone.encode())))
+            for node, zone in self._to_propose.items()
+            if zone != recorded.get(node)
+        ]
+        self._to_propose.clear()  # if the proposal is lost, the nodes report again
+        if operations:
+            self._system.propose_internal(operations)
