@@ -2,6 +2,7 @@
 
 import pytest
 
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.op.admin import create_space, remove_member, set_member, set_zone
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.members import ZONES_LEVEL
@@ -16,7 +17,7 @@ from tests.kv.conftest import FOLLOWER, NODE_INFO, Node
 IN_EAST = NODE_INFO._replace(zone="east")
 
 
-def apply(node, *requests, level=ZONES_LEVEL):
+def apply(node, *requests: Request[bool], level=ZONES_LEVEL):
     operations = tuple(encode(request.command) for request in requests)
     payload = encode_payload(Payload(level, 0, 0, (), operations=operations))
     entry = Entry(node.term, COMMAND, payload)
