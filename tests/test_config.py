@@ -283,6 +283,7 @@ OTHER_VALUES = {
     "etcd.client_crl": "/etc/revoked.crl",
     "etcd.cipher_suites": "[TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",
     "host.listen_address": "0.0.0.0",
+    "host.zone": "eu-1a",
     "logging.level": "debug",
     "logging.format": "json",
 }
