@@ -116,10 +116,13 @@ class Validator:
     Attributes:
         changes_members: Whether the last request that was validated contains a membership change.
         is_audited: Whether it contains an audited command, or accesses the users space.
+        feature_level: The feature level that it needs.
     """
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
         self.changes_members = self.is_audited = False
+        self.feature_level = 1
+        self._above_level_1 = opcodes_where(lambda spec: spec.feature_level > 1)
         self._has_unknown_read = False
         self._stamped_bytes = 0
         self._reads = reads
@@ -143,6 +146,7 @@ class Validator:
         if not depth:
             self.changes_members = self.is_audited = self._has_unknown_read = False
             self._stamped_bytes = 0
+            self.feature_level = 1
         allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
             opcode = operation[OPCODE]
@@ -161,6 +165,8 @@ class Validator:
                 self.changes_members = True
             if opcode in _AUDITED or operation[SPACE] == USERS:
                 self.is_audited = True
+            if opcode in self._above_level_1:
+                self.feature_level = max(self.feature_level, COMMANDS[opcode].feature_level)
             is_costly = is_costly or opcode in _COSTLY
         if is_costly and not depth and len(operations) > 1:
             _check_costs(operations, reads=self._reads)

@@ -24,7 +24,7 @@ from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ..audit.auditor import Auditor
-from ..commands import COMMANDS, OPCODE, OPCODES, PART_OPCODES, decode, encode, specs_in
+from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, encode, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
 from ..commands.two_phase import REVOCABLE, Prepare
@@ -114,7 +114,6 @@ class Admission:
         self._regions = regions
         self._write_validator = Validator(sizes)
         self._read_validator = Validator(sizes, reads=True)
-        self._highest_level = max(spec.feature_level for spec in COMMANDS.values())
         self._operator = (operator_digest,)
         self._logins: dict[bytes, tuple[bytes, bytes]] = {}  # (user, secret) by connection
         self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
@@ -324,7 +323,7 @@ class Admission:
         if too_large is not None:
             return too_large, ErrorCode.TOO_LARGE
         level = replica.machine.feature_level
-        if level < self._highest_level:
+        if level < self._write_validator.feature_level:
             for index, operation in enumerate(operations):
                 if any(spec.feature_level > level for spec in specs_in(operation)):
                     return index, ErrorCode.UNSUPPORTED
