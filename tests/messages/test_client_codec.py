@@ -115,7 +115,6 @@ REPLIES: list[ClientReply] = [
     ErrorResponse(3, 4, 1, ""),
     Counters(7, (("frames", 5), ("batches", 0))),
     MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2"),)),
-    ZoneList(9, ((4, "eu-1a"),)),
     RaftView(8, 9, (("role", 3),), ((2, 1), (3, 40)), (), ((7, 2, 0, 3, 1, 0, 4, 5),)),
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),
@@ -124,6 +123,7 @@ REPLIES: list[ClientReply] = [
     PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
     DefragmentResponse(9, "no room"),
     EVENTS,
+    ZoneList(9, ((4, "eu-1a"),)),
     Busy(5, 7),
 ]
 GOLDEN = [
