@@ -153,7 +153,9 @@ class ClusterModel:
         """Record the cluster's status, but keep the previous member list if that one is newer."""
         last = self.status
         if status.listed_index < last.listed_index:
-            status = status._replace(listed=last.listed, listed_index=last.listed_index)
+            status = status._replace(
+                listed=last.listed, listed_index=last.listed_index, zones=last.zones
+            )
         self.status = status
         for node in status.nodes:
             self.names[node.id] = node.name
@@ -361,6 +363,7 @@ class ClusterModel:
         return {
             "name": node.name,
             "address": node.endpoint,
+            "zone": self.status.zones.get(node.id),
             "web": self._config.page_address(node.address),
             "member": self.status.kind(node.id) if node.id in self.status.listed else "unknown",
             "state": self._shown_state(node, now),

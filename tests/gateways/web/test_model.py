@@ -78,6 +78,14 @@ def test_a_frame_shows_reported_values_and_null_for_the_rest(model):
     assert third["member"] == "unknown"
 
 
+def test_zones_are_still_shown_when_no_node_responds(model):
+    show(model, up(1), up(2), up(3), **VOTERS)
+    model.on_status(model.status._replace(zones={1: "a", 2: "b"}))
+    show(model, down(1), down(2), down(3))
+
+    assert [node["zone"] for node in model.next_frame(SECOND)["nodes"]] == ["a", "b", None]
+
+
 def test_membership_changes_are_listed_and_a_removed_node_is_shown_until_it_stops(model):
     nodes = [up(number) for number in (1, 2, 3, 4)]
     show(model, *nodes[:3], **VOTERS)

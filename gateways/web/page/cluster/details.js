@@ -69,6 +69,7 @@ function nodeFields(node) {
   const { log } = node;
   const fields = [
     ["Address", node.address],
+    ["Zone", node.zone],
     ["PID", node.pid],
     ["Membership", node.member],
     ["Term", node.term],

@@ -1,4 +1,4 @@
-/* The HTML row of each node, laid over the canvas: name, role, votes and fault buttons. */
+/* The HTML row of each node, laid over the canvas: name, zone, role, votes and fault buttons. */
 
 import { byId, el, setText } from "../dom.js";
 import { hue } from "../canvas/palette.js";
@@ -57,6 +57,7 @@ export class Rows {
       const node = frame.nodes.find((other) => other.name === row.name);
       positionRow(elements, layout, index);
       showRole(elements, row, node);
+      showZone(elements.zone, node.zone ?? "");
       if (frame.cluster.controls && !row.persistentState) showButtons(elements, node, critical);
       elements.actions.hidden = !frame.cluster.controls || Boolean(row.persistentState);
       elements.more.hidden = elements.actions.hidden && !layout.isPhone;
@@ -80,6 +81,7 @@ export class Rows {
   #createRow(name) {
     const elements = {
       name: el("button", { className: "name", onclick: () => this.#open(name) }, name),
+      zone: el("span", { className: "zone", hidden: true }),
       role: el("span", { className: "role" }),
       state: el("span", { className: "sr-only" }),
       votes: el("span", { className: "votes", hidden: true }),
@@ -91,6 +93,7 @@ export class Rows {
       "div",
       { className: "identity" },
       elements.name,
+      elements.zone,
       el("div", {}, elements.role),
       elements.votes,
     );
@@ -160,6 +163,13 @@ function positionRow(elements, layout, index) {
   elements.row.style.height = `${layout.rowHeight}px`;
   elements.identity.style.left = `${layout.name}px`;
   elements.more.style.top = `${layout.isPhone ? -6 : layout.rowHeight / 2 - 14}px`;
+}
+
+function showZone(element, zone) {
+  if (element.textContent === zone) return;
+  setText(element, zone);
+  element.title = `Zone ${zone}`;
+  element.hidden = !zone;
 }
 
 function showRole(elements, row, node) {
