@@ -22,6 +22,15 @@ groups:
           summary: "Cluster {{ $labels.job }} will lose its quorum if one more node fails."
           action: "Start the nodes that are down, or run `kvorum member replace OLD NEW`."
 
+      - alert: KvorumZoneOrHostIsFatal
+        # Regions get time to spread, and to replace a dead node's peers after 10 minutes.
+        expr: max by (job) (kvorum_fatal_domains) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} would not survive the loss of one zone or host."
+          action: "`kvorum doctor` names the zone or host, and the commands that fix it."
+
       - alert: KvorumNodeDown
         expr: up{job=~"kvorum.*"} == 0
         for: 2m

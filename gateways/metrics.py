@@ -126,6 +126,11 @@ GAUGES = (
         "behind_*",
         "node",
     ),
+    Definition(
+        "kvorum_fatal_domains",
+        "Zones and hosts whose loss would make keys unavailable. Reported by the leader only.",
+        "fatal_domains",
+    ),
     Definition("kvorum_revision", "Current revision of the store.", "revision"),
     Definition("kvorum_sessions", "Open sessions. Each client that writes has one.", "sessions"),
     Definition("kvorum_leases", "Active leases.", "leases"),

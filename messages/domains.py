@@ -1,8 +1,11 @@
 """Failure domains: the zones and hosts whose nodes may all fail at once."""
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Literal, NamedTuple
+
+FATAL_PREFIX = "regions_lost_with_"
+"""With a domain appended, names the leader's count of the regions that depend on that domain."""
 
 
 class Domain(NamedTuple):
@@ -13,6 +16,12 @@ class Domain(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name}"
+
+
+def machine_of(host: str) -> str:
+    """Return a host without IPv6 brackets, and with one spelling for localhost."""
+    host = host.strip("[]")
+    return "127.0.0.1" if host in {"localhost", "::1"} else host
 
 
 def domains_of(node: int, hosts: Mapping[int, str], zones: Mapping[int, str]) -> list[Domain]:
@@ -38,5 +47,19 @@ def fatal_domains(
     up = [node for node in voters if node not in down]
     quorum = len(voters) // 2 + 1
     votes = Counter(domain for node in up for domain in domains_of(node, hosts, zones))
-    fatal = [domain for domain, lost in votes.items() if len(up) - lost < quorum]
-    return sorted(fatal, key=lambda domain: (domain.kind == "host", domain.name))
+    return zones_first(domain for domain, lost in votes.items() if len(up) - lost < quorum)
+
+
+def reported_domains(counters: Iterable[str]) -> list[Domain]:
+    """Return the domains that a region cannot lose, given the names of the leader's counters."""
+    domains = []
+    for counter in counters:
+        if counter.startswith(FATAL_PREFIX):
+            kind, _, name = counter.removeprefix(FATAL_PREFIX).partition(" ")
+            domains.append(Domain("zone" if kind == "zone" else "host", name))
+    return domains
+
+
+def zones_first(domains: Iterable[Domain]) -> list[Domain]:
+    """Return the zones and then the hosts, each sorted by name."""
+    return sorted(domains, key=lambda domain: (domain.kind == "host", domain.name))

@@ -3,7 +3,7 @@
 Nothing here affects the controller's decisions.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from ...messages.client import CounterList
 from ...messages.hello import node_of
@@ -34,6 +34,7 @@ from ..commands.regions import (
     StartMerge,
 )
 from .controller import DOWN_REPORTS, Cluster, Controller
+from .exposure import Voters
 
 DROPPING = "its space is being dropped"
 
@@ -80,6 +81,30 @@ class ClusterReports:
     def is_complete(self) -> bool:
         """Whether there is a recent status report from every node in the cluster."""
         return self._up.issuperset(self._cluster.servers)
+
+    @property
+    def stores_reporting(self) -> int:
+        """The number of members with a recent status report."""
+        return len(self._up.intersection(self._cluster.servers))
+
+    def voters(self) -> Iterator[Voters]:
+        """Yield the voters of each serving region. A peer that is down is assumed to be one."""
+        catalog = self._cluster.catalog
+        for record in catalog.regions.values():
+            if record.state not in SERVING:
+                continue
+            voting = set()
+            down = set()
+            for peer in record.peers:
+                report = self._reports.get(peer.id)
+                if report is None and record.is_changing and peer.store in self._up:
+                    continue  # a move has not created it yet
+                if report is None or report.flags & DAMAGED:
+                    down.add(peer.node)
+                elif report.flags & VOTES:
+                    voting.add(peer.node)
+            replicas = catalog.spaces[record.space].replicas
+            yield Voters(frozenset(voting | down), frozenset(down), replicas)
 
     def gauges(self) -> CounterList:
         """Count the regions that have no leader, and those that are short of replicas."""

@@ -30,6 +30,7 @@ from ..region.host import Host
 from ..region.region import Region
 from .controller import DOWN_REPORTS, Cluster, Controller
 from .courier import Courier
+from .exposure import Voters, exposure_gauges
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .peers import LocalPeers, StoreSetup
 from .zones import ZoneRecorder
@@ -127,14 +128,31 @@ class Placement:
             ("region_merges", self._changes.merges),
             ("region_peers_created", self.peers.created),
             ("region_peers_deleted", self.peers.deleted),
+            ("region_balance", int(self._setup.settings.balance)),
             *store_gauges(self.reports()),
         )
-        if self._controller is None:
+        reports = self._cluster_reports()
+        if reports is None:
             return counters
+        return *counters, *reports.gauges(), ("stores_reporting", reports.stores_reporting)
+
+    def exposure_counters(self) -> CounterList:
+        """On the leader, return which zones and hosts the cluster cannot lose, sharded or not."""
+        if not self._system.replica.is_leader:
+            return ()
+        system = Voters(frozenset(map(node_of, self._system.machine.membership.voters)))
+        if not self.catalog.regions:
+            return exposure_gauges(self._cluster(), system, ())
+        reports = self._cluster_reports()
+        return exposure_gauges(self._cluster(), system, reports.voters()) if reports else ()
+
+    def _cluster_reports(self) -> ClusterReports | None:
+        if self._controller is None:
+            return None
         reports = ClusterReports(self._controller, self._cluster(), self._now_ms)
         # A new leader would count the stores that it has not heard from yet as down.
         has_waited = self._now_ms - self._controller_since_ms >= DOWN_REPORTS * self._interval_ms
-        return (*counters, *reports.gauges()) if has_waited or reports.is_complete else counters
+        return reports if has_waited or reports.is_complete else None
 
     def locate(self, region: int) -> tuple[ErrorCode, str]:
         """Return `(error code, address to try)` for a request to a region that this node lacks.

@@ -353,6 +353,7 @@ class AdminService:
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
             *self._metrics.counters(),
+            *self._placement.exposure_counters(),
             *(self._region_counters() if self._placement.is_needed else ()),
         )
 

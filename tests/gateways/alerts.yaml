@@ -110,3 +110,16 @@ tests:
       - expr: ALERTS
         eval_time: 30m
         exp_samples: []
+
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_fatal_domains{job="kvorum-safe", instance="a"}', values: 0x30}
+      - {series: 'kvorum_fatal_domains{job="kvorum-spreading", instance="a"}', values: 0x10 3x19}
+      # The leader changes meanwhile.
+      - {series: 'kvorum_fatal_domains{job="kvorum-uneven", instance="a"}', values: 1x14 stale}
+      - {series: 'kvorum_fatal_domains{job="kvorum-uneven", instance="b"}', values: _x15 1x15}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="KvorumZoneOrHostIsFatal", job="kvorum-uneven"}', value: 1}

@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.kv.placement.controller import DOWN_REPORTS, Cluster, Controller
+from kvorum.kv.placement.exposure import Voters, exposure_gauges
 from kvorum.kv.placement.monitor import ChangeLog, ClusterReports, store_gauges
 from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.messages.regions import (
@@ -124,6 +125,46 @@ def test_the_leader_counts_regions_without_a_leader_and_short_of_replicas(report
     gauges = Observed().run(DOWN_REPORTS, **reports).gauges()
 
     assert [count for _, count in gauges] == counts
+
+
+@pytest.mark.parametrize(
+    ("zones", "reports", "lost_with", "counts"),
+    [
+        ("abcc", {}, "", (0, 0)),
+        ("aabc", {}, "a", (1, 0)),
+        ("aabb", {}, "a", (1, 1)),
+        ("abcc", {"down": [3]}, "ab", (1, 0)),
+        ("abcc", {"down": [1, 2, 3]}, "", (1, 0)),
+        ("abcc", {"changes": {3: {"flags": VOTES | DAMAGED}}}, "ab", (1, 0)),
+        ("abcc", {"changes": {3: {"flags": 0}}}, "ab", (1, 0)),
+    ],
+)
+def test_the_leader_counts_the_regions_that_depend_on_a_zone(zones, reports, lost_with, counts):
+    observed = Observed()
+    regions = observed.run(DOWN_REPORTS, **reports).voters()
+    cluster = observed.cluster._replace(
+        zones=dict(enumerate(zones, 1)), hosts=dict(enumerate("pqrs", 1))
+    )
+
+    gauges = dict(exposure_gauges(cluster, Voters(frozenset(NODES)), regions))
+
+    assert {zone for zone in zones if f"regions_lost_with_zone {zone}" in gauges} == set(lost_with)
+    assert (gauges["regions_exposed"], gauges["regions_always_exposed"]) == counts
+
+
+@pytest.mark.parametrize(("hosts", "count"), [("pqrs", 0), ("ppqr", 1), ("pppp", 0)])
+def test_a_host_with_half_of_the_voters_is_fatal_unless_it_is_the_only_one(hosts, count):
+    cluster = Observed().cluster._replace(hosts=dict(enumerate(hosts, 1)))
+
+    assert ("fatal_domains", count) in exposure_gauges(cluster, Voters(frozenset(NODES)), ())
+
+
+def test_the_target_of_a_move_does_not_count_as_a_voter_that_is_down():
+    peers = *PEERS[:2], PEERS[2]._replace(is_leaving=True), RegionPeer(peer_id(4, 4), 4)
+
+    (voters,) = Observed(RECORD._replace(peers=peers)).run(1).voters()
+
+    assert voters == Voters(frozenset({1, 2, 3}), replicas=3)
 
 
 def test_sealed_and_damaged_peers_count_only_as_peers():
