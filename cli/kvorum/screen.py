@@ -20,6 +20,7 @@ from ...client.admin.monitor import NON_MEMBER, ClusterStatus, NodeStatus
 from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
+from ...cluster.status.survival import survival
 from ...host.logging import stamp
 from ...host.processes import ChildState
 from ...messages.errors import ErrorCode
@@ -166,7 +167,17 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
     if regions:
         warnings += region_status.warnings(regions)
-    return Group(headline(view, regions), table(view, regions), *warnings)
+    return Group(headline(view, regions), table(view, regions), *warnings, *_survival_line(view))
+
+
+def _survival_line(view: ClusterStatus) -> Iterator[Text]:
+    verdict = survival(view)
+    if verdict is None or not view.statuses:
+        return
+    if verdict.survives:
+        yield Text(f"the cluster {verdict.summary}", "green")
+    else:
+        yield Text(f"the cluster {verdict.summary}; see `kvorum doctor`", "yellow")
 
 
 def _problem_lines(view: ClusterStatus) -> Iterator[Text]:
@@ -255,6 +266,15 @@ def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
     nodes = [_node_object(node, view.kind(node.id)) for node in view.nodes]
     status: dict[str, object] = {"cluster": view.name, "leader": leader, "term": term}
     status["nodes"] = nodes
+    for node, fields in zip(view.nodes, nodes, strict=True):
+        if node.id in view.zones:
+            fields["zone"] = view.zones[node.id]
+    if verdict := survival(view):
+        status["survival"] = {
+            "survives": verdict.survives,
+            "fatal": [domain._asdict() for domain in verdict.fatal],
+            "message": f"the cluster {verdict.summary}",
+        }
     if view.is_importing:
         status["importing"] = True
     if not view.has_regions:

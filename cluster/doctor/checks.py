@@ -23,6 +23,8 @@ from ...messages.client import VERSION_PREFIX
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...version import __version__
+from ..status.survival import survival
+from .layout import Layout
 from .survey import NodeFacts, Survey
 
 GIB = 2**30
@@ -65,6 +67,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         _leader(survey),
         *_import(survey),
         *_regions(survey),
+        *_survival(survey),
         *_speed(survey),
         *_peers(survey),
         *_fsync(survey),
@@ -169,6 +172,20 @@ def _regions(survey: Survey) -> Iterator[Finding]:
         yield finding(WARNING, f"{count:,} of {total:,} short of replicas", fix)
     else:
         yield finding(OK, f"{total:,} of {total:,} with a leader and all replicas")
+
+
+def _survival(survey: Survey) -> Iterator[Finding]:
+    view = survey.status
+    verdict = survival(view) if view else None
+    if view is None or verdict is None:
+        return
+    finding = partial(Finding, "survival", CLUSTER)
+    if verdict.survives is None:
+        yield finding(SKIPPED, verdict.summary if survey.leader else "needs a leader")
+    elif verdict.survives:
+        yield finding(OK, verdict.summary)
+    else:
+        yield finding(WARNING, verdict.summary, " ".join(Layout(view).fixes()))
 
 
 def _election_timeout_ms(survey: Survey) -> int:

@@ -46,6 +46,7 @@ class Survey:
     leader: NodeFacts | None = None
     heartbeats_ms: Mapping[int, float | None] = field(default_factory=dict)
     syncs_ms: list[float] | OSError | None = None  # on this host
+    status: ClusterStatus | None = None
 
     @property
     def is_new(self) -> bool:
@@ -117,6 +118,7 @@ def _survey(status: ClusterStatus, encryption: Encryption) -> Survey:
     for node in nodes.values():
         node.counters = node.report.counters if node.report else {}
     survey = Survey([nodes[node_id] for node_id in sorted(nodes)], leader=nodes.get(status.leader))
+    survey.status = status
     followers = [
         node for node in status.statuses.keys() - {status.leader} if status.is_member(node)
     ]

@@ -1,0 +1,99 @@
+"""Decides whether a cluster, as it is now, would survive the loss of any one zone or host.
+
+The regions are judged by the leader's counters. Unlike the catalog, those need no login and cover
+every space.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from ...client.admin.monitor import ClusterStatus
+from ...config import split_endpoint
+from ...messages.domains import Domain, fatal_domains, machine_of, reported_domains, zones_first
+
+
+class Survival(NamedTuple):
+    """Which losses would make some of a cluster's keys unavailable.
+
+    Attributes:
+        survives: Whether no single zone or host is fatal, or None if that is unknown.
+        summary: One line for the operator, which continues "the cluster".
+        fatal: The zones and hosts that are known to be fatal.
+    """
+
+    survives: bool | None
+    summary: str
+    fatal: Sequence[Domain] = ()
+
+
+def survival(view: ClusterStatus) -> Survival | None:
+    """Return what a cluster survives, or None if it runs on one machine."""
+    hosts = member_hosts(view)
+    if len(set(hosts.values()) - {""}) < 2:
+        return None
+    if not (view.leader and view.listed):
+        return _unknown("it has no leader")
+    if not all(hosts.values()):
+        return _unknown("a member's address is unknown")
+    down = down_members(view)
+    if len(view.voters - down) < view.quorum:
+        return _unknown("too few voters respond")
+
+    counters = view.counters(view.leader)
+    for_voters = fatal_domains(view.voters, hosts, view.zones, down)
+    fatal = zones_first({*for_voters, *reported_domains(counters)})
+    exposed = counters.get("regions_exposed", 0)
+    if fatal or exposed:
+        groups = ["the system region" if view.has_regions else "it"] if for_voters else []
+        if exposed:
+            groups.append(f"{exposed:,} of {counters['regions']:,} regions")
+        loss = " or ".join(map(str, _without_implied_hosts(view, fatal))) or "any host"
+        summary = f"does not survive the loss of {loss}"
+        if down:
+            summary += f" with {node_names(view, down)} down"
+        summary += f": {' and '.join(groups)} would have no quorum"
+        return Survival(survives=False, summary=summary, fatal=fatal)
+
+    # The leader takes a few seconds to notice that a node's replicas are down.
+    if view.has_regions and counters.get("stores_reporting") != len(hosts) - len(down):
+        return _unknown("the leader has no current report on the regions")
+    without_zone = hosts.keys() - view.zones.keys()
+    summary = f"survives the loss of any one {'zone or host' if view.zones else 'host'}"
+    if view.zones and without_zone:
+        summary += f", but no zone is set for {node_names(view, without_zone)}"
+    return Survival(survives=True, summary=summary)
+
+
+def member_hosts(view: ClusterStatus) -> dict[int, str]:
+    """Return each member's host, or "" if it is unknown."""
+    # The member list comes first, because an endpoint that the user gave may be an alias.
+    endpoints = {node.id: node.endpoint for node in view.members}
+    for node in filter(view.is_member, view.listed):
+        endpoints[node] = view.listed[node].client or endpoints.get(node, "")
+    return {node: machine_of(split_endpoint(each)[0]) for node, each in endpoints.items()}
+
+
+def down_members(view: ClusterStatus) -> set[int]:
+    """Return the IDs of the members that cannot acknowledge a write."""
+    return set(filter(view.is_member, view.listed)) - (view.active & view.up)
+
+
+def node_names(view: ClusterStatus, nodes: Iterable[int]) -> str:
+    """Return the names of nodes, separated by commas."""
+    names = {node.id: node.name for node in view.nodes}
+    return ", ".join(names.get(node, str(node)) for node in sorted(nodes))
+
+
+def _unknown(reason: str) -> Survival:
+    return Survival(None, f"may not survive the loss of a zone or host: {reason}")
+
+
+def _without_implied_hosts(view: ClusterStatus, fatal: list[Domain]) -> list[Domain]:
+    """Leave out each host that makes up a whole zone, because both name the same loss."""
+    hosts = member_hosts(view)
+    implied = set()
+    for zone in (domain.name for domain in fatal if domain.kind == "zone"):
+        in_zone = {host for node, host in hosts.items() if view.zones.get(node) == zone}
+        if len(in_zone) == 1:
+            implied.add(Domain("host", in_zone.pop()))
+    return [domain for domain in fatal if domain not in implied]

@@ -1,0 +1,90 @@
+"""What `kvorum status` and `kvorum doctor` say about the loss of a zone or host."""
+
+import json
+
+import pytest
+
+from kvorum.cli.kvorum.screen import console, overview, status_object
+from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
+from kvorum.client.admin.status import NodeReport
+from kvorum.cluster.doctor.checks import diagnose
+from kvorum.cluster.doctor.survey import Survey
+from kvorum.cluster.status.regions import RegionMap
+from kvorum.config import NodeAddress
+from kvorum.messages.client import ListedMember, Status
+
+SPREAD = {"regions": 4, "stores_reporting": 5, "regions_exposed": 0, "region_balance": 1}
+EXPOSED = SPREAD | {"regions_exposed": 2, "regions_lost_with_host q": 2}
+
+
+def cluster(hosts, zones="", *, down=(), learners=(), counters=None):
+    """Return a cluster that node1 leads. Each letter is the host or the zone of one node."""
+    nodes = []
+    listed = {}
+    for node, host in enumerate(hosts, 1):
+        name = f"node{node}"
+        role = "leader" if node == 1 else "follower"
+        status = Status(0, "kvorum", node, name, role, 1, 1, 9, 9, 9, 0, 0, 1)
+        report = NodeReport(status._replace(regions=4 if counters else 0), 0.0, (), counters or {})
+        address = NodeAddress(name, node, f"alias{node}", 7100 + node, 0)
+        nodes.append(NodeStatus(address, None if node in down else report))
+        kind = "learner" if node in learners else "voter"
+        listed[node] = ListedMember(node, kind, name, f"{host}:{address.client_port}", "")
+    return ClusterStatus("kvorum", tuple(nodes), listed, {}, zones=dict(enumerate(zones, 1)))
+
+
+def findings(view):
+    return [each for each in diagnose(Survey([], status=view), 60) if each.check == "survival"]
+
+
+@pytest.mark.parametrize(
+    ("view", "survives", "text"),
+    [
+        (cluster("pqr"), True, "survives the loss of any one host"),
+        (cluster("pqrst", "aabbc", counters=SPREAD), True, "any one zone or host"),
+        (cluster("pqr", "ab"), True, "no zone is set for node3"),
+        (cluster("ppppqqrr"), False, "does not survive the loss of host p:"),
+        (cluster("pqr", "abc", down=[3]), False, "zone a or zone b with node3 down"),
+        (cluster("pqrst", counters=EXPOSED), False, "host q: 2 of 4 regions"),
+        (cluster("pqrst", counters=SPREAD, down=[5]), None, "no current report"),
+        (cluster("pqr", counters={"regions": 4}), None, "no current report"),
+        (cluster("pqr", down=[1, 2]), None, "may not survive"),
+    ],
+)
+def test_status_and_doctor_say_what_the_cluster_survives(view, survives, text, capsys):
+    console().print(overview(view))
+    fields = json.loads(json.dumps(status_object(view, RegionMap(view))))["survival"]
+    (finding,) = findings(view)
+
+    assert text in capsys.readouterr().out
+    assert fields["survives"] is survives
+    assert bool(fields["fatal"]) == (survives is False)
+    assert finding.result == {True: "ok", False: "warning", None: "skipped"}[survives]
+
+
+def test_a_cluster_on_one_machine_gets_no_warning():
+    view = cluster("ppp", "aab")
+
+    assert "survival" not in status_object(view, RegionMap(view))
+    assert findings(view) == []
+
+
+@pytest.mark.parametrize(
+    ("view", "fix"),
+    [
+        (cluster("ppppqqrr"), "Run `kvorum member remove node4`."),
+        (cluster("ppqrr", learners=[5]), "Run `kvorum member promote node5`."),
+        (cluster("ppqr", learners=[4]), "promote node4`, then `kvorum member remove node2`."),
+        (cluster("pq"), "Add 1 node on a new host to"),
+        (cluster("pqr", "aab"), "Add 2 nodes on new hosts in a new zone"),
+        (cluster("pqr", "aaa"), "Add 4 nodes on new hosts, divided between two new zones"),
+        (cluster("pqr", down=[3]), "Start node3."),
+        (cluster("pqrst", counters=EXPOSED), "spread by themselves"),
+        (cluster("pqrst", counters=EXPOSED | {"region_balance": 0}), "Set regions.balance"),
+        (cluster("pqrst", counters=EXPOSED | {"regions_always_exposed": 2}), "with 3 replicas"),
+    ],
+)
+def test_doctor_gives_the_fix_for_the_cause(view, fix):
+    (finding,) = findings(view)
+
+    assert fix in finding.fix
