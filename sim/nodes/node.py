@@ -262,7 +262,9 @@ class SimulatedNode(Process):
         plan, addresses = self._env.plan, endpoints(self.timeline.swarm.voters)
         name = f"node{self.number}"
         info = NodeInfo(CLUSTER, self.number, name, 1, addresses, server_id=self.raft_id)
-        info = info._replace(operator_digest=digest_of(OPERATOR_SECRET))
+        info = info._replace(
+            operator_digest=digest_of(OPERATOR_SECRET), zone=plan.zones.get(self.number, "")
+        )
         limits = Limits(
             KEY_BYTES_MAX,
             VALUE_BYTES_MAX,

@@ -1,5 +1,6 @@
 """Randomly chooses the settings and faults of a whole-node simulation, extending sim/swarm.py."""
 
+from collections.abc import Mapping
 from random import Random
 from typing import NamedTuple
 
@@ -78,6 +79,10 @@ class NodePlan(NamedTuple):
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
     placement: PlacementSettings = PlacementSettings()
     background_ticks: int = 1  # between the timer ticks of all actors but Raft
+    zones: Mapping[int, str] = {}  # by node; empty if the nodes have no zones
+
+    def nodes_in_zone_of(self, number: int) -> list[int]:
+        return [node for node, zone in self.zones.items() if zone == self.zones[number]]
 
     def without_faults(self) -> "NodePlan":
         """Return a copy of these settings with faults disabled and a long client timeout."""

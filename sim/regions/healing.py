@@ -81,6 +81,32 @@ class RegionHealing:
         self.wait(f"removal of S{number}", lambda: not roster.is_leaving(number))
         cluster.keep_down()
 
+    def run_without_a_zone(self) -> None:
+        """Check that the regions spread over the zones, and then survive the loss of one.
+
+        The outage may last long enough for its peers to be replaced. The regions must spread out
+        again afterwards.
+        """
+        cluster = self._cluster
+        self.wait("spreading over the zones", self._is_spread)
+        zone = cluster.env.plan.nodes_in_zone_of(cluster.pick().number)
+        self._timeline.note(0, "a zone stays down", zone)
+        self._timeline.stats["recoveries without a zone"] += 1
+        cluster.keep_down(*zone)
+        self.wait(f"completion of all calls without {zone}", self._is_usable)
+        self._use_all_keys()
+        cluster.keep_down()
+        self.wait("spreading after a zone's return", self._is_spread)
+
+    def _is_spread(self) -> bool:
+        zones = self._cluster.env.plan.zones
+        records = self._invariants.records.values()
+        return not any(self._problems()) and all(
+            len({zones[peer.node] for peer in record.peers}) == len(record.peers)
+            for record in records
+            if record.state is RegionState.ACTIVE
+        )
+
     def rest(self) -> None:
         """Run without client load, and check that region balancing ends and all TTLs expire."""
         invariants, config = self._invariants, self._timeline.swarm.config

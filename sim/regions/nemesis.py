@@ -19,7 +19,7 @@ class RegionNemesis(NodeNemesis):
     """Injects faults into individual regions (Raft groups), in addition to whole nodes.
 
     It drops or delays one region's messages, delays the nodes' status reports, corrupts or deletes
-    a replica's data, and revokes the test user's access.
+    a replica's data, and revokes the test user's access. It also crashes and partitions zones.
     """
 
     _operator: RegionOperator
@@ -34,7 +34,23 @@ class RegionNemesis(NodeNemesis):
             "delay_reports": self._delay_reports,
             "damage_peer": self._damage_peer,
             "revoke": self._revoke,
+            "crash_zone": self._crash_zone,
+            "partition_zone": self._partition_zone,
         }
+
+    def _pick_zone(self) -> list[int]:
+        return self._nodes.env.plan.nodes_in_zone_of(self._nodes.pick().number)
+
+    def _crash_zone(self) -> None:
+        zone = self._pick_zone()
+        for node in self._nodes.running():
+            if node.number in zone:
+                node.crash()
+
+    def _partition_zone(self) -> None:
+        zone = self._pick_zone()
+        others = [number for number in self._nodes.disks if number not in zone]
+        self._separate(zone, others, self._fault_duration())
 
     def _disrupt_region(self) -> None:
         """Drop or delay the messages of one region, either to one node or to all."""

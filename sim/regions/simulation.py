@@ -17,7 +17,7 @@ from .healing import RegionHealing
 from .liveness import RegionLiveness
 from .nemesis import RegionNemesis
 from .operator import RegionOperator
-from .swarm import draw_for_liveness, draw_regions
+from .swarm import draw_for_liveness, draw_regions, draw_with_zones
 from .watchers import ShardWatcher
 
 SETUP_TICKS_MAX = 300
@@ -32,6 +32,9 @@ REST_CHANCE = 0.1
 DEAD_NODE_CHANCE = 0.3
 """The chance that a node stays down after the fault phase, even during a split or move."""
 
+SEEDS_PER_ZONED_RUN = 5
+"""Only every fifth seed has zones, because they need more nodes, which makes a run slower."""
+
 OPERATOR_CLERK, WATCH_CLERK = 8, 9
 
 
@@ -45,7 +48,13 @@ class RegionSimulation:
         random = Random(seed)
         self.seed = seed
         self.liveness = liveness
-        self.swarm, self.plan, plan = (draw_for_liveness if liveness else draw_regions)(random)
+        if liveness:
+            draw = draw_for_liveness
+        elif (seed + 1) % SEEDS_PER_ZONED_RUN == 0:
+            draw = draw_with_zones
+        else:
+            draw = draw_regions
+        self.swarm, self.plan, plan = draw(random)
         self.timeline = Timeline(random, self.swarm, transcript)
         for settings in self.swarm, self.plan, plan:
             self.timeline.note(0, "configuration", settings)
@@ -131,4 +140,6 @@ class RegionSimulation:
             self.healing.rest()
         if self._has_dead_node and self.cluster.running():
             self.healing.run_without_a_node(self.operator)
+        if self.plan.zones:
+            self.healing.run_without_a_zone()
         self.healing.run(self.watchers)

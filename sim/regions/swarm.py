@@ -40,6 +40,9 @@ REQUESTS: dict[str, tuple[int, ...]] = {"move": (15, 40), "transfer": (15, 50), 
 
 UNLIMITED = 2**40
 
+ZONE_LAYOUTS = "aabbc", "abcab", "aabbcc", "aabcd"
+"""The zone of each node. In every layout, a majority of the nodes is outside any one zone."""
+
 
 class RegionPlan(NamedTuple):
     """The randomly chosen settings of the sharded space for one simulation run."""
@@ -65,6 +68,17 @@ def draw_regions(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
     if 1 in plan.replicas:  # such a region serves reads without Raft, except while it moves
         swarm = swarm._replace(faults=swarm.faults | {"delay_commits": 40})
     return swarm, _draw_node_plan(random), plan
+
+
+def draw_with_zones(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
+    """Like `draw_regions`, but the nodes are in zones, which crash and get partitioned."""
+    swarm, plan, regions = draw_regions(random)
+    zones = dict(enumerate(random.choice(ZONE_LAYOUTS), 1))
+    outages = {"crash_zone": random.choice((40, 150)), "partition_zone": random.choice((40, 150))}
+    swarm = swarm._replace(voters=len(zones), faults=swarm.faults | outages)
+    # The operator's moves ignore the zones, so balancing must be free to correct them.
+    placement = plan.placement._replace(balance=True, operator_hold_ms=random.choice((0, 500)))
+    return swarm, plan._replace(zones=zones, placement=placement), regions._replace(replicas=(3,))
 
 
 def draw_for_liveness(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:

@@ -42,6 +42,7 @@ REGION_EVENTS = (
     "nodes removed",
     "nodes wiped",
     "peers damaged",
+    "recoveries without a zone",
     "spaces dropped",
     "writes shared by two regions",
 )
