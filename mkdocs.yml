@@ -102,6 +102,7 @@ nav:
           - Deploy three hosts: guides/operations/deploy.md
           - Run in containers: guides/operations/containers.md
           - Run in Kubernetes: guides/operations/kubernetes.md
+          - Survive the loss of a zone: guides/operations/zones.md
           - Operate a cluster: guides/operations/operating.md
           - Back up and restore: guides/operations/backup.md
           - Check a cluster: guides/operations/doctor.md
