@@ -31,7 +31,7 @@ storage:  # history and disk space
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 
 regions:  # only for sharded spaces; see docs/guides/applications/scaling.md
-  region_bytes_max: 268435456  # split a region whose current keys and values exceed this size
+  region_bytes_max: auto       # one or two regions per node; or the size at which a region splits
   store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
   balance: true                # move peers and leaders to even out the nodes
 

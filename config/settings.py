@@ -85,7 +85,7 @@ class StorageSettings(Struct, frozen=True):
 class RegionSettings(Struct, frozen=True):
     """How the regions of sharded spaces are split, merged, repaired and balanced."""
 
-    region_bytes_max: Window = 256 * MIB
+    region_bytes_max: Window | Literal["auto"] = "auto"
     region_load_max: EntryCount = 5_000  # operations per second; 0: never split for load
     store_timeout_ms: Annotated[int, Meta(ge=100, le=10**12)] = 600_000
     balance: bool = True

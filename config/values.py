@@ -109,6 +109,8 @@ def _describe(expected: inspect.Type) -> str:
             return f"an integer from {expected.ge} to {expected.le}"
         case inspect.BoolType():
             return "true or false"
+        case inspect.LiteralType(values=[only]):
+            return str(only)
         case inspect.LiteralType():
             return f"one of {', '.join(map(str, expected.values))}"
         case inspect.UnionType():

@@ -310,14 +310,15 @@ class Shard(NamedTuple):
 
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
-WAITING, DRAINED = 1 << 8, 1 << 9
+WAITING, DRAINED, DIVIDES_LOAD = 1 << 8, 1 << 9, 1 << 10
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
 too high for a while. INDIVISIBLE means that it should split, but holds only one shard key.
 SCANNED means that it is sealed, and a scan or a backup is still reading its history. WAITING means
 that a transaction has long been waiting for another region. DRAINED means that the region has no
-transactions, and will accept none until its record changes.
+transactions, and will accept none until its record changes. DIVIDES_LOAD means that `split_key`
+divides the requests of a hot region, and not its keys.
 """
 
 
@@ -335,7 +336,7 @@ class PeerReport(NamedTuple):
     keys: int = 0
     load: int = 0  # operations per second
     removed: tuple[int, ...] = ()  # the catalog's peers that its Raft group has removed
-    split_key: bytes = b""  # where to split it, if it leads a region that is too large or too busy
+    split_key: bytes = b""  # where to split it, if it leads a region that may be too large or busy
     revision: int = 0
     clock_ms: int = 0  # the replicated clock; current only on the leader
 

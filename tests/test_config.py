@@ -275,6 +275,7 @@ OTHER_VALUES = {
     "nodes": f"[{NODE}, {OTHER}]",
     "security.client_encryption": "never",
     "security.public_key": "ab" * 32,
+    "regions.region_bytes_max": "268435456",
     "web.access": "none",
     "etcd.node_ports": "{node2: 2479}",
     "etcd.cert": "/etc/server.pem",

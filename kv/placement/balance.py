@@ -4,7 +4,7 @@ One rule places replicas: spread them over zones, then over hosts, and then even
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import NamedTuple
 
@@ -59,6 +59,17 @@ class Move(NamedTuple):
     target: int
 
 
+class LeaderGroup(NamedTuple):
+    """Regions whose leaders should be spread evenly. See `leader_moves` for the fields."""
+
+    counts: Mapping[int, int]
+    regions: Sequence[Placed]
+
+    def only_leaderships(self) -> list[int]:
+        """Return the regions whose leader's node leads no other."""
+        return [region.id for region in self.regions if self.counts.get(region.leader) == 1]
+
+
 def crowding(replicas: Sequence[Location]) -> Crowding:
     """Count the pairs of replicas that may fail together."""
     zone_pairs = host_pairs = 0
@@ -80,20 +91,19 @@ def best_store(stores: Iterable[StoreLoad], others: Sequence[Location]) -> Store
     )
 
 
-def peer_move(stores: Mapping[int, StoreLoad], regions: Sequence[Placed]) -> Move | None:
+def peer_move(
+    stores: Mapping[int, StoreLoad], regions: Sequence[Placed], pinned: Container[int]
+) -> Move | None:
     """Return the replica move that improves the placement most, or None if none does.
 
-    Every replica of `regions` must be on one of `stores`.
+    Every replica of `regions` must be on one of `stores`. The leaders of the `pinned` regions are
+    not moved merely to even out sizes, which could undo a `move_for_leadership`.
     """
     best: tuple[tuple[int, ...], Move] | None = None
     for region in regions:
         replicas = [stores[node] for node in region.nodes]
         before = crowding([store.location for store in replicas])
-        targets = [
-            store
-            for store in stores.values()
-            if store.node not in region.nodes and store.free_bytes >= 2 * region.size
-        ]
+        targets = _targets(stores, region)
         for source in replicas:
             others = [store.location for store in replicas if store is not source]
             # A crowded region may gain from any move, and the others only from an emptier store.
@@ -102,7 +112,9 @@ def peer_move(stores: Mapping[int, StoreLoad], regions: Sequence[Placed]) -> Mov
             if target is None:
                 continue
             after = crowding([*others, target.location])
-            if after > before or (after == before and not _evens_out(region, source, target)):
+            is_pinned = region.id in pinned and source.node == region.leader
+            is_worthwhile = _evens_out(region, source, target) and not is_pinned
+            if after > before or (after == before and not is_worthwhile):
                 continue
             benefit = (
                 before.zone_pairs - after.zone_pairs,
@@ -113,6 +125,32 @@ def peer_move(stores: Mapping[int, StoreLoad], regions: Sequence[Placed]) -> Mov
             if best is None or benefit > best[0]:
                 best = benefit, Move(region.id, source.node, target.node)
     return best[1] if best else None
+
+
+def move_for_leadership(stores: Mapping[int, StoreLoad], group: LeaderGroup) -> Move | None:
+    """Return a move that gives a node that leads nothing a replica that it can lead, or None.
+
+    Even sizes do not ensure that: three nodes may be filled by the same two large regions.
+    """
+    spare = [region for region in group.regions if group.counts.get(region.leader, 0) > 1]
+    for region in sorted(spare, key=lambda each: each.size):
+        replicas = [stores[node] for node in region.nodes]
+        before = crowding([store.location for store in replicas])
+        targets = [store for store in _targets(stores, region) if group.counts[store.node] == 0]
+        for source in sorted(replicas, key=lambda store: -store.size):
+            others = [store.location for store in replicas if store is not source]
+            target = best_store(targets, others)
+            if target and crowding([*others, target.location]) <= before:
+                return Move(region.id, source.node, target.node)
+    return None
+
+
+def _targets(stores: Mapping[int, StoreLoad], region: Placed) -> list[StoreLoad]:
+    return [
+        store
+        for store in stores.values()
+        if store.node not in region.nodes and store.free_bytes >= 2 * region.size
+    ]
 
 
 def _evens_out(region: Placed, source: StoreLoad, target: StoreLoad) -> bool:

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from ...messages.hello import node_of
 from ...messages.regions import (
     DAMAGED,
+    DIVIDES_LOAD,
     DRAINED,
     LEADS,
     PREPARED,
@@ -50,6 +51,7 @@ from ..commands.regions import (
 )
 from . import balance
 from .settings import LOAD_MAX_DEFAULT, PlacementSettings
+from .sizing import REGIONS_PER_NODE_MAX, SIZING_LEVEL, SpaceShape, size_bounds
 
 DOWN_REPORTS = 4
 """A store counts as down after this many missed reports, and gets no new peers or leaders."""
@@ -61,7 +63,10 @@ SEALED_PEERS_MAX = 16
 """Beyond SPLIT_PEERS_MAX, merges pause while a store has this many sealed peers."""
 
 SMALL_SHARE, IDLE_SHARE = 1 / 4, 1 / 100
-"""Neighbors merge if together they stay within these shares of the size and load limits."""
+"""Neighbors merge if together they stay within these shares of the lowest size and load limits."""
+
+BUSY_SHARE = 1 / 10
+"""A region is busy above this share of the load limit. Busy regions get different leaders."""
 
 CHANGES_PER_STORE_MAX = 2
 """The maximum number of concurrent splits, merges and incoming peers on one store."""
@@ -85,6 +90,7 @@ class Cluster(NamedTuple):
     reserved: Collection[int] = ()  # the servers that are about to be restarted or wiped
     is_restoring: bool = False  # empty regions are about to be filled from a backup
     zones: Mapping[int, str] = {}  # by node; a node that is missing counts its host as its zone
+    feature_level: int = 1
 
     def location(self, node: int) -> balance.Location:
         host = self.hosts.get(node) or f"node {node}"
@@ -174,6 +180,10 @@ class _Decision:
         self._changes: Counter[int] = Counter()  # by node
         self._stores = self._usable_stores()
         self._held = {record.id for record in self._records.values() if self._is_held(record)}
+        self._load_max = settings.region_load_max or LOAD_MAX_DEFAULT
+        self._serving = [record for record in self._records.values() if record.state in SERVING]
+        self._busy = {record.id: record for record in self._serving if self._is_busy(record)}
+        self._shapes = {space: self._shape_of(space) for space in cluster.catalog.spaces}
 
     def commands(self) -> Iterator[Command]:
         settled: list[RegionRecord] = []
@@ -190,7 +200,8 @@ class _Decision:
         pairs = self._pairs_to_merge()
         self.merging = {record.id for pair in pairs for record in pair}
         changes = [command for pair in pairs for command in self._merge(*pair)]
-        changes += [command for record in settled for command in self._split(record)]
+        for record in sorted(settled, key=lambda each: -self._sizes[each.id]):
+            changes += self._split(record)
         yield from changes
         if self._settings.balance and is_quiet and not changes and not self._awaits_reports():
             yield from self._balance([each for each in settled if each.id not in self.merging])
@@ -285,6 +296,24 @@ class _Decision:
     def _weight(self, record: RegionRecord) -> int:
         return self._sizes[record.id] + self._settings.peer_overhead_bytes
 
+    def _load(self, record: RegionRecord) -> int:
+        return max((report.load for report in self._region_reports[record.id]), default=0)
+
+    def _is_busy(self, record: RegionRecord) -> bool:
+        is_enabled = self._cluster.feature_level >= SIZING_LEVEL
+        return is_enabled and self._load(record) > BUSY_SHARE * self._load_max
+
+    def _shape_of(self, space: bytes) -> SpaceShape:
+        serving = [record.id for record in self._serving if record.space == space]
+        is_known = all(self._leaders[region] for region in serving)
+        records = self._records.values()
+        return SpaceShape(
+            size=sum(self._sizes[region] for region in serving) if is_known else None,
+            regions=sum(record.space == space and not record.children for record in records),
+            nodes=max(1, len(self._nodes)),
+            bounds=size_bounds(self._settings, self._cluster.feature_level),
+        )
+
     # Changes that a region needs
 
     def _required(self, record: RegionRecord) -> Iterator[Command]:
@@ -329,7 +358,7 @@ class _Decision:
             nodes = [node for node in nodes if self._reported_at_ms[node] > pending_since_ms]
         # With fewer peers, the region would acknowledge writes that a minority of stores can lose.
         if 2 * len(nodes) > self._replicas(record):
-            leaders = self._leader_counts()
+            leaders = self._leader_counts(self._serving)
             yield PlaceRegion(record.id, tuple(sorted(nodes, key=leaders.__getitem__)))
 
     def _replicas(self, record: RegionRecord) -> int:
@@ -523,21 +552,54 @@ class _Decision:
         leader = self._leaders[record.id]
         if leader is None or not leader.split_key or not self._can_drain(record):
             return
-        nodes = [peer.node for peer in record.peers]
-        is_busy = any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes)
-        if not is_busy and not any(self._is_short_of_room(record, peer) for peer in record.peers):
-            self._changes.update(nodes)
-            yield SplitRegion(
-                Name(record.space), Key(leader.split_key), record.generation, is_automatic=1
-            )
+        nodes = _nodes(record)
+        if any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes):
+            return
+        is_short_of_room = any(self._is_short_of_room(record, peer) for peer in record.peers)
+        if is_short_of_room or not self._should_split(record, leader):
+            return
+        self._changes.update(nodes)
+        shape = self._shapes[record.space]
+        self._shapes[record.space] = shape._replace(regions=shape.regions + 1)
+        yield SplitRegion(
+            Name(record.space), Key(leader.split_key), record.generation, is_automatic=1
+        )
+
+    def _should_split(self, record: RegionRecord, leader: PeerReport) -> bool:
+        if self._cluster.feature_level < SIZING_LEVEL:
+            return True  # a leader reports a split key only once it has exceeded a fixed limit
+        if leader.size > self._shapes[record.space].size_limit:
+            return True
+        return bool(leader.flags & DIVIDES_LOAD) and self._can_share_load(record)
+
+    def _can_share_load(self, record: RegionRecord) -> bool:
+        """Return whether one of a hot region's nodes is free to lead half of it."""
+        # A change in progress may be about to give that node work. Just after one, the new regions
+        # have not measured their load yet, so the node must have been free for a while.
+        if not self._settings.balance or any(self._changes[node] for node in _nodes(record)):
+            return False
+        counts = self._leader_counts(self._busy.values())
+        if all(counts[node] for node in _nodes(record)):
+            return False
+        if counts.get(record.preferred_leader) != 1:
+            return False  # the free node can lead one of the leader's busy regions as it is
+        return self._duration_ms("free node", record.id) >= DOWN_REPORTS * self._settings.report_ms
 
     def _pairs_to_merge(self) -> list[tuple[RegionRecord, RegionRecord]]:
         """Return the neighbors that should merge next. No region is in two pairs."""
-        serving = [each for each in self._records.values() if each.state in SERVING]
-        serving.sort(key=attrgetter("space", "start"))
-        wanted = [pair for pair in pairwise(serving) if self._should_merge(*pair)]
+        serving = sorted(self._serving, key=attrgetter("space", "start"))
+        spaces = self._cluster.catalog.spaces
+        neighbors = [
+            (left, right)
+            for left, right in pairwise(serving)
+            if left.space == right.space and not spaces[left.space].is_dropping
+        ]
         # The oldest go first, or one region would be copied again for each of its neighbors.
-        wanted.sort(key=lambda pair: max(each.id for each in pair))
+        neighbors.sort(key=lambda pair: max(each.id for each in pair))
+        wanted = [pair for pair in neighbors if self._should_merge(*pair)]
+        for space in filter(self._must_merge_down, spaces):
+            own = [pair for pair in neighbors if pair[0].space == space]
+            wanted += [pair for pair in own if self._is_surplus(*pair)][:1]
         pairs, free = [], {each.id for each in serving if each.state is RegionState.ACTIVE}
         for left, right in wanted:
             if {left.id, right.id} <= free:
@@ -546,20 +608,37 @@ class _Decision:
         return pairs
 
     def _should_merge(self, left: RegionRecord, right: RegionRecord) -> bool:
-        settings, cluster = self._settings, self._cluster
-        if left.space != right.space or cluster.catalog.spaces[left.space].is_dropping:
-            return False
+        """Return whether an operator has asked for a merge, or both regions are small and idle."""
         if right.boundary is not Boundary.AUTOMATIC:
             return right.boundary is Boundary.UNWANTED
-        reports = [self._region_reports[each.id] for each in (left, right)]
-        load = sum(max((each.load for each in own), default=0) for own in reports)
-        is_idle = load <= IDLE_SHARE * (settings.region_load_max or LOAD_MAX_DEFAULT)
-        is_small = sum(map(_size, reports)) < SMALL_SHARE * settings.region_bytes_max
-        if not (is_idle and is_small) or cluster.is_restoring:
+        is_idle = self._load(left) + self._load(right) <= IDLE_SHARE * self._load_max
+        size = self._sizes[left.id] + self._sizes[right.id]
+        is_small = size < SMALL_SHARE * self._shapes[left.space].bounds.lowest
+        if not (is_idle and is_small):
             return False
         # The timer belongs to the boundary: a split starts it, and other merges do not reset it.
-        idle_ms = self._duration_ms("idle", right.space, right.start)
-        return 0 < settings.merge_idle_ms <= idle_ms and self._held.isdisjoint((left.id, right.id))
+        is_due = self._is_merge_due("idle", right.space, right.start)
+        return is_due and self._held.isdisjoint((left.id, right.id))
+
+    def _must_merge_down(self, space: bytes) -> bool:
+        return self._shapes[space].has_too_many_regions and self._is_merge_due("too many", space)
+
+    def _is_merge_due(self, *reason: object) -> bool:
+        """Record that a reason for merging holds, and return whether it has held long enough."""
+        if self._cluster.is_restoring:
+            return False
+        return 0 < self._settings.merge_idle_ms <= self._duration_ms(*reason)
+
+    def _is_surplus(self, left: RegionRecord, right: RegionRecord) -> bool:
+        """Return whether a space with too many regions can do without the boundary between two."""
+        ids = {left.id, right.id}
+        are_active = left.state is RegionState.ACTIVE and right.state is RegionState.ACTIVE
+        if right.boundary is not Boundary.AUTOMATIC or ids & self._held or not are_active:
+            return False
+        shape = self._shapes[left.space]
+        if ids <= self._busy.keys() and len(self._busy) <= REGIONS_PER_NODE_MAX * shape.nodes:
+            return False  # a node could be left without load, and the region would split again
+        return shape.allows_merge(self._sizes[left.id] + self._sizes[right.id])
 
     def _merge(self, left: RegionRecord, right: RegionRecord) -> Iterator[Command]:
         """Move one peer of a region to its neighbor's stores, or start the merge.
@@ -607,10 +686,8 @@ class _Decision:
         age_ms = self._now_ms - self._reported_at_ms[node_of(leader.peer)]
         return leader.revision, leader.clock_ms + age_ms
 
-    def _leader_counts(self) -> dict[int, int]:
-        counts = Counter(
-            each.preferred_leader for each in self._records.values() if each.state in SERVING
-        )
+    def _leader_counts(self, records: Iterable[RegionRecord]) -> dict[int, int]:
+        counts = Counter(record.preferred_leader for record in records)
         return {node: counts[node] for node in self._stores}
 
     def _is_held(self, record: RegionRecord) -> bool:
@@ -618,6 +695,7 @@ class _Decision:
         return generation > 0 and self._duration_ms("operator", record.id, generation) < hold_ms
 
     def _balance(self, settled: list[RegionRecord]) -> Iterator[Command]:
+        """Even out the leaders, or else move one peer."""
         regions = [
             balance.Placed(
                 each.id,
@@ -628,6 +706,30 @@ class _Decision:
             for each in settled
             if each.id not in self._held
         ]
+        # The busy regions' leaders are spread first. The others then even out the total numbers.
+        groups = [
+            self._leader_group(self._busy.values(), [r for r in regions if r.id in self._busy]),
+            self._leader_group(self._serving, [r for r in regions if r.id not in self._busy]),
+        ]
+        for group in groups:
+            if transfers := balance.leader_moves(*group):
+                for region, _, target in transfers:
+                    yield SetRegionLeader(region, self._records[region].generation, target)
+                return
+        if move := self._peer_move(regions, groups):
+            region, source, target = move
+            yield MovePeer(region, self._records[region].generation, source, target)
+
+    def _leader_group(
+        self, counted: Iterable[RegionRecord], movable: list[balance.Placed]
+    ) -> balance.LeaderGroup:
+        counts = self._leader_counts(counted)
+        writable = {node: count for node, count in counts.items() if self._stores[node].free_bytes}
+        return balance.LeaderGroup(writable, movable)
+
+    def _peer_move(
+        self, regions: list[balance.Placed], groups: list[balance.LeaderGroup]
+    ) -> balance.Move | None:
         # A store that is busy or has many peers takes no more, like one whose disk is full.
         stores = {
             node: store._replace(free_bytes=0)
@@ -635,11 +737,9 @@ class _Decision:
             else store
             for node, store in self._stores.items()
         }
-        if move := balance.peer_move(stores, regions):
-            region, source, target = move
-            yield MovePeer(region, self._records[region].generation, source, target)
-            return
-        counts = self._leader_counts()
-        writable = {node: count for node, count in counts.items() if self._stores[node].free_bytes}
-        for region, _, target in balance.leader_moves(writable, regions):
-            yield SetRegionLeader(region, self._records[region].generation, target)
+        pinned = {region for group in groups for region in group.only_leaderships()}
+        move = balance.peer_move(stores, regions, pinned)
+        if move or not all(map(self._is_settled, self._serving)):
+            return move  # once all have settled, a transfer may be enough to give a node work
+        moves = (balance.move_for_leadership(stores, group) for group in groups)
+        return next(filter(None, moves), None)

@@ -10,6 +10,7 @@ from ...messages.hello import node_of
 from ...messages.payload import PeerFlags
 from ...messages.regions import (
     DAMAGED,
+    DIVIDES_LOAD,
     INDIVISIBLE,
     LEADS,
     SEALED,
@@ -35,6 +36,7 @@ from ..commands.regions import (
 )
 from .controller import DOWN_REPORTS, Cluster, Controller
 from .exposure import Voters
+from .sizing import size_bounds
 
 DROPPING = "its space is being dropped"
 
@@ -138,7 +140,7 @@ class ClusterReports:
             return self._describe_split(command)
         if isinstance(command, StartMerge):
             is_asked = self._cluster.catalog.regions[command.right].boundary is Boundary.UNWANTED
-            reason = "an operator asked for it" if is_asked else "both are small and idle"
+            reason = "an operator asked for it" if is_asked else "its space needs fewer regions"
             return command.left, f"start a merge with region {command.right}", reason
         assert isinstance(
             command,
@@ -195,8 +197,11 @@ class ClusterReports:
             for report in self._reports_of(record)
             if report.split_key == command.key
         )
-        if report.size > self._settings.region_bytes_max:
+        bounds = size_bounds(self._settings, self._cluster.feature_level)
+        if report.size > bounds.highest:
             reason = f"its {report.size:,} bytes exceed regions.region_bytes_max"
+        elif report.size > bounds.lowest and not report.flags & DIVIDES_LOAD:
+            reason = f"its {report.size:,} bytes exceed one node's share of the space"
         else:
             reason = f"its {report.load:,} operations per second exceed the limit"
         return region, "start a split", reason

@@ -187,13 +187,14 @@ class LocalPeers:
     def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
         """Return a status report for each peer that is running or damaged."""
         reports = []
+        feature_level = self._host.system.machine.feature_level
         for peer, local in list(self._peers.items()):
             if local.phase is Phase.DAMAGED:
                 reports.append(PeerReport(local.region, peer, DAMAGED))
             elif local.phase is Phase.RUNNING:
                 meter, record = self.meters[local.region], catalog.regions.get(local.region)
                 try:
-                    report = meter.report(record, self._now_ms)
+                    report = meter.report(record, self._now_ms, feature_level)
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 else:

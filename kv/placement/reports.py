@@ -5,6 +5,7 @@ from collections import deque
 from ...messages.client import KEY_BYTES_LIMIT, Operation
 from ...messages.hello import node_of
 from ...messages.regions import (
+    DIVIDES_LOAD,
     HOT,
     INDIVISIBLE,
     LEADS,
@@ -21,18 +22,22 @@ from ..commands.spans import spans_of
 from ..region.region import Region
 from ..state.keyspace import Keyspace
 from .settings import PlacementSettings
+from .sizing import size_bounds
 
 SAMPLES, SAMPLES_PER_REQUEST = 256, 4
 """How many operations are sampled to choose a busy region's split key: in all, and per request."""
 
 HOT_REPORTS = 10
-"""A region is split once its load exceeds `region_load_max` for this many reports in a row."""
+"""A region is hot once its load exceeds `region_load_max` for this many reports in a row."""
 
 SIDE_SHARE_MIN = 1 / 8
 """A split by load must leave at least this share of the requests on each side, in every interval.
 
 Otherwise a load that always writes the newest key would be split again and again, to no effect.
 """
+
+KEYS_PER_REUSE_MS = 50
+"""Finding a region's middle key takes longer the more keys it has, so it is also reused longer."""
 
 
 class PeerMeter:
@@ -46,6 +51,8 @@ class PeerMeter:
         self._measured_at_ms = now_ms
         self._operations = self._load = self._hot_intervals = self._divided_intervals = 0
         self._load_key = b""  # a split key that has balanced the load for `_divided_intervals`
+        self._middle_key = b""
+        self._middle_key_expires_ms = now_ms
 
     def sample(self, operations: tuple[Operation, ...]) -> None:
         """Keep a few of a request's operations as a sample of the region's traffic.
@@ -54,8 +61,11 @@ class PeerMeter:
         """
         self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
 
-    def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
-        """Return the peer's status report. `record` is its region's entry in the local catalog."""
+    def report(self, record: RegionRecord | None, now_ms: int, feature_level: int) -> PeerReport:
+        """Return the peer's status report.
+
+        `record` is its region's entry in the local catalog, and `feature_level` is the cluster's.
+        """
         region, machine = self._region, self._region.machine
         if now_ms - self._measured_at_ms >= self._settings.report_ms:
             self._measure_load(now_ms)
@@ -66,12 +76,15 @@ class PeerMeter:
         flags |= SCANNED * (machine.is_sealed and region.writes.compaction.is_scanned)
         split_key = b""
         if region.replica.is_leader and machine.shard and not machine.is_sealed:
-            is_large = keys.live_bytes > self._settings.region_bytes_max
-            if is_large:
-                split_key = _middle_boundary(keys, machine.shard)
-            elif self._divided_intervals >= HOT_REPORTS:
+            # Only the controller knows the space's current limit, and whether a split would help.
+            bounds = size_bounds(self._settings, feature_level)
+            is_too_large = keys.live_bytes > bounds.highest
+            if self._divided_intervals >= HOT_REPORTS and not is_too_large:
                 split_key = self._load_key
-            flags |= INDIVISIBLE * (is_large and not split_key)
+                flags |= DIVIDES_LOAD
+            elif keys.live_bytes > bounds.lowest:
+                split_key = self._recent_middle_key(keys, machine.shard, now_ms)
+            flags |= INDIVISIBLE * (is_too_large and not split_key)
         gone = set(membership.removed) - membership.servers()
         return PeerReport(
             region.id,
@@ -89,6 +102,12 @@ class PeerMeter:
             machine.revision,
             region.replica.now_ms,
         )
+
+    def _recent_middle_key(self, keys: Keyspace, shard: Shard, now_ms: int) -> bytes:
+        if now_ms >= self._middle_key_expires_ms:
+            self._middle_key = _middle_boundary(keys, shard)
+            self._middle_key_expires_ms = now_ms + keys.live_keys // KEYS_PER_REUSE_MS
+        return self._middle_key
 
     def _measure_load(self, now_ms: int) -> None:
         region, shard = self._region, self._region.machine.shard

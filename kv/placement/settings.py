@@ -1,6 +1,6 @@
 """The thresholds that govern splitting, merging, repair and balancing."""
 
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 LOAD_MAX_DEFAULT = 5_000
 
@@ -8,7 +8,7 @@ LOAD_MAX_DEFAULT = 5_000
 class PlacementSettings(NamedTuple):
     """The settings for splitting regions and placing their replicas on nodes."""
 
-    region_bytes_max: int = 256 * 2**20
+    region_bytes_max: int | Literal["auto"] = "auto"  # see sizing.py
     region_load_max: int = LOAD_MAX_DEFAULT  # operations per second; 0 disables splitting by load
     store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
     balance: bool = True
@@ -16,3 +16,4 @@ class PlacementSettings(NamedTuple):
     report_ms: int = 1_000  # all other intervals are multiples of this one
     operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
     peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too
+    early_split_bytes: int = 32 * 2**20  # the lowest that an automatic size limit gets

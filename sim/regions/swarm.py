@@ -1,7 +1,7 @@
 """Randomly chooses the settings and faults of a region simulation, extending sim/nodes/swarm.py."""
 
 from random import Random
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ...kv.placement.settings import PlacementSettings
 from ...kv.state.sessions import SESSION_IDLE_MS
@@ -39,6 +39,8 @@ REQUESTS: dict[str, tuple[int, ...]] = {"move": (15, 40), "transfer": (15, 50), 
 """The possible mean intervals of operator commands, in ticks. Splits and merges are added."""
 
 UNLIMITED = 2**40
+
+SIZE_LIMITS: tuple[int | Literal["auto"], ...] = 25, "auto", UNLIMITED, UNLIMITED
 
 ZONE_LAYOUTS = "aabbc", "abcab", "aabbcc", "aabcd"
 """The zone of each node. In every layout, a majority of the nodes is outside any one zone."""
@@ -134,7 +136,7 @@ def _draw_swarm(random: Random) -> Swarm:
 def _draw_node_plan(random: Random) -> NodePlan:
     choice = random.choice
     placement = PlacementSettings(
-        region_bytes_max=choice((25, 60, UNLIMITED, UNLIMITED)),
+        region_bytes_max=choice(SIZE_LIMITS),
         region_load_max=choice((0, 0, 5)),
         store_timeout_ms=choice((300, 1_000, 600_000)),
         balance=random.random() < 0.6,
@@ -142,6 +144,7 @@ def _draw_node_plan(random: Random) -> NodePlan:
         report_ms=choice((50, 100, 100)),
         operator_hold_ms=choice((0, 500, 600_000)),
         peer_overhead_bytes=100,
+        early_split_bytes=25,
     )
     return draw_plan(random)._replace(
         placement=placement,

@@ -64,7 +64,7 @@ def test_a_busy_region_splits_between_its_busy_keys(make_cluster):
         pause(0.01)
         spread_over_shards(client, number, rng)
 
-    with ShardedSpace(make_cluster(1, region_load_max=1)) as space:
+    with ShardedSpace(make_cluster(3, region_load_max=1)) as space:
         workload = space.workload(4, work)
 
         _, right, *_ = space.wait_for(lambda regions: len(regions) > 1, "the region splits")

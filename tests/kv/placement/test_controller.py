@@ -58,6 +58,8 @@ class Stores:
         is_frozen: Whether the Raft groups make no progress, so that moves never finish.
     """
 
+    feature_level = 2
+
     def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS, zones=None) -> None:
         self.catalog, self.servers = NO_REGIONS, list(range(1, nodes + 1))
         self.controller, self.now_ms = Controller(settings), 0
@@ -118,7 +120,8 @@ class Stores:
 
     def decide(self):
         args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota, self.reserved
-        return self.controller.decide(Cluster(self.catalog, *args, zones=self.zones), self.now_ms)
+        cluster = Cluster(self.catalog, *args, zones=self.zones, feature_level=self.feature_level)
+        return self.controller.decide(cluster, self.now_ms)
 
     def run(self, seconds=10):
         commands = []

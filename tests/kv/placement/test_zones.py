@@ -48,7 +48,7 @@ def test_replicas_that_must_share_a_zone_do_not_share_a_host():
 
 def test_regions_spread_when_a_running_cluster_gets_zones():
     stores = Stores(6).split(12)
-    stores.zones = dict(enumerate("aabbcc", 1))
+    stores.zones = dict(enumerate("aaaabc", 1))
     assert layouts(stores) != {"abc"}
 
     stores.run(100)
