@@ -210,7 +210,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.instance }} has {{ $value }} peers, so its regions cannot split."
-          action: "Add nodes, or raise regions.region_bytes_max."
+          action: "Add nodes, or set regions.region_bytes_max to auto."
 
   # These metrics come from `JobCollector` or `clerk metrics`, perhaps in several processes at once.
   - name: kvorum-jobs
