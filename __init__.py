@@ -13,7 +13,9 @@ docs/reference/api/stability.md says what is stable. The names are imported on f
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from .version import __version__ as __version__
+# Not a relative import, because pytest also loads this file, and cannot treat it as a package if
+# the checkout has a name such as kvorum-main.
+from kvorum.version import __version__ as __version__
 
 if TYPE_CHECKING:
     from .client._sync.clerk import Clerk, Pipeline
