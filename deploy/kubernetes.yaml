@@ -61,17 +61,31 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       terminationGracePeriodSeconds: 20 # time to transfer leadership and flush the state
-      topologySpreadConstraints: # so that a machine failure takes down only one node
+      topologySpreadConstraints: # so that the loss of a zone or a machine leaves a quorum
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway # DoNotSchedule needs a zone label on the machines
+          labelSelector: {matchLabels: {app: kvorum}}
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {matchLabels: {app: kvorum}}
+      affinity: # on machines without a zone label, the scheduler ignores both constraints above
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {app: kvorum}}
       containers:
         - name: kvorum
           image: kvorum # built from deploy/Dockerfile
           args: [node, run, $(NODE)]
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            # Kubernetes 1.35 and newer copy this label from the machine. Empty means no zone.
+            - name: KVORUM_HOST_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             # Variables, unlike arguments, also apply to the commands of `kubectl exec`.
             - {name: KVORUM_CONFIG, value: /etc/kvorum/config.yaml}
             - {name: KVORUM_DATA, value: /var/lib/kvorum}

@@ -54,6 +54,17 @@ def test_pod_service_and_probe_ports_match_the_config(objects, config):
     assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=etcd"
 
 
+def test_pods_are_spread_by_the_label_that_tells_a_node_its_zone(objects):
+    pod = objects["StatefulSet", "kvorum"]["spec"]["template"]
+    (container,) = pod["spec"]["containers"]
+    (variable,) = (each for each in container["env"] if each["name"] == "KVORUM_HOST_ZONE")
+    spread = pod["spec"]["topologySpreadConstraints"][0]
+
+    field = variable["valueFrom"]["fieldRef"]["fieldPath"]
+    assert field == f"metadata.labels['{spread['topologyKey']}']"
+    assert spread["labelSelector"]["matchLabels"] == pod["metadata"]["labels"]
+
+
 def test_every_pod_is_hardened(objects):
     job = objects["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]
     for pod in (objects["StatefulSet", "kvorum"]["spec"]["template"]["spec"], job["spec"]):

@@ -203,7 +203,10 @@ class Pod:
             source = self._volume(network, name, mount["name"], volumes.get(mount["name"], {}))
             source /= mount.get("subPath", "")
             mounts.append(Mount(source, mount["mountPath"], mount.get("readOnly", False)))
-        fields = {"metadata.name": name}
+        fields = {
+            "metadata.name": name,
+            "metadata.labels['topology.kubernetes.io/zone']": f"zone-of-{name}",
+        }
         environment = {
             each["name"]: each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
             for each in self._spec["env"]
