@@ -1,6 +1,7 @@
 #!/bin/sh
-# Installs and starts a Kvorum node, from the files that `kvorum init` wrote next to this script.
-# Run it as root. Running it again updates the files, and does not restart a running node.
+# Installs and starts a host's nodes, from the files that `kvorum init` wrote next to this script.
+# Run it as root. Running it again updates the files. That restarts a running node only if its unit
+# is renamed, because the host goes from one node to several or back.
 set -eu
 cd "$(dirname "$0")"
 
@@ -15,6 +16,20 @@ cluster_id() {
 
 [ "$(id -u)" = 0 ] || fail "run this script as root"
 [ -x /opt/kvorum/bin/kvorum ] || fail "/opt/kvorum/bin/kvorum is missing: install Kvorum first"
+[ -s units ] || fail "$PWD/units is missing: copy this host's files again"
+
+# The units of removed nodes, and those that have been renamed.
+obsolete=
+for file in /etc/systemd/system/kvorum.service /etc/systemd/system/kvorum@?*.service; do
+    unit=$(basename "$file")
+    if [ -e "$file" ] && ! grep -qxF "$unit" units; then
+        [ ! -d "$file.d" ] ||
+            fail "$unit is obsolete, but has overrides in $file.d.
+Move them to the new units ($(xargs <units)), delete that directory, and run this again."
+        obsolete="$obsolete $unit"
+    fi
+done
+
 if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cluster.key; then
     ours=$(cluster_id cluster.key)
     installed=$(cluster_id /var/lib/kvorum/cluster.key)
@@ -23,7 +38,7 @@ if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cl
         fail "/var/lib/kvorum/cluster.key is damaged: delete only that file, and run this again"
     [ "$ours" = "$installed" ] ||
         fail "/var/lib/kvorum belongs to another cluster ($installed, not $ours): check the host.
-Only if that cluster is obsolete, stop its node and move the directory's contents away."
+Only if that cluster is obsolete, stop its nodes and move the directory's contents away."
     # This refuses an older key, which may have been stolen.
     /opt/kvorum/bin/kvorum key install cluster.key --config config.yaml --data /var/lib/kvorum
 fi
@@ -35,7 +50,12 @@ install -d -m 700 -o kvorum -g kvorum /var/lib/kvorum /var/backups/kvorum
 install -m 644 config.yaml /etc/kvorum/
 [ -e /var/lib/kvorum/cluster.key ] || install -m 600 -o kvorum -g kvorum cluster.key /var/lib/kvorum/
 [ ! -e etcd.pem ] || install -m 600 -o kvorum -g kvorum etcd.pem /etc/kvorum/
-install -m 644 kvorum.service kvorum-backup.service kvorum-backup.timer /etc/systemd/system/
+install -m 644 $(cat units) kvorum-backup.service kvorum-backup.timer /etc/systemd/system/
 
+for unit in $obsolete; do
+    echo "install.sh: stopping and removing $unit"
+    systemctl disable --now "$unit"
+    rm "/etc/systemd/system/$unit"
+done
 systemctl daemon-reload
-systemctl enable --now kvorum.service kvorum-backup.timer
+systemctl enable --now $(cat units) kvorum-backup.timer

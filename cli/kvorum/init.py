@@ -7,8 +7,10 @@ from pathlib import Path
 
 import click
 
-from ...cluster.admin import deployment
-from ...config import Config, ConfigError, bracketed
+from ...cluster.admin import deployment, layout
+from ...config import Config, ConfigError, NodeAddress, bracketed
+from ...messages.codec import MEMBERS_MAX
+from ...messages.domains import fatal_domains
 from ..commands import Command
 from ..files import OUTPUT_DIRECTORY
 from ..output import report, warn
@@ -49,13 +51,35 @@ INSTALL = """\
     examples=[
         "kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.3",
         "kvorum init --hosts db1,db2,db3 --cluster shop --etcd --output shop-deploy",
+        "kvorum init --hosts db1=eu-1a,db2=eu-1b,db3=eu-1c --nodes-per-host 2",
         "kvorum init --add 10.0.0.4",
     ],
 )
-@click.option("--hosts", metavar="HOST,...", help="A new cluster's DNS names or IP addresses.")
+@click.option(
+    "--hosts",
+    metavar="HOST[=ZONE],...",
+    help="A new cluster's DNS names or IP addresses, each with an optional zone.",
+)
 @click.option("--cluster", metavar="NAME", help="The new cluster's name. Default: kvorum.")
-@click.option("--add", multiple=True, metavar="HOST", help="Add a host to the files. Repeatable.")
-@click.option("--remove", multiple=True, metavar="HOST", help="Remove a host. Repeatable.")
+@click.option(
+    "--add",
+    multiple=True,
+    metavar="HOST[=ZONE]",
+    help="Add a host to the files, or more nodes to a host. Repeatable.",
+)
+@click.option(
+    "--remove",
+    multiple=True,
+    metavar="HOST",
+    help="Remove a host, or a single node by its name. Repeatable.",
+)
+@click.option(
+    "--nodes-per-host",
+    type=click.IntRange(1, MEMBERS_MAX),
+    metavar="N",
+    help="Run N nodes on each host of --hosts or --add. Default: 1, or with --add, as many as on"
+    " the host that has the fewest.",
+)
 @click.option("--update", is_flag=True, help="Regenerate the hosts' files from config.yaml.")
 @click.option("--etcd", is_flag=True, help="Serve the etcd API on port 2379, with TLS.")
 @click.option(
@@ -70,11 +94,12 @@ INSTALL = """\
     metavar="DIR",
     help=f"The output directory. Default: ./{DIRECTORY}, or . if `kvorum init` created it.",
 )
-def init(
+def init(  # noqa: PLR0913 - one for each option
     hosts: str | None,
     cluster: str | None,
     add: tuple[str, ...],
     remove: tuple[str, ...],
+    nodes_per_host: int | None,
     program: str | None,
     output: Path | None,
     *,
@@ -90,24 +115,34 @@ def init(
         raise ConfigError(
             "pass --hosts (and --cluster) for a new cluster, or else --add, --remove or --update"
         )
+    if nodes_per_host and hosts is None and not add:
+        raise ConfigError("--nodes-per-host needs --hosts, or --add for each host that gets nodes")
     if program is not None and not re.fullmatch(r"/[\w./+-]+", program):
         raise ConfigError(f"--program is {program!r}: it must be an absolute path without spaces")
     if etcd:
         require_etcd_extra()
     directory = output or (Path() if deployment.is_deployment(Path()) else DIRECTORY)
     if hosts is None:
-        config = deployment.change(directory, add, remove, etcd=etcd)
+        new_hosts = [layout.parse_host(host) for host in add]
+        change = deployment.change(directory, new_hosts, remove, nodes_per_host, etcd=etcd)
+        config = change.config
         _write_files(directory, config, program)
-        steps = _change_steps(directory, config, len(add), remove)
+        steps = _change_steps(directory, change)
     else:
-        names = [host.strip() for host in hosts.split(",")]
-        with deployment.create(directory, cluster or "kvorum", names, etcd=etcd) as config:
+        new_hosts = [layout.parse_host(host) for host in hosts.split(",")]
+        with deployment.create(
+            directory, cluster or "kvorum", new_hosts, nodes_per_host or 1, etcd=etcd
+        ) as config:
             program = _write_files(directory, config, program)
         steps = _new_cluster_steps(directory, config, program)
+    _warn_of_layout(config.nodes, is_new=hosts is not None)
     report(
         f"wrote the files of cluster {config.cluster} to {directory.absolute()}\n{steps}",
         directory=str(directory.absolute()),
-        nodes=[{"name": node.name, "id": node.node_id, "host": node.host} for node in config.nodes],
+        nodes=[
+            {"name": node.name, "id": node.node_id, "host": node.host, "zone": node.zone or None}
+            for node in config.nodes
+        ],
     )
 
 
@@ -122,42 +157,86 @@ def _write_files(directory: Path, config: Config, program: str | None) -> str:
     return program
 
 
+def _warn_of_layout(nodes: Sequence[NodeAddress], *, is_new: bool) -> None:
+    groups = layout.by_host(nodes)
+    if len(groups) == 1:
+        return
+    hosts = {node.node_id: host for host, group in groups.items() for node in group}
+    zones = {node.node_id: node.zone for node in nodes if node.zone}
+    if fatal := fatal_domains(hosts.keys(), hosts, zones):
+        kind = fatal[0].kind
+        warn(
+            f"with all {len(nodes)} nodes as voters, the cluster does not survive the loss of"
+            f" {' or '.join(map(str, fatal))}: use at least three {kind}s, each with fewer than"
+            " half of the voters"
+        )
+    elif is_new and not zones and len(groups) % 2 == 0:
+        warn(f"{len(groups)} hosts tolerate no more failures than {len(groups) - 1}")
+    without_zone = [node.name for node in nodes if not node.zone]
+    if zones and without_zone:
+        warn(
+            f"no zone is set for {', '.join(without_zone)}, so the host counts as a separate zone:"
+            " set `zone` in config.yaml, and run `kvorum init --update`"
+        )
+
+
+def _describe_ports(config: Config, nodes: Sequence[NodeAddress]) -> str:
+    by_purpose: dict[str, set[int]] = {}
+    for node in nodes:
+        for purpose, port in config.ports(node).items():
+            by_purpose.setdefault(purpose, set()).add(port)
+    return ", ".join(
+        f"{','.join(map(str, sorted(ports)))} ({purpose})" for purpose, ports in by_purpose.items()
+    )
+
+
 def _new_cluster_steps(directory: Path, config: Config, program: str) -> str:
     nodes = config.nodes
-    if len(nodes) < 3:
-        warn("with fewer than three hosts, the cluster is unavailable while any host is down")
-    elif len(nodes) % 2 == 0:
-        warn(f"{len(nodes)} hosts tolerate no more failures than {len(nodes) - 1}")
     steps = NEW_CLUSTER_STEPS.format(
         program=program,
-        ports=", ".join(f"{port} ({use})" for use, port in config.ports(nodes[0]).items()),
+        ports=_describe_ports(config, nodes),
         directory=shlex.quote(str(directory)),
         install=_install_loop(config),
         host=nodes[0].host,
-        endpoints=shlex.quote(",".join(bracketed(node.host) for node in nodes)),
+        endpoints=shlex.quote(",".join(map(bracketed, layout.by_host(nodes)))),
     )
     return steps + ETCD_STEP if config.etcd.port else steps
 
 
 def _install_loop(config: Config) -> str:
-    hosts = " ".join(node.host for node in config.nodes)
+    hosts = " ".join(layout.by_host(config.nodes))
     has_ipv6 = ":" in hosts
     return INSTALL.format(hosts=hosts, destination='"[$host]:"' if has_ipv6 else "$host:")
 
 
-def _change_steps(directory: Path, config: Config, added: int, removed: Sequence[str]) -> str:
+def _change_steps(directory: Path, change: deployment.Change) -> str:
+    config = change.config
     install = _install_loop(config)
     if not directory.samefile(Path()):
         install = f"     cd {shlex.quote(str(directory))}\n{install}"
-    steps = [f"Install the files. Running nodes keep their settings until they restart.\n{install}"]
+    steps = []
+    if change.removed:
+        names = ", ".join(node.name for node in change.removed)
+        steps.append(f"Make sure that `kvorum member list` no longer shows {names}.")
+    if change.added:
+        steps.append(f"Open the new nodes' TCP ports: {_describe_ports(config, change.added)}.")
+    steps.append(
+        f"Install the files. Running nodes keep their settings until they restart.\n{install}"
+    )
     steps += [
         f"Run `kvorum member add {node.name}`, or `kvorum member replace OLD {node.name}`."
-        for node in config.nodes[len(config.nodes) - added :]
+        for node in change.added
     ]
-    steps += [
-        f"Make sure that `kvorum member list` no longer shows {host}. Then erase /var/lib/kvorum,"
-        " /etc/kvorum and /var/backups/kvorum on that host, which hold cluster.key and the data."
-        for host in removed
-    ]
+    if not (change.added or change.removed):
+        steps.append("If you added nodes to a running cluster, run `kvorum member add` for each.")
+    remaining_hosts = {node.host.lower() for node in config.nodes}
+    for host, nodes in layout.by_host(change.removed).items():
+        if host.lower() in remaining_hosts:
+            steps += [f"Erase /var/lib/kvorum/{node.name} on {host}." for node in nodes]
+        else:
+            steps.append(
+                f"Erase /var/lib/kvorum, /etc/kvorum and /var/backups/kvorum on {host}, which hold"
+                " cluster.key and the data."
+            )
     steps.append("Reload Prometheus with the new monitoring/prometheus.yaml.")
     return "\n" + "\n".join(f"{number}. {step}" for number, step in enumerate(steps, 1))

@@ -9,30 +9,26 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import yaml
 
 from ...client.admin.auth import new_secret
 from ...config import (
-    BASE_PORT,
-    PEER_PORT_OFFSET,
     Config,
     ConfigError,
     NodeAddress,
-    checked_node,
     is_ip_address,
     is_loopback,
     join_endpoint,
     load,
-    normalize_host,
 )
+from ...config.file import read_file
 from ...kv.state.initial import INITIAL_ADMIN
 from ...messages.access import digest_of
-from ...messages.codec import MEMBERS_MAX
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import (
     client_port_keys,
@@ -42,6 +38,7 @@ from ...net.keys import (
     write_private_file,
 )
 from ...platforms import make_directory
+from . import layout
 
 TEMPLATES = Path(__file__).parents[2] / "deploy"
 
@@ -50,12 +47,10 @@ PROGRAM = "/opt/kvorum/bin/kvorum"
 
 CONFIG, ADMIN_KEY, HOSTS, MONITORING = "config.yaml", "admin.key", "hosts", "monitoring"
 ETCD_PEM, ETCD_CA_KEY, ETCD_CA = "etcd.pem", "etcd-ca.key", "etcd-ca.crt"
-UNITS = {
-    "kvorum.service": "kvorum@.service",
-    "kvorum-backup.service": "kvorum-backup.service",
-    "kvorum-backup.timer": "kvorum-backup.timer",
-}
-"""Maps each systemd unit of a host to its template."""
+BACKUP_UNITS = ("kvorum-backup.service", "kvorum-backup.timer")
+
+UNIT_LIST = "units"
+"""The file that names the units of a host's nodes, for install.sh and the operator's commands."""
 
 NEW_CONFIG = """\
 # Kvorum's settings. Edit this file in the directory that `kvorum init` wrote, run
@@ -82,9 +77,16 @@ host:
   listen_address: "::"  # all IPv4 and IPv6 addresses; a host may resolve its own name to loopback
 """
 
-_NODES = re.compile(r"^nodes:.*\n(?:[ -].*\n)*", re.MULTILINE)
+_NODES = re.compile(r"^nodes:.*\n(?:(?:#.*\n|\n)*[ -].*\n)*", re.MULTILINE)
 _REMOVED = re.compile(r"^ *# removed: .*\bid: (\d+),.*\n", re.MULTILINE)
-_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+
+
+class Change(NamedTuple):
+    """A deployment's new config, and the nodes that `change` added and removed."""
+
+    config: Config
+    added: list[NodeAddress]
+    removed: list[NodeAddress]
 
 
 class Certificates(Protocol):
@@ -103,7 +105,9 @@ def is_deployment(directory: Path) -> bool:
 
 
 @contextmanager
-def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -> Iterator[Config]:
+def create(
+    directory: Path, cluster: str, hosts: Sequence[layout.Host], nodes_per_host: int, *, etcd: bool
+) -> Iterator[Config]:
     """Write the config and the keys of a new cluster. The `with` block writes the other files.
 
     If anything fails, the directory is emptied, so that the command can be run again.
@@ -113,8 +117,9 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
     """
     secret = new_secret()
     text = NEW_CONFIG.format(cluster=json.dumps(cluster), digest=digest_of(secret).hex())
-    text = _edit(text, _add_nodes((), hosts, 0), (), etcd=etcd)
-    _parse(text)
+    nodes = layout.add_nodes((), hosts, nodes_per_host, last_id=0)
+    text = _complete(_replace_nodes(text, nodes, ()), nodes, etcd=etcd)
+    _parse(text, _load)
     if (directory / KEY_FILE).exists() and (directory / CONFIG).exists():
         raise ConfigError(
             f"{directory} already holds a cluster's keys: use --add, --remove or --update to change"
@@ -129,7 +134,7 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
         login = {"user": INITIAL_ADMIN.decode(), "secret": secret.hex(), "public_key": public_key}
         _write_secret(directory / ADMIN_KEY, json.dumps(login) + "\n")
         _write(directory / CONFIG, text)
-        yield _load(directory)
+        yield _load(directory / CONFIG)
     except BaseException:
         for name in (HOSTS, MONITORING):
             shutil.rmtree(directory / name, ignore_errors=True)
@@ -138,8 +143,17 @@ def create(directory: Path, cluster: str, hosts: Sequence[str], *, etcd: bool) -
         raise
 
 
-def change(directory: Path, add: Sequence[str], remove: Sequence[str], *, etcd: bool) -> Config:
-    """Add hosts to an existing config.yaml and remove others, keeping its other settings.
+def change(
+    directory: Path,
+    add: Sequence[layout.Host],
+    remove: Sequence[str],
+    nodes_per_host: int | None,
+    *,
+    etcd: bool,
+) -> Change:
+    """Add nodes to an existing config.yaml and remove others, keeping its other settings.
+
+    By default, a new host gets as many nodes as the host that has the fewest.
 
     Raises:
         ConfigError: The directory was not written by `create`, or a host is invalid.
@@ -149,19 +163,21 @@ def change(directory: Path, add: Sequence[str], remove: Sequence[str], *, etcd: 
             f"{directory} was not written by `kvorum init`: select that directory with --output"
         )
     read_key(directory)
-    before, text = _load(directory).nodes, (directory / CONFIG).read_text().rstrip("\n") + "\n"
-    by_host = {node.host.lower(): node for node in before}
-    remove = [normalize_host(host.lower()) for host in remove]
-    if unknown := [host for host in remove if host not in by_host]:
-        raise ConfigError(f"cannot remove {unknown[0]}: the hosts are {', '.join(by_host)}")
-    removed = [node for host, node in by_host.items() if host in remove]
+    # Not `_load`, which would reject nodes that were added by hand and have no etcd port yet.
+    before = list(read_file(directory / CONFIG).nodes)
+    text = (directory / CONFIG).read_text().rstrip("\n") + "\n"
+    removed = layout.nodes_to_remove(before, remove)
+    kept = [node for node in before if node not in removed]
     last_id = max([node.node_id for node in before] + list(map(int, _REMOVED.findall(text))))
-    nodes = _add_nodes([node for node in before if node not in removed], add, last_id)
-    text = _edit(text, nodes, removed, etcd=etcd)
-    if list(_parse(text).nodes) != nodes:
+    fewest = min(map(len, layout.by_host(before).values()))
+    nodes = layout.add_nodes(kept, add, nodes_per_host or fewest, last_id)
+    if nodes != before:
+        text = _replace_nodes(text, nodes, removed)
+    text = _complete(text, nodes, etcd=etcd)
+    if list(_parse(text, _load).nodes) != nodes:
         raise ConfigError(f"cannot edit {directory / CONFIG}: list its nodes on consecutive lines")
     _write(directory / CONFIG, text)
-    return _load(directory)
+    return Change(_load(directory / CONFIG), nodes[len(kept) :], removed)
 
 
 def write_hosts(directory: Path, config: Config, program: str) -> None:
@@ -173,8 +189,8 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
     text = (directory / CONFIG).read_text()
     text = re.sub(r"(?m)^data_directory:.*", "data_directory: /var/lib/kvorum", text)
     key = (directory / KEY_FILE).read_text()
-    for node in config.nodes:
-        target = directory / HOSTS / node.host
+    for host, nodes in layout.by_host(config.nodes).items():
+        target = directory / HOSTS / host
         if (target / KEY_FILE).exists() and not read_key(directory).may_replace(read_key(target)):
             raise ConfigError(
                 f"{target / KEY_FILE} differs from {directory / KEY_FILE}, and is not older: if the"
@@ -182,19 +198,39 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
             )
         _write(target / KEY_FILE, key, 0o600)
         _write(target / CONFIG, text)
-        for name, template in UNITS.items():
-            unit = (TEMPLATES / template).read_text().replace(PROGRAM, program)
-            _write(target / name, unit.replace("%i", node.name))
-        script = (TEMPLATES / "install.sh").read_text().replace(PROGRAM, program)
-        _write(target / "install.sh", script, 0o755)
+        _write_node_units(target, nodes, program)
+        for name in BACKUP_UNITS:
+            _write(target / name, _template(name, program))
+        _write(target / "install.sh", _template("install.sh", program), 0o755)
     _write_monitoring(directory / MONITORING, config)
 
 
+def _template(name: str, program: str) -> str:
+    return (TEMPLATES / name).read_text().replace(PROGRAM, program)
+
+
+def _write_node_units(target: Path, nodes: Sequence[NodeAddress], program: str) -> None:
+    if len(nodes) == 1:
+        units = {"kvorum.service": nodes[0]}
+    else:
+        units = {f"kvorum@{node.name}.service": node for node in nodes}
+    _delete_node_units(target)
+    for name, node in units.items():
+        _write(target / name, _template("kvorum@.service", program).replace("%i", node.name))
+    _write(target / UNIT_LIST, "".join(f"{name}\n" for name in units))
+
+
+def _delete_node_units(target: Path) -> None:
+    for file in (target / UNIT_LIST, target / "kvorum.service", *target.glob("kvorum@?*.service")):
+        file.unlink(missing_ok=True)
+
+
 def _delete_former_hosts(directory: Path, config: Config) -> None:
-    hosts = {node.host for node in config.nodes}
+    hosts = layout.by_host(config.nodes)
     for target in directory.glob(f"{HOSTS}/*"):
         if target.is_dir() and target.name not in hosts:
-            for name in (KEY_FILE, ETCD_PEM, CONFIG, "install.sh", *UNITS):
+            _delete_node_units(target)
+            for name in (KEY_FILE, ETCD_PEM, CONFIG, "install.sh", *BACKUP_UNITS):
                 (target / name).unlink(missing_ok=True)
             if not any(target.iterdir()):
                 target.rmdir()
@@ -217,7 +253,7 @@ def previous_program(directory: Path) -> str:
 
     If `directory` has no units, return the default path.
     """
-    units = sorted(directory.glob(f"{HOSTS}/*/kvorum.service"), key=os.path.getmtime)
+    units = sorted(directory.glob(f"{HOSTS}/*/kvorum-backup.service"), key=os.path.getmtime)
     match = re.search(r"(?m)^ExecStart=(\S+)", units[-1].read_text()) if units else None
     return match[1] if match else PROGRAM
 
@@ -233,50 +269,17 @@ def write_certificates(directory: Path, config: Config, certificates: Certificat
     authority = (directory / ETCD_CA_KEY).read_text()
     try:
         _write(directory / ETCD_CA, certificates.certificate_of(authority))
-        for node in config.nodes:
-            pem = certificates.issue(authority, node.name, node.host)
-            _write_secret(directory / HOSTS / node.host / ETCD_PEM, pem)
+        for host, nodes in layout.by_host(config.nodes).items():
+            pem = certificates.issue(authority, nodes[0].name, host)
+            _write_secret(directory / HOSTS / host / ETCD_PEM, pem)
     except ValueError:
         raise ConfigError(f"{directory / ETCD_CA_KEY} is damaged: restore it from a copy") from None
 
 
-def _add_nodes(
-    existing: Sequence[NodeAddress], hosts: Sequence[str], last_id: int
-) -> list[NodeAddress]:
-    nodes = list(existing)
-    for node_id, host in enumerate((normalize_host(host.lower()) for host in hosts), last_id + 1):
-        if host in (node.host.lower() for node in nodes):
-            raise ConfigError(f"{host} is listed twice: each node needs its own host")
-        nodes.append(_new_node(node_id, host))
-    if not 1 <= len(nodes) <= MEMBERS_MAX:
-        raise ConfigError(f"a cluster needs 1 to {MEMBERS_MAX} hosts, not {len(nodes)}")
-    local = [node.host for node in nodes if is_loopback(node.host)]
-    if 0 < len(local) < len(nodes):
-        raise ConfigError(f"the other hosts cannot reach {local[0]}: use its network address")
-    return nodes
-
-
-def _new_node(node_id: int, host: str) -> NodeAddress:
-    if is_ip_address(host) or all(map(_LABEL.fullmatch, host.split("."))):
-        client_port = BASE_PORT + 1
-        peer_port = client_port + PEER_PORT_OFFSET
-        node = NodeAddress(f"node{node_id}", node_id, host, client_port, peer_port)
-        with suppress(ConfigError):
-            return checked_node("node", node)
-    raise ConfigError(
-        f"invalid host {host!r}: use an IP address or a DNS name that the other hosts can reach,"
-        " without a user or a port"
-    )
-
-
-def _edit(
-    text: str, nodes: Sequence[NodeAddress], removed: Sequence[NodeAddress], *, etcd: bool
-) -> str:
+def _replace_nodes(text: str, nodes: Sequence[NodeAddress], removed: Sequence[NodeAddress]) -> str:
     """Return the text of a config file with its node list replaced by `nodes`.
 
-    A removed node remains as a comment, so that its ID is never reused. If they are missing, this
-    also adds a `host` section when the nodes use host names, and an `etcd` section when `etcd` is
-    True.
+    A removed node remains as a comment, so that its ID is never reused.
     """
     lines = [f"  - {_entry(node)}\n" for node in nodes]
     lines += [match[0] for match in _REMOVED.finditer(text)]
@@ -284,30 +287,75 @@ def _edit(
     text, count = _NODES.subn("nodes:\n" + "".join(lines), text)
     if count != 1:
         raise ConfigError(f"{CONFIG} must have one line that starts with `nodes:`")
+    return text
+
+
+def _complete(text: str, nodes: Sequence[NodeAddress], *, etcd: bool) -> str:
+    """Return the text of a config file with the settings that it lacks.
+
+    These are a `host` section if the nodes use host names, an `etcd` section if `etcd` is True, and
+    the etcd ports of nodes that share a host.
+    """
     sections = set(re.findall(r"(?m)^(\w+):", text))
     has_names = not all(is_ip_address(node.host) for node in nodes)
     if has_names and not is_loopback(nodes[0].host) and "host" not in sections:
         text += LISTEN_SECTION
-    return text + ETCD_SECTION if etcd and "etcd" not in sections else text
+    if etcd and "etcd" not in sections:
+        text += ETCD_SECTION
+    ports = layout.missing_etcd_ports(_parse(text, read_file))
+    for name, port in reversed(ports.items()):
+        text = _insert_etcd_port(text, name, port)
+    return text
+
+
+def _insert_etcd_port(text: str, name: str, port: int) -> str:
+    entry = yaml.safe_dump({name: port}).strip()
+    document = yaml.compose(text, yaml.SafeLoader)
+    assert isinstance(document, yaml.MappingNode)
+    section = _children(document)["etcd"]
+    if node_ports := _children(section).get("node_ports"):
+        return _insert_first(text, node_ports, entry)
+    return _insert_first(text, section, f"node_ports: {{{entry}}}")
+
+
+def _children(mapping: yaml.MappingNode) -> dict[str, yaml.MappingNode]:
+    return {key.value: value for key, value in mapping.value if isinstance(value, yaml.MappingNode)}
+
+
+def _insert_first(text: str, mapping: yaml.MappingNode, entry: str) -> str:
+    """Insert an entry into a mapping's text. Dumping the YAML again would lose the comments."""
+    start = mapping.start_mark
+    if mapping.flow_style:
+        position = start.index + len("{")
+        separator = ", " if mapping.value else ""
+    else:
+        position = start.index
+        separator = "\n" + " " * start.column
+    return text[:position] + entry + separator + text[position:]
 
 
 def _entry(node: NodeAddress) -> str:
-    fields = dict(zip(("name", "id", "host", "client_port", "peer_port"), node, strict=True))
+    keys = ("name", "id", "host", "client_port", "peer_port", "zone")
+    fields = dict(zip(keys, node, strict=True))
+    if not node.zone:
+        del fields["zone"]
     return yaml.safe_dump(fields, default_flow_style=True, sort_keys=False, width=1_000).strip()
 
 
-def _parse(text: str) -> Config:
-    """Validate the text of a config before it replaces the real file."""
+def _parse(text: str, read: Callable[[Path], Config]) -> Config:
+    """Read the text of a config with `read`, before it replaces the real file."""
     with tempfile.TemporaryDirectory() as temporary:
         (Path(temporary) / CONFIG).write_text(text)
         try:
-            return _load(Path(temporary))
+            return read(Path(temporary) / CONFIG)
         except ConfigError as error:
             raise ConfigError(str(error).removeprefix(f"{temporary}/{CONFIG}: ")) from None
 
 
-def _load(directory: Path) -> Config:
-    return load(directory / CONFIG, environment={})  # this shell's variables are not the hosts'
+def _load(file: Path) -> Config:
+    config = load(file, environment={})  # this shell's variables are not the hosts'
+    layout.check_listen_ports(config)
+    return config
 
 
 def _write_monitoring(target: Path, config: Config) -> None:

@@ -42,6 +42,8 @@ def secrets() -> dict[Path, bytes]:
         ("[fd00::1]:7101", "without a user or a port"),
         ("fd00::1,[FD00:0::1]", "fd00::1 is listed twice"),
         ("a,b,A", "a is listed twice"),
+        ("a=,b", "the zone of a"),
+        ("a=eu/1", "the zone of a"),
         ("localhost,b,c", "cannot reach localhost"),
         (",".join(f"h{number}" for number in range(100)), "hosts, not 100"),
     ],
@@ -134,11 +136,14 @@ def test_etcd_clients_accept_a_hosts_certificate(host):
 
 
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
-def test_systemd_accepts_the_units():
-    assert main(["init", "--hosts", "a", "--program", "/bin/true"]) == 0
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_systemd_accepts_the_units(nodes):
+    assert (
+        main(["init", "--hosts", "a", f"--nodes-per-host={nodes}", "--program", "/bin/true"]) == 0
+    )
     units = list(OUTPUT.glob("hosts/a/kvorum*"))
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, check=True)
-    assert len(units) == 3
+    assert len(units) == nodes + 2
     assert b"kvorum" not in done.stderr  # an unknown setting is only a warning
 
 
@@ -150,3 +155,103 @@ def test_removing_a_host_deletes_its_keys_but_not_the_operators_files():
 
     assert sorted(host.name for host in OUTPUT.glob("hosts/*")) == ["a", "b"]
     assert list(notes.parent.iterdir()) == [notes]
+
+
+def units(host: str) -> list[str]:
+    directory = OUTPUT / "hosts" / host
+    listed = (directory / "units").read_text().split()
+    assert {file.name for file in directory.glob("*.service")} == {*listed, "kvorum-backup.service"}
+    return listed
+
+
+def test_a_new_host_gets_its_zone_and_as_many_nodes_as_the_others():
+    assert main(["init", "--hosts", "a=1,b=no,c=z", "--nodes-per-host", "2", "--etcd"]) == 0
+    assert main(["init", "--add", "d=Z.2", "--remove", "c"]) == 0
+
+    config = load(OUTPUT / "hosts/d/config.yaml")
+    assert [node.zone for node in config.nodes] == ["1", "1", "no", "no", "Z.2", "Z.2"]
+    ports = [list(config.ports(node).values()) for node in config.nodes]
+    assert ports == [[7101, 7201, 7301, 2379], [7102, 7202, 7302, 2380]] * 3
+    assert units("d") == ["kvorum@node7.service", "kvorum@node8.service"]
+    assert "node run node8 " in (OUTPUT / "hosts/d/kvorum@node8.service").read_text()
+    assert not (OUTPUT / "hosts/c").exists()
+
+
+def test_a_further_node_inherits_the_zone_and_outlives_its_neighbor(capsys):
+    assert main(["init", "--hosts", "a=x", "--etcd"]) == 0
+    assert main(["init", "--add", "a", "--nodes-per-host", "2"]) == 0
+    assert main(["init", "--remove", "node1"]) == 0
+
+    config = load(OUTPUT / "config.yaml")
+    assert [(node.zone, config.etcd_port(node)) for node in config.nodes] == [("x", 2380)]
+    assert units("a") == ["kvorum.service"]
+    assert "Erase /var/lib/kvorum/node1 on a." in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "etcd",
+    [
+        " {port: 2379}",
+        " {port: 2379, node_ports: {}}",
+        "\n  port: 2379\n  node_ports:\n    y: 2381",
+    ],
+)
+def test_nodes_that_were_added_by_hand_get_units_and_etcd_ports(etcd, capsys):
+    assert main(["init", "--hosts", "a,b,c"]) == 0
+    file = OUTPUT / "config.yaml"
+    added = (
+        "nodes:\n"
+        "  - {name: x, id: 4, host: a, client_port: 7102, peer_port: 7202}  # a comment\n\n"
+        "  - {name: y, id: 5, host: A, client_port: 7103, peer_port: 7203}\n"
+    )
+    file.write_text(file.read_text().replace("nodes:\n", added) + f"etcd:{etcd}\n")
+    assert main(["init", "--update"]) == 0
+
+    assert "the loss of host a:" in capsys.readouterr().err
+    assert added in file.read_text()
+    assert load(file).etcd.node_ports == {"x": 2380, "y": 2381}
+    assert units("a") == ["kvorum@x.service", "kvorum@y.service", "kvorum@node1.service"]
+    assert units("b") == ["kvorum.service"]
+    assert main(["init", "--add", "d"]) == 0
+    assert units("d") == ["kvorum.service"]
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--add a", "pass --nodes-per-host 2"),
+        ("--add a=y --nodes-per-host 2", "node1 on a is not in zone y"),
+        ("--add b --nodes-per-host 2", "remove host.listen_peer_port"),
+        ("--update --nodes-per-host 2", "needs --hosts, or --add"),
+        ("--remove node2", "the nodes are node1"),
+    ],
+)
+def test_an_invalid_change_leaves_the_config_alone(options, message, capsys):
+    assert main(["init", "--hosts", "a=x"]) == 0
+    file = OUTPUT / "config.yaml"
+    before = file.read_text() + "  listen_peer_port: 9000\n"
+    file.write_text(before)
+
+    assert main(["init", *options.split()]) == 2
+    assert message in capsys.readouterr().err
+    assert file.read_text() == before
+
+
+@pytest.mark.parametrize(
+    ("hosts", "warning"),
+    [
+        ("a,b", "the loss of host a or host b:"),
+        ("a=x,b=x,c=y,d=z", "the loss of zone x:"),
+        ("a=x,b=y,c", "no zone is set for node3"),
+        ("a,b,c,d", "no more failures than 3"),
+    ],
+)
+def test_a_fragile_layout_gets_a_warning(hosts, warning, capsys):
+    assert main(["init", "--hosts", hosts]) == 0
+    assert warning in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("hosts", ["a", "a,b,c", "a=x,b=x,c=y,d=y,e=z,f=z"])
+def test_a_safe_layout_or_a_single_machine_gets_no_warning(hosts, capsys):
+    assert main(["init", "--hosts", hosts, "--nodes-per-host", "2"]) == 0
+    assert capsys.readouterr().err == ""

@@ -53,7 +53,13 @@ def stop(name: str) -> None:
 
 
 def main(action: str, *words: str) -> None:
-    assert action in {"daemon-reload", "start", "stop"} or (action, words[0]) == ("enable", "--now")
+    if action == "restart":
+        main("stop", *words)
+        action = "start"
+    elif action in {"enable", "disable"}:
+        assert words[0] == "--now"
+        action = "start" if action == "enable" else "stop"
+    assert action in {"daemon-reload", "start", "stop"}
     RUN.mkdir(exist_ok=True)
     for word in (word for word in words if word != "--now"):
         name = word if "." in word else f"{word}.service"

@@ -16,6 +16,7 @@ import yaml
 
 from kvorum.cluster.local.handle import LAUNCHER
 from tests import ROOT
+from tests.cluster.harness.cluster import until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -64,14 +65,23 @@ cat
 FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
 
 
+INCREMENT = """
+import sys
+from kvorum import Clerk
+
+with Clerk(sys.argv[1], login="admin.key", timeout=60) as clerk:
+    for space in (clerk, clerk.space("orders")):
+        for key in "abcd":
+            space.increment(key)
+            print(space.get(key))
+"""
+"""Increments and prints four unsharded counters, and one in each region of `orders`."""
+
+
 def blocks(section: str, language: str = "sh") -> str:
     """Return the code in a section of the page."""
-    text = (
-        (ROOT / "docs/guides/operations/deploy.md")
-        .read_text()
-        .split(f"\n## {section}\n")[1]
-        .split("\n## ")[0]
-    )
+    page = (ROOT / "docs/guides/operations/deploy.md").read_text()
+    text = page.split(f"## {section}\n")[1].split("\n##")[0]
     code = re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
     assert code
     return "".join(code)
@@ -220,3 +230,66 @@ def test_a_rotation_fails_no_request_and_locks_out_the_old_key(site):
     assert "the key was rotated" in site.run(f"cd ../stale && {reinstall}", code=2)
     other = f"kvorum init --hosts 10.0.0.1 --output ../other && cd ../other && {reinstall}"
     assert "another cluster" in site.run(other, code=1)
+
+
+def voters(site: Site) -> list[int]:
+    members = json.loads(site.run("kvorum member list --json"))["members"]
+    return [each["id"] for each in members if each["alive"] and each["role"] in {"voter", "leader"}]
+
+
+@pytest.mark.parametrize("site", ["ipv4"], indirect=True)
+def test_three_hosts_with_two_nodes_each_survive_the_loss_of_each_host(site):
+    def check_counters(expected: int) -> None:
+        output = site.python(INCREMENT, ",".join(HOSTS))
+        assert re.findall(r"\d+", output) == [str(expected)] * 8
+
+    for section in ("Several nodes per host", "Start the cluster", "Give applications a login"):
+        site.run(blocks(section))
+    site.run("clerk space create orders --sharded")
+    site.run("for key in b c d; do kvorum region split orders $key; done")
+    config = yaml.safe_load(site.run("cat monitoring/prometheus.yaml"))
+    targets = config["scrape_configs"][0]["static_configs"][0]["targets"]
+    assert len(set(targets)) == 6
+    for target in targets:
+        assert "\nkvorum_" in site.python(FETCH, f"http://{target}/metrics")
+
+    for number in range(3):
+        site.run(f"ip link set port{number} nomaster")
+        check_counters(number + 1)
+        site.run(f"ip link set port{number} master lan")
+        until(lambda: voters(site) == [1, 2, 3, 4, 5, 6], 60)
+
+    site.power_off("10.0.0.3")
+    site.run(blocks("Replace a host with several nodes"))
+    assert voters(site) == [1, 2, 3, 4, 7, 8]
+    site.run(blocks("Upgrade"))
+    check_counters(4)
+
+    site.run("ssh 10.0.0.1 sudo systemctl start kvorum-backup")
+    check_counters(5)
+    site.run(blocks("Restore a backup"))
+    check_counters(5)
+
+    site.run(blocks("Rotate the cluster key"))
+    until(lambda: len(re.findall(r"node\d +retired", site.run("kvorum key status"))) == 6, 60)
+    check_counters(6)
+
+
+@pytest.mark.parametrize("site", ["ipv4"], indirect=True)
+def test_a_host_goes_from_one_node_to_two_and_back(site):
+    running = "ssh 10.0.0.1 ls /var/units"
+    overrides = "/etc/systemd/system/kvorum.service.d"
+    site.run("kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.3 --etcd")
+    site.run(blocks("Start the cluster"))
+    write, install, add = blocks("Add a node to a host").splitlines()
+    site.run(f"{write}; ssh 10.0.0.1 mkdir {overrides}")
+    assert "has overrides" in site.run(install, code=1)
+    assert site.run(running).split() == ["kvorum.service"]
+
+    site.run(f"ssh 10.0.0.1 rmdir {overrides} && {install} && {add}")
+    assert site.run(running).split() == ["kvorum@node1.service", "kvorum@node4.service"]
+    assert voters(site) == [1, 2, 3, 4]
+
+    site.run(blocks("Remove a node from a host"))
+    assert site.run(running).split() == ["kvorum.service"]
+    until(lambda: voters(site) == [1, 2, 3], 60)
