@@ -23,6 +23,7 @@ from .peer import (
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    LimitWrites,
     Membership,
     PeerAddress,
     PeerMessage,
@@ -95,6 +96,7 @@ TAGS: dict[type, int] = {  # part of the wire format: append only, never renumbe
     CommitNotice: 27,
     FullDisk: 28,
     ZoneReport: 29,
+    LimitWrites: 30,
 }
 
 

@@ -330,6 +330,15 @@ class FullDisk(NamedTuple):
     target: int
 
 
+class LimitWrites(NamedTuple):
+    """Asks a region's leader to slow its writers for a while (see kv/region/throttle.py)."""
+
+    group: int
+    source: int
+    target: int
+    cost_per_s: int
+
+
 class StoreReport(NamedTuple):
     """Reports a node's free disk space and the status of its region replicas.
 
@@ -439,6 +448,7 @@ ServerMessage = (
     | SupportedLevel
     | ZoneReport
     | FullDisk
+    | LimitWrites
     | StateRequest
     | StateChunk
     | StoreReport

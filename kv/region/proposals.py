@@ -133,7 +133,7 @@ class Proposals:
             return NEVER_MS  # only a commit makes room
         return max(1, self._overlap_at_ms - now_ms)
 
-    def take_batches(self, now_ms: int) -> list[Batch]:
+    def take_batches(self, now_ms: int, cost_max: int = BATCH_COST_MAX) -> list[Batch]:
         """Dequeue the requests to propose now, in one batch for each log entry."""
         batches: list[Batch] = []
         size = 0
@@ -148,7 +148,7 @@ class Proposals:
             self._cost_in_flight += pending.cost
             return pending.cost
 
-        self.queue.serve(BATCH_COST_MAX - self._cost_in_flight, add)
+        self.queue.serve(min(cost_max, BATCH_COST_MAX - self._cost_in_flight), add)
         if batches:
             self._proposed_at_ms = now_ms
             self._overlap_at_ms = now_ms + wait_ms_after(len(batches[0]))

@@ -17,6 +17,7 @@ from ...messages.peer import (
     SYSTEM_REGION,
     Entry,
     FullDisk,
+    LimitWrites,
     StateHashReply,
     StateHashRequest,
     SupportedLevel,
@@ -34,6 +35,7 @@ from .reads import Reads
 from .replica import RegionSetup, Replica
 from .scheduler import Lane, ReadScheduler
 from .sweeper import Sweeper
+from .throttle import LIMIT_LEVEL, REPEAT_MS
 from .watches import Watches
 from .writes import Writes
 
@@ -73,6 +75,7 @@ class Region:
         self._has_entries = self._may_propose = False  # the parts that the next turn must run
         self._is_timer_due = self._is_timer_near = False
         self._busy_due_ms = 0
+        self._limit_due_ms = 0
         host.timers.call_within(0, self._on_timer)
 
     @property
@@ -94,6 +97,19 @@ class Region:
         """
         self.writes.submit_internal(operations)
         self.request_turn()
+
+    def limit_writes(self, cost_per_s: int) -> None:
+        """Have the leader slow this region's writers. Keep calling this while that is needed."""
+        replica = self.replica
+        now_ms = self._host.timers.now_ms
+        if now_ms < self._limit_due_ms:
+            return
+        self._limit_due_ms = now_ms + REPEAT_MS
+        if replica.is_leader:
+            self.writes.throttle.limit(replica.server_id, cost_per_s, now_ms)
+        elif replica.role.leader_id and self._host.system.machine.feature_level >= LIMIT_LEVEL:
+            message = LimitWrites(self.id, replica.server_id, replica.role.leader_id, cost_per_s)
+            self._host.outbox.to_raft.append(message)
 
     def request_turn(self) -> None:
         """Have the next turn check whether an entry can be proposed."""
@@ -119,6 +135,9 @@ class Region:
                 self.writes.feature_level.on_report(message, self._host.timers.now_ms)
             case FullDisk():
                 self.fullness.on_followers_full()
+            case LimitWrites():
+                now_ms = self._host.timers.now_ms
+                self.writes.throttle.limit(message.source, message.cost_per_s, now_ms)
             case StateHashRequest():
                 self.hash_check.on_request(message)
             case _:
@@ -219,6 +238,8 @@ class Region:
         if BUSY_INTERVAL_MS <= self.writes.lease_grace.blocked_ms(now_ms) <= BUSY_MS_MAX:
             readers = {job.client for job in self._scheduler.awaiting_entries()}
             requests += [(each, 0) for each in sorted(readers.union(self.writes.proposals.clients))]
+        elif self.writes.throttle.is_active and self.writes.throttle.wait_ms(now_ms):
+            requests += [(each, 0) for each in self.writes.proposals.clients]
         self._host.outbox.replies += [(client, Busy(each, self.id)) for client, each in requests]
 
     def _on_applied(
@@ -232,6 +253,8 @@ class Region:
             if is_long(cost):
                 readers = [job.account for job in self._scheduler.awaiting_entries()]
                 self.writes.on_long_entry(cost, readers)
+            if self.writes.throttle.is_active:
+                self.writes.throttle.on_applied(len(entry.payload), cost.stored_bytes)
             self.writes.on_applied(index, entry.term, responses)
             self._may_propose = True
             if target is not None:

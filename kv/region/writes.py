@@ -22,6 +22,7 @@ from .pauses import Pauses
 from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
+from .throttle import Throttle
 
 TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
 """An idle leader logs the clock after 1% of the shortest remaining TTL, but at most once a second.
@@ -46,6 +47,7 @@ class Writes:
         self.proposals = Proposals(host.write_budget, host.limits.client_requests_max)
         self.renewals = Renewals(replica, host, self.proposals)
         self.lease_grace = LeaseGrace()
+        self.throttle = Throttle()
         self.compaction = AutoCompaction(
             limits.history_ms, limits.history_bytes, limits.reserve_bytes
         )
@@ -107,6 +109,8 @@ class Writes:
         if replica.is_leader and self.feature_level.awaits_first_reports(now_ms, replica.machine):
             return 1
         if proposals.is_batch_due(now_ms) and not is_blocked:
+            if self.throttle.is_active and not replica.machine.is_sealed:
+                return self._propose_slowly(now_ms)
             for batch in proposals.take_batches(now_ms):
                 self._propose(batch)
         elif proposals.is_delayed:
@@ -118,6 +122,16 @@ class Writes:
                 return wait_ms
             self._propose([])
         return NEVER_MS
+
+    def _propose_slowly(self, now_ms: int) -> int:
+        wait_ms = self.throttle.wait_ms(now_ms)
+        if not wait_ms:
+            for batch in self.proposals.take_batches(now_ms, self.throttle.batch_cost):
+                self.throttle.on_proposed(sum(pending.cost for pending in batch), now_ms)
+                self._propose(batch)
+        elif self._internal:
+            self._propose([])
+        return wait_ms or NEVER_MS
 
     def on_refused(self, message: ProposalRefused) -> None:
         """Handle a proposal that Raft did not append."""

@@ -40,6 +40,7 @@ from kvorum.messages.peer import (
     HeartbeatReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    LimitWrites,
     Membership,
     PeerAddress,
     PeerMessage,
@@ -106,6 +107,7 @@ GOLDEN: list[tuple[PeerMessage, str]] = [
     (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
     (FullDisk(0, 1, 2), "941c000102"),
     (ZoneReport(0, 1, 2, b"a"), "951d000102 c40161"),
+    (LimitWrites(7, 1, 2, 9), "951e07010209"),
 ]
 MESSAGES = [message for message, _ in GOLDEN]
 

@@ -23,6 +23,7 @@ from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
     VERSION,
+    Busy,
     CloseWatch,
     ErrorResponse,
     Hello,
@@ -43,7 +44,15 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.meta import NOSPACE, QUOTA_ALARM
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
+from kvorum.messages.peer import (
+    COMMAND,
+    NOOP,
+    SYSTEM_REGION,
+    Entry,
+    LimitWrites,
+    Membership,
+    Snapshot,
+)
 from kvorum.messages.regions import (
     HOT,
     INDIVISIBLE,
@@ -314,3 +323,16 @@ def test_elapsed_time_of_a_refused_proposal_is_dropped_after_a_later_proposal():
     clock.on_refused(1)
 
     assert clock.unlogged_ms == 0
+
+
+def test_a_followers_limit_delays_writes_and_keeps_their_clients_waiting(server):
+    server.on_raft(LimitWrites(7, peer_id(2, 3), PEER, 1))
+    server.on_frame(b"clerk", encode(write(5, 1)))
+    assert Propose in map(type, server.turn(1).to_raft)
+
+    server.on_frame(b"clerk", encode(write(5, 2)))
+    waiting = server.turn(400)
+
+    assert Propose not in map(type, waiting.to_raft)
+    assert waiting.replies == [(b"clerk", Busy(0, 7))]
+    assert Propose in map(type, server.turn(501).to_raft)
