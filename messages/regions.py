@@ -339,10 +339,24 @@ class PeerReport(NamedTuple):
     split_key: bytes = b""  # where to split it, if it leads a region that may be too large or busy
     revision: int = 0
     clock_ms: int = 0  # the replicated clock; current only on the leader
+    progress: int | None = None  # the percentage of a copy that is done; sent only to clients
 
 
 REPORT_NUMBERS = PeerReport._fields.index("removed")
-"""How many leading fields of a `PeerReport` are integers. Clients see only those."""
+"""How many leading fields of a `PeerReport` are integers."""
+
+
+def encode_row(report: PeerReport) -> tuple[int, ...]:
+    """Return the part of a report that clients see, as a row of a `PeerList`."""
+    numbers: Any = report[:REPORT_NUMBERS]
+    return (*numbers,) if report.progress is None else (*numbers, report.progress)
+
+
+def decode_row(row: tuple[int, ...]) -> PeerReport:
+    """Rebuild a report from a row of a `PeerList`. Columns of later versions are ignored."""
+    numbers: Any = row[:REPORT_NUMBERS]
+    progress = row[REPORT_NUMBERS] if len(row) > REPORT_NUMBERS else None
+    return PeerReport(*numbers)._replace(progress=progress)
 
 
 class StoreStatus(NamedTuple):
@@ -354,7 +368,8 @@ class StoreStatus(NamedTuple):
 
 def encode_status(status: StoreStatus) -> bytes:
     """Encode a store's status for a `StoreReport`."""
-    return pack(status)
+    end = PeerReport._fields.index("progress")  # older nodes refuse a longer report
+    return pack((status.free_bytes, [report[:end] for report in status.peers]))
 
 
 def decode_status(data: bytes) -> StoreStatus:

@@ -401,6 +401,8 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
         for peer in sorted(info.peers)
     ]
     notes = ["hot"] * info.is_hot + ["too large, but one shard key"] * info.is_indivisible
+    if info.progress is not None:
+        notes.append(f"{info.progress}% copied")
     return (
         str(info.id),
         "(system)" if info.id == SYSTEM_REGION else _cell(info.space.encode()),
@@ -438,5 +440,6 @@ def _fields(regions: RegionMap, info: RegionInfo) -> dict[str, object]:
         "bytes": info.size if _is_measured(info) else None,
         "keys": info.keys if _is_measured(info) else None,
         "state": info.state,
+        "progress": info.progress,
         "peer_states": [_peer_state(regions, info, peer) for peer in peers],
     }

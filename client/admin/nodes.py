@@ -9,7 +9,7 @@ from ...kv.clerk.admin import NodeRequest
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import REPORT_NUMBERS, PeerReport
+from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, NotApplied, WrongVersion
 from ..steps import Steps, call, call_all, current_transport
 
@@ -193,5 +193,4 @@ def _current_server() -> Steps[str]:
 
 
 def _peer_reports(response: wire.PeerList) -> list[PeerReport]:
-    rows: Any = response.rows
-    return [PeerReport(*row[:REPORT_NUMBERS]) for row in rows]
+    return list(map(decode_row, response.rows))

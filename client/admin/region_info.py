@@ -71,6 +71,8 @@ class RegionInfo(NamedTuple):
         children: The IDs of the regions that replace it.
         is_merged: Whether it is being replaced, or has been, because of a merge.
         is_start_kept: Whether automatic merging leaves its start alone, as after a manual split.
+        progress: While its keys are being copied, the percentage that the slowest copy has reached.
+            Otherwise None.
     """
 
     id: int
@@ -91,6 +93,7 @@ class RegionInfo(NamedTuple):
     children: tuple[int, ...]
     is_merged: bool = False
     is_start_kept: bool = True
+    progress: int | None = None
 
     @property
     def is_serving(self) -> bool:
@@ -166,6 +169,7 @@ def describe_region(
         record.children,
         record.merge_lag is not None,
         record.boundary is Boundary.CHOSEN,
+        min((each.progress for each in own if each.progress is not None), default=None),
     )
 
 

@@ -34,7 +34,7 @@ from ...messages.hello import node_of
 from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
 from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import SYSTEM_REGION
-from ...messages.regions import REPORT_NUMBERS
+from ...messages.regions import encode_row
 from ..placement.placement import Placement
 from ..region.host import Host
 from ..region.region import Region
@@ -392,7 +392,7 @@ class AdminService:
         elif isinstance(request, ZonesRequest):
             self._reply(client, ZoneList(request.request_id, self._list_zones()))
         elif isinstance(request, PeersRequest):
-            rows: Any = tuple(report[:REPORT_NUMBERS] for report in self._placement.reports())
+            rows = tuple(map(encode_row, self._placement.reports()))
             self._reply(client, PeerList(request.request_id, rows))
         elif isinstance(request, SamplesRequest):
             self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))

@@ -26,7 +26,9 @@ from kvorum.messages.regions import (
     contains,
     decode_catalog,
     decode_record,
+    decode_row,
     decode_status,
+    encode_row,
     encode_status,
     intersection,
     peer_id,
@@ -161,3 +163,12 @@ def test_a_merged_region_continues_each_parent_from_its_own_last_revision():
 
     assert shard.follows_merged_history((b"a", b"b"), 5)
     assert not shard.follows_merged_history((b"a", b"z"), 5)
+
+
+@pytest.mark.parametrize("progress", [None, 0, 40])
+def test_progress_reaches_clients_but_does_not_change_what_nodes_send_each_other(progress):
+    plain = PeerReport(7, 8, 1)
+    report = plain._replace(progress=progress)
+
+    assert decode_row(encode_row(report)) == report
+    assert encode_status(StoreStatus(9, (report,))) == encode_status(StoreStatus(9, (plain,)))

@@ -8,6 +8,7 @@ import pytest
 from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
+from kvorum.cli.kvorum.region import _fields, _row
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
 from kvorum.client.admin.region_info import (
     PeerInfo,
@@ -21,7 +22,14 @@ from kvorum.cluster.recovery.region import (
     describe_loss,
 )
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
-from kvorum.messages.regions import RegionRecord, RegionState, ShardedSpace, Sharding
+from kvorum.messages.regions import (
+    PeerReport,
+    RegionPeer,
+    RegionRecord,
+    RegionState,
+    ShardedSpace,
+    Sharding,
+)
 from tests.cli.kvorum.test_members import snapshot, with_statuses
 
 SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
@@ -225,6 +233,18 @@ def test_survivor_with_a_more_recent_log_is_pointed_out():
 def test_status_names_each_problem(info, warnings):
     lines = region_status.warnings(cluster_with(info))
     assert [line.plain.partition(";")[0] for line in lines] == warnings
+
+
+def test_the_list_shows_the_progress_of_the_slowest_copy():
+    percentages = {1: 100, 2: 40, 3: None}
+    peers = tuple(RegionPeer(peer, peer) for peer in percentages)
+    record = RegionRecord(7, b"orders", b"", b"", RegionState.SPLITTING, peers=peers)
+    reports = {peer: PeerReport(7, peer, 0, progress=each) for peer, each in percentages.items()}
+
+    info = describe_region(record, SPACE, reports)
+
+    assert _row(cluster_with(info), info)[-1] == "40% copied"
+    assert _fields(cluster_with(info), info)["progress"] == 40
 
 
 @pytest.mark.slow
