@@ -12,7 +12,7 @@ Every message that concerns one region has the region's ID as its first field.
                              CreateState, CopyState, DeleteState, Defragment, StateSwitched
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
                              ChunkStaged, StagingFailed, StateInstalled, StateChunk,
-                             StateCreated, CopyPrepared, StateDeleted, StateDamaged,
+                             StateCreated, CopyProgress, StateDeleted, StateDamaged,
                              StateCopied, Defragmented
     StateWriter -> LogWriter Defragment
     LogWriter -> StateWriter Defragmented
@@ -354,8 +354,8 @@ class ParentCopy(NamedTuple):
 class CopyState(NamedTuple):
     """Ask the StateWriter to copy the keys of `parents`, led by `region`, to `children`.
 
-    A split or a merge sends this request twice. The first is answered with `CopyPrepared` once the
-    keys on disk are copied; keys flushed later are copied too. The second is sent when the parents
+    A split or a merge sends this request twice. The first copies the keys on disk and those that
+    are flushed later, and is answered with many `CopyProgress`. The second is sent when the parents
     are sealed, and has each child's `initial` state set. It finishes the copies, and is answered
     with a `StateCreated` for each child. Each request replaces the previous one for the region.
     """
@@ -365,14 +365,15 @@ class CopyState(NamedTuple):
     parents: tuple[ParentCopy, ...] = ()
 
 
-class CopyPrepared(NamedTuple):
-    """Progress of a split: the StateWriter has copied the on-disk keys to the new regions.
-
-    Changes that are still only in memory are not included.
-    """
+class CopyProgress(NamedTuple):
+    """Reports on a copy for a split or a merge, after each step and each flush of a parent."""
 
     region: int
     children: tuple[int, ...]  # the IDs of the new peers
+    percent: int  # 100 once every key has been visited, although some may have changed since
+    is_behind: bool  # whether any flushed keys remain to be copied
+    step_keys: int = 0  # what this step has copied
+    step_bytes: int = 0
 
 
 class StateCreated(NamedTuple):
@@ -472,7 +473,7 @@ FromStateWriter = (
     | StateInstalled
     | StateChunk
     | StateCreated
-    | CopyPrepared
+    | CopyProgress
     | StateDeleted
     | StateDamaged
     | StateCopied

@@ -28,6 +28,9 @@ REPLICAS_MAX = 9
 STORE_PEERS_MAX = 256
 """The maximum number of peers per store. Each reserves address space for an LMDB environment."""
 
+CRAMPED_PREFIX = "regions_without_room_on "
+"""With a node's ID, names the counter of the regions that it has no room to split or merge."""
+
 REGION_DATABASE = 0
 """The number of the database that holds a region's keys."""
 
@@ -311,6 +314,7 @@ class Shard(NamedTuple):
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
 WAITING, DRAINED, DIVIDES_LOAD = 1 << 8, 1 << 9, 1 << 10
+GAINING, CRAMPED, WATCHED = 1 << 11, 1 << 12, 1 << 13
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
@@ -319,6 +323,10 @@ SCANNED means that it is sealed, and a scan or a backup is still reading its his
 that a transaction has long been waiting for another region. DRAINED means that the region has no
 transactions, and will accept none until its record changes. DIVIDES_LOAD means that `split_key`
 divides the requests of a hot region, and not its keys.
+
+GAINING means that its copy for the children is making progress. CRAMPED means that its disk has no
+room for such a copy, or for the rest of it. WATCHED means that it is sealed, and a watch has yet to
+read the rest of its history.
 """
 
 

@@ -13,6 +13,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from threading import Thread
 from typing import NamedTuple
 
 from ..messages.history import CorruptRecord
@@ -30,6 +31,9 @@ from .state import UNMAP_BYTES, StateStore
 
 MAP_BYTES = 1 << 38
 """The LMDB map size of one peer. A full store's peers use half of a process's address space."""
+
+SLOW_DELETION_BYTES = 268_435_456
+"""A larger file is freed in the background, because flushes and splits would wait for that."""
 
 _NAME = re.compile(r"(\d+)-(\d+)(\.damaged)?")
 
@@ -58,6 +62,18 @@ def check_state(identity: Identity, path: Path) -> None:
                     state.verify(verifier, UNMAP_BYTES)
     except (ValueError, CorruptRecord, ReadFailed) as error:
         raise Damaged(path.name, error) from error
+
+
+def _remove(path: Path) -> None:
+    """Remove a closed state's directory. The space of a large file is returned shortly after."""
+    file = path / "data.mdb"
+    last_reference = None
+    with suppress(OSError):
+        if file.stat().st_size > SLOW_DELETION_BYTES:
+            last_reference = file.open("rb")
+    shutil.rmtree(path, ignore_errors=True)
+    if last_reference is not None:
+        Thread(target=last_reference.close, name="deletion", daemon=True).start()
 
 
 class PeerDirectory:
@@ -139,7 +155,7 @@ class PeerDirectory:
         self._close(peer)
         for path in self._path.glob(f"{region or '*'}-{peer}*"):
             if (match := _NAME.fullmatch(path.name)) and int(match[2]) == peer:
-                shutil.rmtree(path, ignore_errors=True)
+                _remove(path)
 
     def set_aside(self, region: int, peer: int) -> None:
         """Close a replica's damaged store, and keep its files for inspection until `delete`."""

@@ -3,7 +3,8 @@
 Each node copies the keys that its own replica has flushed to disk, so a split sends no data over
 the network. Keys that change meanwhile are copied again once they are flushed. At the end, the old
 region is sealed (closed to writes), and only its last flush remains to be copied. The pause in
-writes is therefore short, however large the region is.
+writes is therefore short, however large the region is. kv/placement/catch_up.py makes sure that
+the copy gets that far.
 
 After a crash, an unfinished copy is discarded and starts again.
 """
@@ -16,7 +17,7 @@ from typing import Generic, Protocol, TypeVar
 from ..messages.history import KeyRange, Record
 from ..messages.local import (
     ChildCopy,
-    CopyPrepared,
+    CopyProgress,
     FromStateWriter,
     InitialState,
     ParentCopy,
@@ -34,6 +35,7 @@ from .saved import EMPTY
 STEP_BATCHES, STEP_BYTES = 4, 4_194_304
 """One step copies this many batches of keys (`Layout.batch`) or this many bytes, and syncs them."""
 
+_ALL_KEYS = b"", b""
 _INDEX_ROW = Record(INITIAL_REVISION, INITIAL_REVISION, 1, b"")
 
 
@@ -96,8 +98,9 @@ class _Source:
 
     state: CopyableState
     shift_ms: int
-    unread: KeyRange | None = b"", b""
-    changed: dict[bytes, None] = field(default_factory=dict)
+    unread: KeyRange | None = _ALL_KEYS
+    changed: list[bytes] = field(default_factory=list)  # in descending order
+    keys: int = 0  # how many it had on disk at the last step
 
     @property
     def is_behind(self) -> bool:
@@ -136,7 +139,8 @@ class StateCopy(Generic[S_co]):
     @property
     def next_parent(self) -> int:
         """The region that the next step reads."""
-        return next((key for key, each in self._sources.items() if each.is_behind), self.region)
+        behind = (region for region, source in self._sources.items() if source.is_behind)
+        return next(behind, self.region)
 
     @property
     def is_final(self) -> bool:
@@ -150,7 +154,7 @@ class StateCopy(Generic[S_co]):
     @property
     def has_work(self) -> bool:
         """Whether there is copying left to do, and the disk is not full."""
-        is_behind = self._sources[self.next_parent].is_behind or not self._is_prepared
+        is_behind = self._sources[self.next_parent].is_behind
         return (is_behind or self.is_final) and not self._is_disk_full
 
     def update(self, children: tuple[ChildCopy, ...]) -> None:
@@ -171,7 +175,21 @@ class StateCopy(Generic[S_co]):
         if source.unread is not None:
             first_unread, _ = source.unread
             keys = [key for key in keys if key < first_unread]
-        source.changed.update(dict.fromkeys(keys))
+        # In key order, a step rewrites a few neighboring pages of a child, not one for each key.
+        source.changed = sorted({*source.changed, *keys}, reverse=True)
+
+    def progress(self, step_keys: int = 0, step_bytes: int = 0) -> CopyProgress:
+        """Return a report on how far the copy has got."""
+        sources = self._sources.values()
+        percent = 100
+        if any(source.unread == _ALL_KEYS for source in sources):
+            percent = 0  # a parent's keys have not been counted yet
+        elif any(source.unread is not None for source in sources):
+            copied = sum(each.keyspaces[REGION_DATABASE].live_keys for each in self.states.values())
+            total = sum(source.keys for source in sources)
+            percent = min(99, 100 * copied // max(1, total))
+        is_behind = any(source.is_behind for source in sources)
+        return CopyProgress(self.region, self.peers, percent, is_behind, step_keys, step_bytes)
 
     def resume(self) -> None:
         """Allow the copy to continue after it stopped because the disk was full."""
@@ -184,8 +202,8 @@ class StateCopy(Generic[S_co]):
         """
         self.abandon()
         for source in self._sources.values():
-            source.unread, source.changed = (b"", b""), {}
-        self._is_prepared = self._is_disk_full = False
+            source.unread, source.changed = _ALL_KEYS, []
+        self._is_disk_full = False
 
     def abandon(self) -> None:
         """Delete the partly copied states of the child regions."""
@@ -196,18 +214,20 @@ class StateCopy(Generic[S_co]):
     def step(self) -> list[FromStateWriter]:
         """Copy the next batch of keys to the split's new regions, and sync them to disk.
 
-        Return `CopyPrepared` when the copy has caught up with the source region, a `StateCreated`
-        for each new region when the copy is complete, and otherwise an empty list.
+        Return a `StateCreated` for each new region when the copy is complete, and otherwise a
+        `CopyProgress`.
         """
         try:
             return self._step()
         except OutOfSpace:
             self.restart()  # frees the space, which the parent may need more urgently
             self._is_disk_full = True
-            return []
+            return [self.progress()]
 
     def _step(self) -> list[FromStateWriter]:
-        source = self._sources[self.next_parent]
+        region = self.next_parent
+        source = self._sources.pop(region)
+        self._sources[region] = source  # the parents of a merge take turns
         # A sealed region serves nobody until its children exist, so they may use the reserve.
         if not self.is_final and not source.state.has_space():
             raise OutOfSpace
@@ -215,7 +235,9 @@ class StateCopy(Generic[S_co]):
             self.states[child.region] = self._peers.create(child.region, child.peer)
         with source.state.read_flushed() as databases:
             parent = Keyspace(databases(REGION_DATABASE), source.state.layout)
-            self._copy(source, parent, Keyspace(databases(INDEX_DATABASE), source.state.layout))
+            index = Keyspace(databases(INDEX_DATABASE), source.state.layout)
+            source.keys = parent.live_keys
+            step_keys, step_bytes = self._copy(source, parent, index)
         is_complete = not any(each.is_behind for each in self._sources.values())
         for child in self._children:
             state = self.states[child.region]
@@ -226,35 +248,36 @@ class StateCopy(Generic[S_co]):
         if is_complete and self.is_final:
             self.is_done = True
             return [StateCreated(child.region, child.peer) for child in self._children]
-        if is_complete and not self._is_prepared:
-            self._is_prepared = True
-            return [CopyPrepared(self.region, self.peers)]
-        return []
+        return [self.progress(step_keys, step_bytes)]
 
-    def _copy(self, source: _Source, parent: Keyspace, index: Keyspace) -> None:
-        keys_left, bytes_left = STEP_BATCHES * source.state.layout.batch, STEP_BYTES
-        while keys_left > 0 and bytes_left > 0:
+    def _copy(self, source: _Source, parent: Keyspace, index: Keyspace) -> tuple[int, int]:
+        """Copy one step's keys to the children's memtables, and return their number and size."""
+        count = size = 0
+        while count < STEP_BATCHES * source.state.layout.batch and size < STEP_BYTES:
             records: list[tuple[bytes, Record | None]]
-            if source.unread is not None:
+            is_new = not source.changed
+            if source.changed:  # these go first, or they would pile up during a long copy
+                key = source.changed.pop()
+                records = [(key, parent.record(key))]
+            elif source.unread is not None:
                 rows, source.unread, _ = parent.scan(*source.unread)
                 records = [(key, Record._make(fields)) for key, *fields in rows]
-            elif source.changed:
-                key, _ = source.changed.popitem()
-                records = [(key, parent.record(key))]
             else:
-                return
+                break
             for key, record in records:
-                self._restore(
-                    key, _shifted(record, source.shift_ms), _index_row(index, key, record)
-                )
-                keys_left -= 1
-                bytes_left -= len(record.value) if record else 0
+                index_row = _index_row(index, key, record)
+                self._restore(key, _shifted(record, source.shift_ms), index_row, is_new=is_new)
+                count += 1
+                size += len(key) + (len(record.value) if record else 0)
+        return count, size
 
-    def _restore(self, key: bytes, record: Record | None, index_row: Record) -> None:
+    def _restore(
+        self, key: bytes, record: Record | None, index_row: Record, *, is_new: bool
+    ) -> None:
         for region, _, start, end, _ in self._children:
             if start <= key and (not end or key < end):
                 keyspaces = self.states[region].keyspaces
-                old_expiry = keyspaces[REGION_DATABASE].restore(key, record)
+                old_expiry = keyspaces[REGION_DATABASE].restore(key, record, is_new=is_new)
                 for expiry, row in ((old_expiry, None), (record and record.expiry, index_row)):
                     if expiry:
                         index_key = expiry_key(expiry, SHARD_SPACE_ID, key)

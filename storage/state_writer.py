@@ -165,11 +165,13 @@ class StateWriter(Generic[StateT]):
         """Copy the next batch of keys for one region split, and return any resulting responses.
 
         A split in its final phase goes first, because its region's writes are paused until it ends.
+        The others take turns.
         """
         waiting = [copy for copy in self._copies.values() if copy.has_work]
         if not waiting:
             return []
         copy = max(waiting, key=lambda each: each.is_final)
+        self._copies[copy.region] = self._copies.pop(copy.region)
         return self._guarded(copy.next_parent, self._advance_copy, copy)
 
     def verify_step(self) -> list[FromStateWriter]:
@@ -202,7 +204,8 @@ class StateWriter(Generic[StateT]):
     def _execute(self, request: ToStateWriter) -> list[FromStateWriter]:
         match request:
             case FlushState():
-                return [self._flush(request.region)]
+                result = self._flush(request.region)
+                return [*(copy.progress() for copy in self._copies_from(request.region)), result]
             case ReadChunk():
                 return [self._read_chunk(*request)]
             case StageChunk():

@@ -20,6 +20,7 @@ from ...client.admin.problems import DISK_FULL, describe_expiry
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
+from ...messages.regions import CRAMPED_PREFIX
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...version import __version__
@@ -67,6 +68,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         _leader(survey),
         *_import(survey),
         *_regions(survey),
+        *_room_for_copies(survey),
         *_survival(survey),
         *_speed(survey),
         *_peers(survey),
@@ -172,6 +174,19 @@ def _regions(survey: Survey) -> Iterator[Finding]:
         yield finding(WARNING, f"{count:,} of {total:,} short of replicas", fix)
     else:
         yield finding(OK, f"{total:,} of {total:,} with a leader and all replicas")
+
+
+def _room_for_copies(survey: Survey) -> Iterator[Finding]:
+    counters = survey.leader.counters if survey.leader else {}
+    fix = (
+        "Free or add disk space on the node, or move regions away with `kvorum region move`. A"
+        " copy needs at least twice the size that `kvorum region list` shows. The regions keep"
+        " serving meanwhile."
+    )
+    for node in survey.nodes:
+        if count := counters.get(f"{CRAMPED_PREFIX}{node.id}"):
+            detail = f"no room on its disk to split or merge {count:,} region{'s' * (count > 1)}"
+            yield Finding("regions", node.name, WARNING, detail, fix)
 
 
 def _survival(survey: Survey) -> Iterator[Finding]:

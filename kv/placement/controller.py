@@ -17,9 +17,11 @@ from typing import NamedTuple
 
 from ...messages.hello import node_of
 from ...messages.regions import (
+    CRAMPED,
     DAMAGED,
     DIVIDES_LOAD,
     DRAINED,
+    GAINING,
     LEADS,
     PREPARED,
     SCANNED,
@@ -28,6 +30,7 @@ from ...messages.regions import (
     STORE_PEERS_MAX,
     VOTES,
     WAITING,
+    WATCHED,
     Boundary,
     PeerReport,
     RegionCatalog,
@@ -72,10 +75,13 @@ CHANGES_PER_STORE_MAX = 2
 """The maximum number of concurrent splits, merges and incoming peers on one store."""
 
 PREPARE_REPORTS = 60
-"""How many report intervals a split waits for slow peers once a majority has copied its keys."""
+"""How many report intervals a split waits for a copy that lacks room or makes no progress."""
 
-FULL_DISK_HISTORY_MS = 60_000
-"""The maximum time to keep a sealed region if one of its stores is low on disk space."""
+SHORT_HISTORY_MS = 60_000
+"""How long a sealed region is kept if it takes more disk space than its stores can spare."""
+
+DISK_FACTOR = 2
+"""A region is assumed to take this multiple of the size of its keys and values on disk."""
 
 
 class Cluster(NamedTuple):
@@ -91,6 +97,7 @@ class Cluster(NamedTuple):
     is_restoring: bool = False  # empty regions are about to be filled from a backup
     zones: Mapping[int, str] = {}  # by node; a node that is missing counts its host as its zone
     feature_level: int = 1
+    sealed_bytes_max: int | None = None  # the disk space that sealed regions may keep on a node
 
     def location(self, node: int) -> balance.Location:
         host = self.hosts.get(node) or f"node {node}"
@@ -109,6 +116,7 @@ class Controller:
         self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
         self._since_ms: dict[tuple[object, ...], int] = {}
         self.merging: set[int] = set()  # the regions that the last decision wanted to merge
+        self.cramped: dict[int, set[int]] = {}  # by node, the regions that it has no room to copy
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
         """Record a store's report, and return whether it changed enough to run `decide` now."""
@@ -122,6 +130,7 @@ class Controller:
         decision = _Decision(self, cluster, self._since_ms, now_ms)
         commands = list(decision.commands())
         self._since_ms, self.merging = decision.since_ms, decision.merging
+        self.cramped = dict(decision.cramped)
         return commands
 
 
@@ -156,6 +165,7 @@ class _Decision:
     ) -> None:
         self.since_ms: dict[tuple[object, ...], int] = {}  # when each current condition began
         self.merging: set[int] = set()
+        self.cramped: defaultdict[int, set[int]] = defaultdict(set)
         self._earlier_since_ms = since_ms
         self._settings = settings = controller.settings
         self._cluster = cluster
@@ -184,6 +194,7 @@ class _Decision:
         self._serving = [record for record in self._records.values() if record.state in SERVING]
         self._busy = {record.id: record for record in self._serving if self._is_busy(record)}
         self._shapes = {space: self._shape_of(space) for space in cluster.catalog.spaces}
+        self._excess_history = self._find_excess_history()
 
     def commands(self) -> Iterator[Command]:
         settled: list[RegionRecord] = []
@@ -471,20 +482,24 @@ class _Decision:
             if all(map(self._is_drained, parents)):
                 return RegionState.SEALING
             return None if self._can_drain(record) else RegionState.SPLITTING
-        waiting = {peer.store for peer in peers if not self._has_flag(peer, PREPARED)}
-        wait_ms = PREPARE_REPORTS * self._settings.report_ms
-        if 2 * len(waiting) >= len(record.peers):
-            size = sum(self._sizes[parent.id] for parent in parents)
-            free_bytes = map(self._free_bytes.get, waiting)
-            is_full = any(each is not None and each <= size for each in free_bytes)
-            is_stuck = (
-                is_full and self._duration_ms("full", record.id, record.generation) >= wait_ms
-            )
-            return RegionState.ACTIVE if is_stuck else None
-        waited_ms = self._duration_ms("prepared", record.id, record.generation)
-        is_overdue = waited_ms >= wait_ms
-        is_ready = is_overdue or not any(map(self._free_bytes.get, waiting))
+        waiting = [peer for peer in peers if not self._has_flag(peer, PREPARED)]
+        has_majority = 2 * len({peer.store for peer in waiting}) < len(record.peers)
+        if has_majority:  # it does not wait for stores that are down or full
+            waiting = [peer for peer in waiting if self._free_bytes.get(peer.store)]
+        if cramped := [peer.node for peer in waiting if self._cannot_fit_copy(peer)]:
+            self._note_cramped(parents, cramped)
+            return RegionState.ACTIVE if self._is_overdue("full", record) else None
+        if not has_majority or any(self._has_flag(peer, GAINING) for peer in waiting):
+            return None
+        is_ready = not waiting or self._is_overdue("prepared", record)
         return RegionState.SPLITTING if is_ready and self._can_drain(record) else None
+
+    def _cannot_fit_copy(self, peer: RegionPeer) -> bool:
+        return self._has_flag(peer, CRAMPED) or self._free_bytes.get(peer.store) == 0
+
+    def _is_overdue(self, condition: str, record: RegionRecord) -> bool:
+        waited_ms = self._duration_ms(condition, record.id, record.generation)
+        return waited_ms >= PREPARE_REPORTS * self._settings.report_ms
 
     def _retire(self, record: RegionRecord, *, is_dropping: bool) -> Iterator[Command]:
         """Yield the commands that clean up a sealed region.
@@ -506,9 +521,30 @@ class _Decision:
     def _has_expired(self, record: RegionRecord) -> bool:
         age_ms, history_ms = self._duration_ms("sealed", record.id), self._cluster.history_ms
         if any(self._is_short_of_room(record, peer) for peer in record.peers):
-            return age_ms >= min(history_ms, FULL_DISK_HISTORY_MS)
-        peers = (peer for each in self._cluster.catalog.partners(record) for peer in each.peers)
+            return age_ms >= min(history_ms, SHORT_HISTORY_MS)
+        peers = [peer for each in self._cluster.catalog.partners(record) for peer in each.peers]
+        is_watched = any(self._has_flag(peer, WATCHED) for peer in peers)
+        if record.id in self._excess_history and not is_watched:
+            history_ms = min(history_ms, SHORT_HISTORY_MS)
         return age_ms >= history_ms and not any(self._has_flag(peer, SCANNED) for peer in peers)
+
+    def _find_excess_history(self) -> set[int]:
+        """Return the sealed regions that do not fit into `sealed_bytes_max` beside newer ones."""
+        bytes_max = self._cluster.sealed_bytes_max
+        excess: set[int] = set()
+        if bytes_max is None:
+            return excess
+        kept_bytes = Counter[int]()  # by node
+        sealed = [each for each in self._records.values() if each.state is RegionState.SEALED]
+        for record in sorted(sealed, key=attrgetter("children"), reverse=True):
+            size = DISK_FACTOR * self._sizes[record.id]
+            fits = all(kept_bytes[node] + size <= bytes_max for node in _nodes(record))
+            if fits and record.id not in excess:
+                kept_bytes.update(dict.fromkeys(_nodes(record), size))
+                continue
+            for partner in self._cluster.catalog.partners(record):
+                excess.update((partner.id, *partner.parents))  # older history has to go first
+        return excess
 
     def _abandon(self, record: RegionRecord) -> Iterator[Command]:
         """Drop the peers that a sealed region cannot replace or update, for lack of a quorum."""
@@ -525,7 +561,8 @@ class _Decision:
     def _is_short_of_room(self, record: RegionRecord, peer: RegionPeer) -> bool:
         store = self._stores.get(peer.node)
         return store is not None and (
-            store.free_bytes <= 2 * self._sizes[record.id] or store.peers + 2 > SPLIT_PEERS_MAX
+            store.free_bytes <= DISK_FACTOR * self._sizes[record.id]
+            or store.peers + 2 > SPLIT_PEERS_MAX
         )
 
     def _is_established(self, record: RegionRecord) -> bool:
@@ -555,8 +592,9 @@ class _Decision:
         nodes = _nodes(record)
         if any(self._changes[node] >= CHANGES_PER_STORE_MAX for node in nodes):
             return
-        is_short_of_room = any(self._is_short_of_room(record, peer) for peer in record.peers)
-        if is_short_of_room or not self._should_split(record, leader):
+        if not self._should_split(record, leader) or not self._check_room([record], nodes):
+            return
+        if any(self._is_short_of_room(record, peer) for peer in record.peers):
             return
         self._changes.update(nodes)
         shape = self._shapes[record.space]
@@ -564,6 +602,19 @@ class _Decision:
         yield SplitRegion(
             Name(record.space), Key(leader.split_key), record.generation, is_automatic=1
         )
+
+    def _check_room(self, parents: list[RegionRecord], nodes: set[int]) -> bool:
+        """Return whether `nodes` have the disk space to copy regions, and note those that don't."""
+        size = sum(self._sizes[parent.id] for parent in parents)
+        peers = [peer for parent in parents for peer in parent.peers if peer.node in nodes]
+        cramped = {peer.node for peer in peers if self._has_flag(peer, CRAMPED)}
+        cramped |= {node for node in nodes if self._stores[node].free_bytes <= DISK_FACTOR * size}
+        self._note_cramped(parents, cramped)
+        return not cramped
+
+    def _note_cramped(self, parents: list[RegionRecord], nodes: Iterable[int]) -> None:
+        for node in nodes:
+            self.cramped[node].update(parent.id for parent in parents)
 
     def _should_split(self, record: RegionRecord, leader: PeerReport) -> bool:
         if self._cluster.feature_level < SIZING_LEVEL:
@@ -653,8 +704,9 @@ class _Decision:
         )
         sources = _nodes(moving)
         targets = _nodes(staying)
-        size = self._sizes[left.id] + self._sizes[right.id]
-        if len(sources) != len(targets) or not all(self._can_merge(n, size) for n in targets):
+        if len(sources) != len(targets) or not self._check_room([left, right], targets):
+            return
+        if not all(map(self._can_merge, targets)):
             return
         if sources != targets:
             # An arbitrary move could put two replicas into one zone until the next move.
@@ -670,9 +722,9 @@ class _Decision:
         lead = Signed(left_revision - right_revision), Signed(left_ms - right_ms)
         yield StartMerge(left.id, left.generation, right.id, right.generation, *lead)
 
-    def _can_merge(self, node: int, size: int) -> bool:
+    def _can_merge(self, node: int) -> bool:
         store = self._stores[node]
-        if self._changes[node] >= CHANGES_PER_STORE_MAX or store.free_bytes <= 2 * size:
+        if self._changes[node] >= CHANGES_PER_STORE_MAX:
             return False
         # A merge adds a peer until its parents are dropped, but a crowded store needs it most.
         sealed = (each for each in self._records.values() if each.state is RegionState.SEALED)

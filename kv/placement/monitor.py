@@ -9,6 +9,7 @@ from ...messages.client import CounterList
 from ...messages.hello import node_of
 from ...messages.payload import PeerFlags
 from ...messages.regions import (
+    CRAMPED_PREFIX,
     DAMAGED,
     DIVIDES_LOAD,
     INDIVISIBLE,
@@ -69,6 +70,7 @@ class ClusterReports:
         self._cluster = cluster
         self._settings = controller.settings
         self._merging = controller.merging
+        self._cramped = controller.cramped
         oldest_ms = now_ms - DOWN_REPORTS * controller.settings.report_ms
         up = {store: each for store, (each, ms) in controller.statuses.items() if ms > oldest_ms}
         self._up = set(up)
@@ -109,7 +111,7 @@ class ClusterReports:
             yield Voters(frozenset(voting | down), frozenset(down), replicas)
 
     def gauges(self) -> CounterList:
-        """Count the regions that have no leader, and those that are short of replicas."""
+        """Count the regions that have no leader, too few replicas, or no room for a copy."""
         catalog = self._cluster.catalog
         nodes = set(map(node_of, self._cluster.servers)).difference(self._cluster.draining)
         leaderless = short = 0
@@ -120,7 +122,11 @@ class ClusterReports:
                 leaderless += not any(each.flags & LEADS and each.term == term for each in reports)
                 voters = sum(bool(each.flags & VOTES) for each in reports)
                 short += voters < min(catalog.spaces[record.space].replicas, len(nodes))
-        return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
+        return (
+            ("regions_without_leader", leaderless),
+            ("regions_short_of_replicas", short),
+            *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._cramped.items()),
+        )
 
     def peer_flags(self) -> PeerFlags:
         """Return the health of each peer, for the quorum check of a membership change."""

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from ...messages.hello import node_of
 from ...messages.local import (
     ChildCopy,
-    CopyPrepared,
+    CopyProgress,
     CopyState,
     CreateState,
     DeleteState,
@@ -35,8 +35,10 @@ from ...messages.local import (
 )
 from ...messages.peer import SYSTEM_REGION, StoreRemoved
 from ...messages.regions import (
+    CRAMPED,
     DAMAGED,
     DRAINED,
+    GAINING,
     PREPARED,
     PeerReport,
     RegionCatalog,
@@ -51,11 +53,9 @@ from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
 from ..state.machine import StateMachine
 from ..state.sharded.region_catalog import align_clocks, initial_state, planned_shifts
+from .catch_up import CatchUp
 from .reports import PeerMeter
 from .settings import PlacementSettings
-
-SPLIT_FLUSH_MS = 50
-"""How often a splitting region is flushed, so that little is left to copy once it is sealed."""
 
 _SEAL = encode(Seal())
 
@@ -95,7 +95,6 @@ class Split(Enum):
 
     NONE = auto()
     COPYING = auto()  # the StateWriter copies the flushed keys, while the region serves
-    PREPARED = auto()  # the copy keeps up with each flush, so the region can be sealed
     HANDED_OVER = auto()  # the seal is flushed, and the children are being created from the copy
 
 
@@ -108,7 +107,8 @@ class _LocalPeer:
     desired: DesiredPeers | None = None  # as last sent to Raft
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
     split: Split = Split.NONE
-    flushed_at_ms: int = 0
+    catch_up: CatchUp | None = None  # while it is COPYING
+    is_cramped: bool = False  # at the last report, the rest of a copy did not fit on the disk
     was_drained: bool = False
 
 
@@ -187,6 +187,7 @@ class LocalPeers:
     def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
         """Return a status report for each peer that is running or damaged."""
         reports = []
+        free_bytes = self._setup.free_bytes()
         feature_level = self._host.system.machine.feature_level
         for peer, local in list(self._peers.items()):
             if local.phase is Phase.DAMAGED:
@@ -198,14 +199,33 @@ class LocalPeers:
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 else:
-                    is_second = record is not None and record in catalog.partners(record)[1:]
-                    if local.split is Split.PREPARED or is_second:
-                        report = report._replace(flags=report.flags | PREPARED)
-                    # A deposed leader's entry may close a region after its split was abandoned.
-                    if record and _close_or_reopen(self._regions[record.id], record):
-                        report = report._replace(flags=report.flags | DRAINED)
+                    if record is not None:
+                        report = self._with_split_status(report, catalog, record, free_bytes)
                     reports.append(report)
         return reports
+
+    def _with_split_status(
+        self, report: PeerReport, catalog: RegionCatalog, record: RegionRecord, free_bytes: int
+    ) -> PeerReport:
+        local = self._peers[report.peer]
+        catch_up = local.catch_up
+        percent = catch_up.percent if catch_up else 0
+        # Only a store knows the size on disk, which for small keys is many times the reported one.
+        disk_bytes = sum(each.state.data_bytes for each in self._parents_to_copy(catalog, record))
+        local.is_cramped = free_bytes < disk_bytes * (100 - percent) // 100
+        is_second = record in catalog.partners(record)[1:]
+        flags = report.flags | CRAMPED * local.is_cramped | PREPARED * is_second
+        if catch_up:
+            flags |= PREPARED * catch_up.is_prepared | GAINING * catch_up.is_gaining
+        # A deposed leader's entry may close a region after its split was abandoned.
+        flags |= DRAINED * _close_or_reopen(self._regions[record.id], record)
+        return report._replace(flags=flags, progress=self._copied_percent(catalog, record))
+
+    def _copied_percent(self, catalog: RegionCatalog, record: RegionRecord) -> int | None:
+        if record.state is not RegionState.SPLITTING:
+            return None
+        first = self._peers.get(self._own_peer(catalog.partners(record)[0]))
+        return first.catch_up.percent if first and first.catch_up else 0
 
     def quarantine(self, region: int, reason: str) -> None:
         """Permanently stop this node's damaged replica of `region`. Other regions keep running."""
@@ -214,13 +234,11 @@ class LocalPeers:
             peer = self._regions[region].replica.server_id
             self._stop(peer, self._peers[peer], is_kept=True)
 
-    def on_message(
-        self, message: StateCreated | CopyPrepared | PeerStopped | StateDeleted | StoreRemoved
-    ) -> None:
+    def on_message(self, message: StateCreated | PeerStopped | StateDeleted | StoreRemoved) -> None:
         """Handle a notice about a local replica's lifecycle, or this node's removal.
 
-        A notice says that the replica was created, copied for a split, stopped or deleted. If the
-        node was removed from the cluster, all of its replicas are stopped.
+        A notice says that the replica was created, stopped or deleted. If the node was removed
+        from the cluster, all of its replicas are stopped.
         """
         if self._is_store_removed:
             return
@@ -229,18 +247,19 @@ class LocalPeers:
             self._stop_all()
         elif isinstance(message, StateCreated):
             self._start(*message)
-        elif isinstance(message, CopyPrepared):
-            if region := self._regions.get(message.region):
-                local = self._peers[region.replica.server_id]
-                is_current = message.children == tuple(child.peer for child in local.copy)
-                if local.split is Split.COPYING and is_current:
-                    local.split = Split.PREPARED
         elif isinstance(message, PeerStopped):
             local = self._peers[message.peer]
             local.phase = Phase.DELETING
             self._host.outbox.to_state_writer.append(DeleteState(*message, local.is_kept))
         else:
             self._on_deleted(message.peer)
+
+    def on_copy_progress(self, progress: CopyProgress) -> None:
+        """Handle the StateWriter's report on a copy, unless that has been replaced or finished."""
+        if region := self._regions.get(progress.region):
+            local = self._peers[region.replica.server_id]
+            if local.catch_up and progress.children == tuple(child.peer for child in local.copy):
+                local.catch_up.on_progress(progress)
 
     def _reconcile(self, catalog: RegionCatalog, peer: int, local: _LocalPeer) -> None:
         local.region = local.region or _region_of(catalog, peer)
@@ -291,17 +310,21 @@ class LocalPeers:
         # An older record may list the children of a split that was abandoned before the seal.
         is_decided = record.state >= RegionState.SEALING
         parents = self._parents_to_copy(catalog, record)
+        if local.is_cramped and not is_decided:
+            parents = []  # the copy would fill the disk, and so stop the writes
         is_final = is_decided and all(map(_is_seal_flushed, [region, *parents]))
         # A recovery gives a sealed region a new child, which needs another copy.
         has_same_children = any(child.region in record.children for child in local.copy)
         if not (local.split is Split.HANDED_OVER and has_same_children):
             self._copy(catalog, record, local, parents, is_final=is_final)
-        is_flush_due = sealed_index or self._now_ms - local.flushed_at_ms >= SPLIT_FLUSH_MS
+        if local.catch_up:
+            was_prepared = local.catch_up.is_prepared
+            local.catch_up.turn(self._now_ms)
+            self.is_report_due |= local.catch_up.is_prepared and not was_prepared
         if is_final or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
             self.is_report_due = True
-        elif is_flush_due and not _is_seal_flushed(region):
-            local.flushed_at_ms = self._now_ms
+        elif sealed_index and not _is_seal_flushed(region):
             region.flushes.start()
         is_drained = _close_or_reopen(region, record)
         self.is_report_due |= is_drained and not local.was_drained
@@ -344,6 +367,7 @@ class LocalPeers:
             return
         local.copy = tuple(children)
         local.split = (Split.HANDED_OVER if is_final else Split.COPYING) if children else Split.NONE
+        local.catch_up = CatchUp(parents, self._now_ms) if local.split is Split.COPYING else None
         self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy, sources))
         for region, peer, *_ in children if is_final else ():
             peers = tuple(parent.replica.server_id for parent in parents)

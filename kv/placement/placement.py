@@ -68,6 +68,7 @@ class Placement:
         setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
         zone: The zone that this node was started with, if any.
+        sealed_bytes_max: The disk space that sealed regions may keep on a node.
     """
 
     def __init__(
@@ -77,12 +78,14 @@ class Placement:
         setup: StoreSetup,
         on_stopped: Callable[[int], None],
         zone: str,
+        sealed_bytes_max: int,
     ) -> None:
         self._regions = regions
         self._system = regions[SYSTEM_REGION]
         self.peers = LocalPeers(self._system.replica.server_id, regions, host, setup, on_stopped)
         self._host = host
         self._setup = setup
+        self._sealed_bytes_max = sealed_bytes_max
         self.zones = ZoneRecorder(zone, self._system, host)
         self._interval_ms = setup.settings.report_ms
         self._courier = Courier(regions, host, self._interval_ms)
@@ -342,4 +345,5 @@ class Placement:
             is_restoring=backups.restore_revision > 0 and not backups.is_restore_finished,
             zones=system.machine.catalog.zones,
             feature_level=system.machine.feature_level,
+            sealed_bytes_max=self._sealed_bytes_max,
         )

@@ -13,6 +13,7 @@ from ...messages.regions import (
     SCANNED,
     SEALED,
     VOTES,
+    WATCHED,
     PeerReport,
     RegionRecord,
     Shard,
@@ -74,6 +75,7 @@ class PeerMeter:
         flags |= VOTES * (self._peer in membership.voters and not membership.outgoing)
         flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
         flags |= SCANNED * (machine.is_sealed and region.writes.compaction.is_scanned)
+        flags |= WATCHED * (machine.is_sealed and region.watches.count > 0)
         split_key = b""
         if region.replica.is_leader and machine.shard and not machine.is_sealed:
             # Only the controller knows the space's current limit, and whether a split would help.

@@ -14,7 +14,7 @@ LIMIT_LEVEL = 3
 REPEAT_MS, LIMIT_MS = 200, 2_000
 """How often a replica repeats its limit, and how long the leader obeys it."""
 
-WAIT_MS_MAX, BATCH_COST_MIN = 500, 32_768
+WAIT_MS_MAX, BATCH_COST_MIN = 300, 32_768
 """Whatever the limit, a batch of this cost is proposed this often, so that writes never stop."""
 
 BURST_MS = 100

@@ -29,7 +29,7 @@ from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.local import (
     Committed,
-    CopyPrepared,
+    CopyProgress,
     Defragmented,
     DiskSpace,
     FlushFailed,
@@ -165,7 +165,9 @@ class Server:
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
         history_bytes = min(limits.history_bytes, REGION_HISTORY_BYTES_MAX)
         sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
-        self.placement = Placement(self.regions, sharded, store, self._on_region_stopped, info.zone)
+        self.placement = Placement(
+            self.regions, sharded, store, self._on_region_stopped, info.zone, limits.history_bytes
+        )
         for setup in others:
             self.placement.peers.run(setup)
         self._flush_policy.on_turn(self.system)
@@ -288,8 +290,10 @@ class Server:
 
         The result of a flush is handled here. The result of a snapshot operation goes to Raft.
         """
-        if isinstance(message, (StateCreated, CopyPrepared, StateDeleted)):
+        if isinstance(message, (StateCreated, StateDeleted)):
             self.placement.peers.on_message(message)
+        elif isinstance(message, CopyProgress):
+            self.placement.peers.on_copy_progress(message)
         elif isinstance(message, StateDamaged):
             self.placement.peers.quarantine(*message)
         elif isinstance(message, StateCopied):

@@ -22,7 +22,7 @@ class Keyspace(Protocol):
         """The number of keys that currently exist in this keyspace."""
 
     def middle_key(self) -> bytes:
-        """Return the approximate median of the keys on disk, or b"" if the disk has no keys."""
+        """Return the approximate median of the keys, or b"" if there are none."""
 
     @property
     def last(self) -> Position:

@@ -13,7 +13,7 @@ from typing import Any
 from ...messages.history import CorruptRecord
 from ...messages.local import (
     ChunkRead,
-    CopyPrepared,
+    CopyProgress,
     FlushFailed,
     FlushState,
     InstallState,
@@ -61,7 +61,7 @@ RESPONSE_STATS = {
     SnapshotUnavailable: "snapshots abandoned",
     StagingFailed: "snapshots refused",
     StateInstalled: "snapshots installed",
-    CopyPrepared: "copies prepared",
+    CopyProgress: "reports on copies",
     StateCreated: "peers created",
     StateDeleted: "peers deleted or set aside",
     StateDamaged: "damaged states detected",

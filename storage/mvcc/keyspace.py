@@ -9,7 +9,7 @@ scan, makes many calls, and the changes in memory may be flushed to disk between
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import accumulate
+from itertools import accumulate, islice
 from operator import itemgetter
 from typing import Any
 
@@ -72,6 +72,9 @@ NARROW_KEYS_MAX = 64
 A watch on a larger range reads all changes in the keyspace and filters them.
 """
 
+MIDDLE_SAMPLES = 1_000
+"""How many keys of a memtable are sampled to estimate its middle key."""
+
 _ROW, _VALUE, _POSITION = itemgetter(ROW), itemgetter(VALUE), itemgetter(POSITION)
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
@@ -108,7 +111,14 @@ class Keyspace:
         return self._disk.status.live_keys + sum(each.key_growth for each in self._memtables)
 
     def middle_key(self) -> bytes:
-        """Return a key that has about half of the flushed keys before it, or b"" if none exist."""
+        """Return a key that has about half of the keys before it, or b"" if none exist."""
+        memtable = max(self._memtables, key=lambda each: each.key_growth)
+        if memtable.key_growth > self._disk.status.live_keys:  # as early in a bulk load
+            step = 1 + len(memtable.newest) // MIDDLE_SAMPLES
+            sample = islice(memtable.newest.values(), 0, None, step)
+            if keys := sorted(version[KEY] for version in sample if version[VERSION]):
+                middle: bytes = keys[len(keys) // 2]
+                return middle
         return self._disk.live.key_at(self._disk.status.live_keys // 2)
 
     @property
@@ -234,18 +244,18 @@ class Keyspace:
         self._delete_all(revision, heads)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
-    def restore(self, key: bytes, record: Record | None) -> int:
+    def restore(self, key: bytes, record: Record | None, *, is_new: bool = False) -> int:
         """Store a key from an import or a split region, keeping its original revisions.
 
         A `record` of None deletes the key. Return the expiry (encoded lease or TTL) of the record
-        that was replaced, or 0.
+        that was replaced, or 0. `is_new` promises that there is none, which saves looking it up.
 
         Use this only to fill a new keyspace before any ordinary write, because it bypasses the MVCC
         history. The keys are stored at positions before the first revision.
         """
         if last := self.last:  # an import continues after a restart
             self._revision, self._index = split_position(last)
-        head = self._head(key, LATEST)
+        head = None if is_new else self._head(key, LATEST)
         if head is not None:
             self._delete_all(0, [head])
         if record is not None:

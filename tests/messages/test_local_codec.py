@@ -78,7 +78,7 @@ MESSAGES = [
     local.CreateState(7, 9, None),
     local.CreateState(7, 9, INITIAL),
     local.CopyState(7, (local.ChildCopy(8, 9, b"a", b"b", INITIAL),), (local.ParentCopy(7, 5),)),
-    local.CopyPrepared(7, (9,)),
+    local.CopyProgress(7, (9,), 40, is_behind=True),
     local.StateCreated(7, 9),
     local.DeleteState(7, 9, is_damaged=True),
     local.StateDeleted(7, 9),

@@ -57,7 +57,7 @@ MUTANTS = (
         "changed-keys-not-copied-again",
         "split copy",
         "storage/split.py",
-        "source.changed.update(dict.fromkeys(keys))",
+        "source.changed = sorted({*source.changed, *keys}, reverse=True)",
         "pass",
         "The children lack the writes that were made during the copy.",
         SPLIT_TEST,

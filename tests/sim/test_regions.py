@@ -23,7 +23,7 @@ from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DesiredPeers
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
-from kvorum.messages.regions import RegionCatalog, RegionState
+from kvorum.messages.regions import CRAMPED_PREFIX, RegionCatalog, RegionState
 from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
@@ -132,6 +132,38 @@ def test_a_split_under_load_keeps_every_write_until_the_children_have_them(monke
 
     scenario.succeed(*calls)
     assert scenario.outcome(scenario.other.get(b"c/n")).value == b"%d" % (len(calls) // 2)
+
+
+def test_a_follower_whose_copy_is_slow_limits_the_leaders_writers(monkeypatch):
+    scenario = Scenario(monkeypatch)
+    leader = scenario.leader(FIRST_REGION).server.regions[FIRST_REGION]
+    monkeypatch.setattr(leader, "limit_writes", lambda _: None)
+    monkeypatch.setattr("kvorum.storage.split.StateCopy.has_work", False)
+
+    scenario.start_split(b"b/")
+
+    scenario.healing.wait("a follower's limit", lambda: leader.writes.throttle.is_active)
+    scenario.succeed(scenario.user.write(op.put("a/log", "new")))
+
+
+def test_a_split_without_room_copies_nothing_and_is_reported_until_there_is_room(monkeypatch):
+    def cramped_nodes():
+        counters = scenario.leader(SYSTEM_REGION).server.placement.counters()
+        return sum(name.startswith(CRAMPED_PREFIX) for name, _ in counters)
+
+    scenario = Scenario(monkeypatch)
+    with monkeypatch.context() as patch:
+        patch.setattr("kvorum.sim.nodes.node.FREE_BYTES", 1)
+        scenario.timeline.run(20 * TICK)
+        scenario.start_split(b"b/")
+        scenario.healing.wait("the warning", lambda: cramped_nodes() == 3)
+        scenario.succeed(scenario.user.write(op.put("a/log", "new")))
+        assert not scenario.timeline.stats["reports on copies"]
+
+    scenario.healing.settle()
+
+    assert scenario.invariants.records[FIRST_REGION].state is RegionState.SEALED
+    assert not cramped_nodes()
 
 
 def test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent(monkeypatch):

@@ -12,7 +12,6 @@ from kvorum.kv.state.machine import StateMachine
 from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages.local import (
     ChildCopy,
-    CopyPrepared,
     CopyState,
     CreateState,
     DeleteState,
@@ -101,13 +100,17 @@ def store(directory):
 def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_the_seal(store):
     store.write(PutWithOptions(KEYS[1], Value(b"v"), 0, 1_000, 0, SPACE))
     store.start_copy()
-    assert store.writer.copy_step() == []  # it has passed the first key, and not reached the last
+    (progress,) = store.writer.copy_step()
+    assert progress.percent == 20 and progress.is_behind
     store.write(
         Delete(KEYS[0], SPACE),
         Put(KEYS[1], Value(b"kept"), SPACE),
         Put(KEYS[-1], Value(b"new"), SPACE),
     )
-    assert store.finish_copy()[-1] == [CopyPrepared(1, (12, 13))]
+    store.writer.copy_step()
+    assert store.peers.get(12).keyspaces[0].get(KEYS[1]) == b"kept", "changes do not pile up"
+    (progress,) = store.finish_copy()[-1]
+    assert progress.percent == 100 and not progress.is_behind
 
     store.write(PutWithOptions(KEYS[-2], Value(bytes(100_000)), 0, 1_000, 0, SPACE), Seal())
     store.start_copy()
@@ -125,7 +128,8 @@ def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_
 
 
 @pytest.mark.parametrize("ending", [CopyState(1, ()), DeleteState(1, 11)], ids=type)
-def test_an_abandoned_copy_leaves_no_files(store, ending):
+def test_an_abandoned_copy_leaves_no_files(store, ending, monkeypatch):
+    monkeypatch.setattr("kvorum.storage.peers.SLOW_DELETION_BYTES", 200_000)
     store.start_copy()
     store.writer.copy_step()
 
@@ -141,3 +145,12 @@ def test_at_startup_a_state_without_a_log_is_deleted_and_a_log_without_a_state_i
     peers = store.peers.load(LogStore.__new__(LogStore), {12: EMPTY_LOG}, ignore)
 
     assert (peers, store.peers.listing()) == ([(0, 12, None)], [])
+
+
+def test_the_middle_key_does_not_wait_for_a_bulk_load_to_be_flushed(store):
+    keys = store.parent.keyspaces[0]
+    assert keys.middle_key() == KEYS[10_000]
+
+    keys.put_all([(10**6, b"x%05d" % number, b"", 0) for number in range(60_000)])
+
+    assert b"x15000" < keys.middle_key() < b"x35000"

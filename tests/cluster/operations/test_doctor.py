@@ -127,6 +127,7 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     [
         ({}, []),
         ({"regions": 3}, ["skipped"]),
+        ({"regions": 3, "regions_without_room_on 1": 2}, ["skipped", "warning"]),
         ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 0}, ["ok"]),
         ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 1}, ["warning"]),
         ({"regions": 3, "regions_without_leader": 1, "regions_short_of_replicas": 1}, ["failed"]),

@@ -30,13 +30,17 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import (
+    CRAMPED,
     DAMAGED,
     DRAINED,
+    GAINING,
     LEADS,
     NO_REGIONS,
     PREPARED,
+    SCANNED,
     SEALED,
     VOTES,
+    WATCHED,
     PeerReport,
     RegionState,
     ShardedSpace,
@@ -59,6 +63,8 @@ class Stores:
     """
 
     feature_level = 2
+    history_ms = HISTORY_MS
+    sealed_bytes_max: int | None = None
 
     def __init__(self, nodes=3, replicas=3, hosts=None, settings=SETTINGS, zones=None) -> None:
         self.catalog, self.servers = NO_REGIONS, list(range(1, nodes + 1))
@@ -119,8 +125,9 @@ class Stores:
         )
 
     def decide(self):
-        args = self.servers, self.draining, self.hosts, HISTORY_MS, self.quota, self.reserved
+        args = self.servers, self.draining, self.hosts, self.history_ms, self.quota, self.reserved
         cluster = Cluster(self.catalog, *args, zones=self.zones, feature_level=self.feature_level)
+        cluster = cluster._replace(sealed_bytes_max=self.sealed_bytes_max)
         return self.controller.decide(cluster, self.now_ms)
 
     def run(self, seconds=10):
@@ -456,6 +463,46 @@ def test_a_region_does_not_split_onto_a_full_disk():
     stores.split_keys[1] = b"m"
 
     assert not any(isinstance(command, SplitRegion) for command in stores.run())
+    assert stores.controller.cramped == {2: {1}}
+
+
+def split_with_one_unprepared_follower(flag):
+    stores = Stores()
+    stores.flags[stores.serving()[0].peers[2].id] = VOTES | flag
+    stores.split_keys[1] = b"m"
+    stores.apply(SplitRegion(SPACE, Key(b"m")))
+    stores.run(200)
+    return stores
+
+
+@pytest.mark.parametrize(("flag", "serving"), [(GAINING, [1]), (0, [2, 3])])
+def test_a_split_waits_for_a_slow_copy_only_while_that_makes_progress(flag, serving):
+    assert [each.id for each in split_with_one_unprepared_follower(flag).serving()] == serving
+
+
+def test_a_split_that_would_fill_one_disk_is_abandoned_and_not_repeated():
+    stores = split_with_one_unprepared_follower(CRAMPED)
+
+    assert list(stores.catalog.regions) == [1] and stores.catalog.last_region == 3
+    assert stores.controller.cramped == {3: {1}}
+
+
+@pytest.mark.parametrize(("flag", "kept"), [(0, [3]), (SCANNED, [1, 3]), (WATCHED, [1, 3])])
+def test_sealed_regions_beyond_the_history_limit_go_after_a_minute_unless_they_are_read(flag, kept):
+    def sealed():
+        return [each.id for each in stores.catalog.regions.values() if each.children]
+
+    stores = Stores()
+    stores.history_ms, stores.sealed_bytes_max = 600_000, 30 * MIB
+    for key in (b"a", b"b"):
+        stores.apply(SplitRegion(SPACE, Key(key)))
+        stores.run(25)
+    assert sealed() == [1, 3]
+    stores.flags[stores.catalog.regions[1].peers[2].id] = VOTES | SEALED | flag
+
+    stores.run(100)
+
+    assert sealed() == kept
 
 
 @pytest.mark.parametrize("change", [SplitRegion(SPACE, Key(b"m")), MovePeer(1, 0, 3, 4)], ids=type)

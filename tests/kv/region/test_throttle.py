@@ -28,7 +28,7 @@ def test_a_write_is_charged_for_what_it_stores():
 
 
 def test_no_limit_stops_the_writes():
-    assert batches_in_ten_seconds(0) == 10_000 // WAIT_MS_MAX
+    assert batches_in_ten_seconds(0) == pytest.approx(10_000 / WAIT_MS_MAX, abs=1)
 
 
 def test_a_limit_ends_unless_it_is_repeated():

@@ -331,8 +331,8 @@ def test_a_followers_limit_delays_writes_and_keeps_their_clients_waiting(server)
     assert Propose in map(type, server.turn(1).to_raft)
 
     server.on_frame(b"clerk", encode(write(5, 2)))
-    waiting = server.turn(400)
+    waiting = server.turn(300)
 
     assert Propose not in map(type, waiting.to_raft)
     assert waiting.replies == [(b"clerk", Busy(0, 7))]
-    assert Propose in map(type, server.turn(501).to_raft)
+    assert Propose in map(type, server.turn(301).to_raft)
