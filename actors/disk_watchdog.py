@@ -19,6 +19,10 @@ class DiskWatchdog:
         self._deadline: float | None = None  # None between operations
 
     def __enter__(self) -> None:
+        self.on_progress()
+
+    def on_progress(self) -> None:
+        """Restart the time limit of the current operation, because a part of it has finished."""
         with self._lock:
             self._deadline = time.monotonic() + self._limit_s
 

@@ -200,6 +200,8 @@ class Node:
             config.storage.verify_interval_ms / 1000,
             states,
         )
+        setup = self._defragmentation(self._state_watchdog)
+        self._defragmenter = StateDefragmenter(self._writer, setup)
 
     def run(self) -> int:
         """Run until a signal or a failure, and return the exit code.
@@ -325,17 +327,25 @@ class Node:
         self._log_store = log
         reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
         writer = LogWriter(log, reserve, time.monotonic, self._log.event)
-        defragmenter = LogDefragmenter(log, self._defragmentation())
+        defragmenter = LogDefragmenter(log, self._defragmentation(self._log_watchdog))
         return LogWriterActor(self._context, writer, defragmenter, self._log_watchdog)
 
     def _state_writer(self) -> StateWriterActor:
-        defragmenter = StateDefragmenter(self._writer, self._defragmentation())
-        return StateWriterActor(self._context, self._writer, defragmenter, self._state_watchdog)
+        return StateWriterActor(
+            self._context, self._writer, self._defragmenter, self._state_watchdog
+        )
 
-    def _defragmentation(self) -> Setup:
+    def _defragmentation(self, watchdog: DiskWatchdog) -> Setup:
         storage = self._config.storage
         delay_s = storage.defragment_delay_ms / 1000
-        return Setup(delay_s, storage.disk_reserve_bytes, time.monotonic, self._log.event)
+        return Setup(
+            delay_s,
+            storage.disk_reserve_bytes,
+            time.monotonic,
+            self._log.event,
+            self._address.node_id,
+            watchdog.on_progress,
+        )
 
     def _raft(self) -> RaftActor:
         config = self._config
@@ -378,6 +388,7 @@ class Node:
             *self._writer.flushes.counters("flushes"),
             *(self._transport.counters() if self._transport else ()),
             ("disk_hung", int(is_disk_hung)),
+            ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
             ("repairs", self._process.repairs),
             *self._process.gateway_counters(),
             *reported_settings(self._config, self._address),

@@ -28,6 +28,9 @@ USED_BYTES_MAX = 134_217_728
 REGROWN_DELAY_S = 86_400.0
 """How long a file must be mostly free, if it has grown back although its data has not shrunk."""
 
+GOLDEN_RATIO = 1.618034
+"""The fractional parts of its first multiples are far apart, however many there are."""
+
 
 class Setup(NamedTuple):
     """What a node provides for defragmenting its files."""
@@ -36,20 +39,31 @@ class Setup(NamedTuple):
     reserve_bytes: int  # storage.disk_reserve_bytes
     clock: Callable[[], float]  # monotonic seconds
     log_event: Callable[..., None]
+    node: int = 1  # its ID
+    on_progress: Callable[[], None] = lambda: None  # called whenever a part of a copy is durable
+
+    @property
+    def stagger_s(self) -> float:
+        """How much longer this node waits, so that the others form a quorum while it copies."""
+        fraction = (self.node - 1) * GOLDEN_RATIO % 1
+        return fraction * self.delay_s / 2
 
 
 class Schedule:
     """Decides when one file is due for a copy.
 
-    A file is due at startup if it is mostly free, and later once it has been so for `delay_s`.
+    A file is due at startup if it is mostly free, and later once it has been so for `delay_s` plus
+    `stagger_s`. `is_new` means that it did not exist at startup.
 
     Some loads need the free pages. For example, rewriting every key in each flush takes about three
     times the data's size, so the file would grow back after each copy. The short delay therefore
     applies again only once most of the data that the file has held since the last copy is gone.
     """
 
-    def __init__(self, delay_s: float) -> None:
+    def __init__(self, delay_s: float, stagger_s: float = 0.0, *, is_new: bool = False) -> None:
         self._delay_s = delay_s
+        self._stagger_s = stagger_s
+        self._is_new = is_new
         self._peak_bytes: int | None = None  # the most in use since the last copy, if there was one
         self._file_needed_at: float | None = None  # when the file was last not mostly free
         self._peak_needed_at = 0.0  # when the data was last not far below its peak
@@ -59,7 +73,7 @@ class Schedule:
         is_mostly_free = _is_far_below(usage.used_bytes, usage.file_bytes)
         if self._file_needed_at is None:
             self._file_needed_at = now
-            return is_mostly_free
+            return is_mostly_free and not self._is_new
         if self._peak_bytes is not None:
             self._peak_bytes = max(self._peak_bytes, usage.used_bytes)
             if not _is_far_below(usage.used_bytes, self._peak_bytes):
@@ -69,9 +83,13 @@ class Schedule:
             return False
         if usage.used_bytes > USED_BYTES_MAX:
             return False
-        free_s = now - self._file_needed_at
-        shrunk_s = now - self._peak_needed_at
+        free_s = now - self._file_needed_at - self._stagger_s
+        shrunk_s = now - self._peak_needed_at - self._stagger_s
         return min(free_s, shrunk_s) >= self._delay_s or free_s >= REGROWN_DELAY_S
+
+    def has_stayed_free(self, now: float) -> bool:
+        """Return whether the file has been mostly free for `delay_s`."""
+        return self._file_needed_at is not None and now - self._file_needed_at >= self._delay_s
 
     def on_copied(self, usage: Usage, now: float) -> None:
         """Record that the file is being copied."""
@@ -99,22 +117,49 @@ class FileDefragmenter:
     Args:
         disk: The file.
         setup: The node's settings and services.
-        margin_bytes: The disk space that must stay free beside the copy.
+        margin_bytes: The disk space that must stay free beside any copy.
+        is_new: Whether the file was created after the node started.
+
+    Attributes:
+        unreturned_bytes: The free space in the file, if the file has stayed mostly free because it
+            is too large for an automatic copy, or the disk has no room for one.
     """
 
-    def __init__(self, disk: Disk, setup: Setup, margin_bytes: int) -> None:
+    def __init__(
+        self, disk: Disk, setup: Setup, margin_bytes: int, *, is_new: bool = False
+    ) -> None:
+        self.unreturned_bytes = 0
         self._disk = disk
         self._setup = setup
         self._margin_bytes = margin_bytes
-        self._schedule = Schedule(setup.delay_s)
+        self._schedule = Schedule(setup.delay_s, setup.stagger_s, is_new=is_new)
         self._copy: _Copy | None = None
 
     def is_due(self) -> bool:
         """Measure the file, and return whether to copy it now."""
         try:
-            return self._schedule.is_due(self._disk.usage(), self._setup.clock())
+            usage = self._disk.usage()
         except ReadFailed:
             return False  # the file's owner finds the damage, and has it repaired
+        now = self._setup.clock()
+        is_due = self._schedule.is_due(usage, now)
+        is_stuck = self._schedule.has_stayed_free(now) and (
+            usage.used_bytes > USED_BYTES_MAX or not self._has_room(usage)
+        )
+        self.unreturned_bytes = usage.file_bytes - usage.used_bytes if is_stuck else 0
+        return is_due and self._has_room(usage)
+
+    def _has_room(self, usage: Usage) -> bool:
+        """Return whether a copy fits without filling the disk, which would discard the history."""
+        reserve_bytes = self._setup.reserve_bytes
+        try:
+            free = free_bytes(self._disk.path)
+        except OSError:
+            return False
+        is_full_already = free < reserve_bytes
+        is_tiny = usage.used_bytes <= reserve_bytes // 8
+        margin_bytes = self._margin_bytes if is_full_already or is_tiny else 2 * reserve_bytes
+        return free >= usage.used_bytes + margin_bytes
 
     def start(self) -> None:
         """Write the copy, or raise `CopyFailed`. Nothing may write to the file until `finish`."""
@@ -126,7 +171,7 @@ class FileDefragmenter:
             if free_bytes(disk.path) < needed_bytes:
                 raise CopyFailed(disk.path, f"it needs {needed_bytes:,} bytes of free disk space")
             self._schedule.on_copied(usage, now)  # even a failed copy must not be repeated at once
-            disk.write_copy()
+            disk.write_copy(self._setup.on_progress)
             self._copy = _Copy(now, usage, (disk.path / "data.mdb").open("rb"))
         except (OSError, ReadFailed) as error:
             disk.remove_copy()
@@ -154,12 +199,18 @@ class StateDefragmenter:
 
     The KVServer keeps serving from a file while it is copied. After `StateCopied`, the KVServer
     switches to the copy, and responds with `StateSwitched`.
+
+    Attributes:
+        unreturned_bytes: The total for all states; see `FileDefragmenter`. Any thread may read it.
     """
 
     def __init__(self, writer: StateWriter[StateStore], setup: Setup) -> None:
+        self.unreturned_bytes = 0
         self._writer = writer
         self._setup = setup
         self._files: dict[StateStore, FileDefragmenter] = {}
+        for state in writer.intact_states().values():
+            self._file_of(state, is_new=False)
         self._queue: deque[int] = deque()  # the regions to copy
         self._switching: FileDefragmenter | None = None
         self._response: Defragmented | None = None  # to the request in progress
@@ -186,6 +237,7 @@ class StateDefragmenter:
         for region, state in states.items():
             if self._files[state].is_due() and not self._writer.is_sending_snapshot(region):
                 self._queue.append(region)
+        self.unreturned_bytes = sum(file.unreturned_bytes for file in self._files.values())
 
     def request_all(self) -> None:
         """Copy every state, whatever its size. The last `step` returns `Defragmented`."""
@@ -219,11 +271,13 @@ class StateDefragmenter:
         self._switching.finish()
         self._switching = None
 
-    def _file_of(self, state: StateStore) -> FileDefragmenter:
+    def _file_of(self, state: StateStore, *, is_new: bool = True) -> FileDefragmenter:
         if state not in self._files:
             # The margin is small, so that a store which has filled its disk can give it back.
             margin_bytes = self._setup.reserve_bytes // 8
-            self._files[state] = FileDefragmenter(state.disk, self._setup, margin_bytes)
+            self._files[state] = FileDefragmenter(
+                state.disk, self._setup, margin_bytes, is_new=is_new
+            )
         return self._files[state]
 
 

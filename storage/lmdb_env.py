@@ -3,8 +3,10 @@
 import errno
 import os
 import shutil
+import socket
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -51,6 +53,9 @@ RESERVE = "reserve"
 
 COPY = "copy"
 """The subdirectory of an environment in which a compact copy of its file is written."""
+
+COPY_STEP_BYTES = 8 * 1024 * 1024
+"""How much of a copy is synced at a time. One sync of gigabytes would look like a hung disk."""
 
 IDENTITY_KEY = b"identity"
 
@@ -143,7 +148,7 @@ class Disk:
         all_pages = self.environment.info()["last_pgno"] + 1
         return Usage(pages * self._page_bytes, all_pages * self._page_bytes)
 
-    def write_copy(self) -> None:
+    def write_copy(self, on_progress: Callable[[], None] = lambda: None) -> None:
         """Durably write a copy of the file without its free pages. Other threads may keep reading.
 
         Call `remove_copy` afterwards, whether or not the copy has replaced the file.
@@ -151,11 +156,13 @@ class Disk:
         (self.path / COPY).mkdir(exist_ok=True)
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
         descriptor = os.open(self.path / COPY / "data.mdb", flags, 0o600)
-        try:
-            self.environment.copyfd(descriptor, compact=True)
-            sync(descriptor)
-        finally:
-            os.close(descriptor)
+        with os.fdopen(descriptor, "wb") as file, closing(_compact(self.environment)) as parts:
+            for part in parts:
+                file.write(part)
+                file.flush()
+                sync(descriptor)
+                self.unmap_pages_if_due()
+                on_progress()
 
     def switch_to_copy(self) -> None:
         """Atomically replace the file with its copy, and open that as the new `environment`.
@@ -240,6 +247,21 @@ class Disk:
             raise DiskFailed(f"cannot write to {self.path}: {error}") from error
         finally:
             self._is_busy = False
+
+
+def _compact(environment: lmdb.Environment) -> Generator[bytes]:
+    """Yield a compact copy in parts. LMDB can only write all of it to a descriptor, in one call."""
+    receiver, sender = socket.socketpair()  # unlike a pipe, it fills a large buffer without the GIL
+
+    def send() -> None:
+        with sender:
+            environment.copyfd(sender.fileno(), compact=True)
+
+    with ThreadPoolExecutor(1) as pool, receiver:  # closing the receiver interrupts the thread
+        sending = pool.submit(send)
+        while part := receiver.recv(COPY_STEP_BYTES, socket.MSG_WAITALL):
+            yield part
+        sending.result()
 
 
 def free_bytes(path: Path | str) -> int:

@@ -74,6 +74,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_peers(survey),
         *_fsync(survey),
         *_free_space(survey),
+        *_unreturned_space(survey),
         *_descriptors(survey),
         _versions(survey),
         *_access(survey),
@@ -335,6 +336,17 @@ def _free_space(survey: Survey) -> Iterator[Finding]:
             yield finding(WARNING, detail, fix)
         else:
             yield finding(OK, detail)
+
+
+def _unreturned_space(survey: Survey) -> Iterator[Finding]:
+    fix = (
+        "The node reuses this space. To return it, make room on the disk for a copy of the largest"
+        " region, and restart the node or run `etcdctl defrag`, on one node at a time."
+    )
+    for node in survey.nodes:
+        if size := node.counters.get("disk_unreturned_bytes"):
+            detail = f"{size / GIB:,.2f} GiB is free in files that it cannot shrink by itself"
+            yield Finding("unused space", node.name, WARNING, detail, fix)
 
 
 def _descriptors(survey: Survey) -> Iterator[Finding]:

@@ -4,15 +4,18 @@ import errno
 import os
 from collections.abc import Iterable
 from contextlib import closing
+from itertools import pairwise
 from unittest.mock import Mock
 
 import pytest
 
+from kvorum.actors import disk_watchdog
 from kvorum.messages.local import Defragmented, InstallState, StageChunk, StateCopied
 from kvorum.messages.peer import HardState
 from kvorum.storage import defragmentation, lmdb_env
 from kvorum.storage.defragmentation import (
     FREE_BYTES_MIN,
+    FileDefragmenter,
     LogDefragmenter,
     Schedule,
     Setup,
@@ -61,6 +64,65 @@ def test_a_file_is_copied_once_it_has_been_mostly_free_for_a_while(load, times):
 
 def test_a_file_that_has_grown_back_is_copied_a_day_later():
     assert copy_times([(30, 100)] * 2 + [(30, 30)] * 99, step_s=3_600) == [0, 86_400]
+
+
+def after_a_burst(monkeypatch, used: int, free: int, node: int = 1) -> tuple[int | None, int]:
+    """Return when a file of 1,000 MB is due, and how many of its megabytes stay unreturned."""
+    monkeypatch.setattr(defragmentation, "free_bytes", lambda _: free * MB)
+    disk = Mock()
+    clock = Mock()
+    file = FileDefragmenter(disk, Setup(DELAY_S, 64 * MB, clock, Mock(), node), 8 * MB)
+    for now in range(2 * DELAY_S):
+        clock.return_value = now
+        disk.usage.return_value = Usage((used if now else 1_000) * MB, 1_000 * MB)
+        if file.is_due():
+            return now, file.unreturned_bytes // MB
+    return None, file.unreturned_bytes // MB
+
+
+def test_nodes_with_the_same_load_copy_at_different_times(monkeypatch):
+    times = sorted(after_a_burst(monkeypatch, 30, 9_000, node)[0] for node in range(1, 6))
+
+    assert all(later - earlier >= 4 for earlier, later in pairwise(times))
+
+
+@pytest.mark.parametrize(
+    ("used", "free", "outcome"),
+    [
+        pytest.param(94, 125, (None, 906), id="it would fill the disk"),
+        pytest.param(200, 9_000, (None, 800), id="too much to copy"),
+        pytest.param(94, 250, (DELAY_S, 0), id="it fits"),
+        pytest.param(30, 45, (DELAY_S, 0), id="the disk is full already"),
+        pytest.param(1, 70, (DELAY_S, 0), id="next to nothing to copy"),
+    ],
+)
+def test_a_harmful_copy_is_skipped_and_its_space_reported(monkeypatch, used, free, outcome):
+    assert after_a_burst(monkeypatch, used, free) == outcome
+
+
+def test_a_new_regions_file_is_not_copied_at_once_on_all_of_its_nodes():
+    assert not Schedule(DELAY_S, is_new=True).is_due(Usage(200 * MB, 900 * MB), 0)
+
+
+def test_a_long_copy_that_makes_progress_is_not_a_hung_disk(node, monkeypatch):
+    fill(node.states[0], 1, {b"a": bytes(3 * MB)})
+    watchdog = disk_watchdog.DiskWatchdog(limit_s=2)
+    verdicts = []
+
+    def sync_a_megabyte_per_second(descriptor: int) -> None:
+        node.now = os.fstat(descriptor).st_size / MB
+        verdicts.append(watchdog.is_hung())
+
+    monkeypatch.setattr(disk_watchdog, "time", Mock(monotonic=lambda: node.now))
+    monkeypatch.setattr(lmdb_env, "sync", sync_a_megabyte_per_second)
+    monkeypatch.setattr(lmdb_env, "COPY_STEP_BYTES", MB)
+    setup = Setup(DELAY_S, 0, lambda: node.now, Mock(), on_progress=watchdog.on_progress)
+    file = FileDefragmenter(node.states[0].disk, setup, 0)
+    with watchdog:
+        file.start()
+        file.finish()
+
+    assert set(verdicts) == {False}
 
 
 @pytest.fixture
@@ -160,14 +222,15 @@ def test_an_automatic_copy_waits_until_a_snapshot_has_been_sent(node):
 )
 def test_a_copy_that_does_not_fit_changes_nothing(node, monkeypatch, module, name, fault, reason):
     state = node.states[0]
-    fill(state, 1, {b"a": b"1"})
+    fill(state, 1, {b"a": bytes(4 * MB)})
+    monkeypatch.setattr(lmdb_env, "COPY_STEP_BYTES", MB)
     monkeypatch.setattr(module, name, fault)
 
     assert reason in defragment_all(node).error
 
     assert not (state.disk.path / COPY).exists()
     fill(state, 2, {b"b": b"2"})
-    assert pairs(state) == [(b"a", b"1"), (b"b", b"2")]
+    assert pairs(state) == [(b"a", bytes(4 * MB)), (b"b", b"2")]
 
 
 def test_the_copy_is_synced_before_it_is_renamed_and_the_directory_afterwards(node, monkeypatch):
