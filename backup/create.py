@@ -243,11 +243,16 @@ class Backup:
         pages = Paginator(start=region.start, end=region.end, revision=region.revision)
         pages.pin()
         latest = region.revision
+        keys_read = 0
         while (request := pages.next()) is not None:
             started, previous = time.monotonic(), latest
             latest, page = space.call(op.with_revision(request))
-            yield from self._to_entries(space, pages.take(page), region.clock_ms)
-            if latest > previous:
+            items = pages.take(page)
+            keys_read += len(items)
+            yield from self._to_entries(space, items, region.clock_ms)
+            # If clients write faster than the backup reads, the region's history may run out.
+            is_ahead = keys_read > latest - region.revision
+            if latest > previous and is_ahead:
                 self._throttle(started)
 
     def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:

@@ -5,7 +5,7 @@ Every message that concerns one region has the region's ID as its first field.
     KVServer -> Raft         Propose, ReadIndexRequest, LogStatusRequest, Applied, StateSaved,
                              TransferLeadership, DesiredMembers, StartPeer, StopPeer, DesiredPeers
     Raft -> KVServer         Proposed, ProposalRefused, Committed, ReadIndexResponse, RoleChanged,
-                             LogStatus, DiskSpace, Slowness, PeerStopped
+                             LogStatus, DiskSpace, Slowness, PeerStopped, SnapshotProgress
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
     KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest,
@@ -174,6 +174,13 @@ class SnapshotUnavailable(NamedTuple):
 
     region: int
     peer: int
+
+
+class SnapshotProgress(NamedTuple):
+    """How much of its snapshot the slowest follower has, or None if none is catching up."""
+
+    region: int
+    percent: int | None
 
 
 class StageChunk(NamedTuple):
@@ -515,4 +522,5 @@ ToServer = (
     | ServerMessage
     | RaftView
     | PeerStopped
+    | SnapshotProgress
 )

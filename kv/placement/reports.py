@@ -103,6 +103,7 @@ class PeerMeter:
             split_key,
             machine.revision,
             region.replica.now_ms,
+            region.snapshot_percent,
         )
 
     def _recent_middle_key(self, keys: Keyspace, shard: Shard, now_ms: int) -> bytes:

@@ -12,6 +12,12 @@ SCAN_IDLE_MS = 10_000
 SCAN_BYTES_FACTOR = 16
 """A scan can postpone compaction only until the history is this multiple of `history_bytes`."""
 
+REGION_HISTORY_BYTES_MIN, REGION_HISTORY_SHARE = 33_554_432, 8
+"""A region of a sharded space keeps 32 MiB of history, or an eighth of its size if that is more.
+
+A scan takes longer in a larger region, so more is overwritten before it ends.
+"""
+
 FULL_HISTORY_MS = 2_000
 """How long a full region keeps its history, so that watches and paginated reads go on."""
 
@@ -69,6 +75,7 @@ class AutoCompaction:
         self.large_deletion = 0
         self._history_ms = history_ms
         self._history_bytes = history_bytes
+        self._configured_bytes = history_bytes
         self._checkpoints: deque[Checkpoint] = deque()
         self._applied_bytes = self._full_bytes = 0
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
@@ -79,6 +86,11 @@ class AutoCompaction:
     def is_scanned(self) -> bool:
         """Whether a scan or a backup still needs the history."""
         return bool(self._scans)
+
+    def scale_to(self, region_bytes: int) -> None:
+        """Limit the history of a sharded space's region according to its current size."""
+        share = max(REGION_HISTORY_BYTES_MIN, region_bytes // REGION_HISTORY_SHARE)
+        self._history_bytes = min(self._configured_bytes, share)
 
     def on_applied(self, size: int, stored: int = 0, revision: int = 0) -> None:
         """Record that a log entry added `size` bytes to the key history.

@@ -11,6 +11,7 @@ from ...messages.local import (
     Proposed,
     ReadIndexResponse,
     RoleChanged,
+    SnapshotProgress,
     TransferLeadership,
 )
 from ...messages.peer import (
@@ -22,6 +23,7 @@ from ...messages.peer import (
     StateHashRequest,
     SupportedLevel,
 )
+from ...messages.regions import REGION_DATABASE
 from ..audit.records import CLUSTER, AuditRecord
 from ..state.machine import Response, StateMachine
 from .applier import Applier, EntryCost
@@ -71,6 +73,7 @@ class Region:
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
         self.watches = Watches(replica, host, self._scheduler)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
+        self.snapshot_percent: int | None = None  # see `SnapshotProgress`
         self._host = host
         self._has_entries = self._may_propose = False  # the parts that the next turn must run
         self._is_timer_due = self._is_timer_near = False
@@ -116,7 +119,7 @@ class Region:
         self._may_propose = True
         self._host.wake(self.id)
 
-    def on_raft(self, message: Any) -> None:  # noqa: ANN401 - any message for a region
+    def on_raft(self, message: Any) -> None:  # noqa: ANN401, C901 - one case for each message
         """Handle a message from this region's Raft peer."""
         match message:
             case Committed():
@@ -138,6 +141,8 @@ class Region:
             case LimitWrites():
                 now_ms = self._host.timers.now_ms
                 self.writes.throttle.limit(message.source, message.cost_per_s, now_ms)
+            case SnapshotProgress():
+                self.snapshot_percent = message.percent
             case StateHashRequest():
                 self.hash_check.on_request(message)
             case _:
@@ -223,6 +228,8 @@ class Region:
         self.watches.expire(now_ms)
         if now_ms >= self._busy_due_ms:
             self._report_progress(now_ms)
+            if self.id != SYSTEM_REGION:
+                writes.compaction.scale_to(machine.keyspaces[REGION_DATABASE].live_bytes)
         to_raft = self._host.outbox.to_raft
         to_raft += self.hash_check.turn(now_ms, machine)
         if self.id == SYSTEM_REGION:

@@ -88,9 +88,6 @@ from .metrics import HostProbe, ServerMetrics
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
 
-REGION_HISTORY_BYTES_MAX = 33_554_432
-"""The limit on `history_bytes` for each region of a sharded space."""
-
 
 class Server:
     """The key-value server of one node: it handles client requests and applies committed entries.
@@ -163,8 +160,7 @@ class Server:
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
-        history_bytes = min(limits.history_bytes, REGION_HISTORY_BYTES_MAX)
-        sharded = host._replace(limits=limits._replace(quota_bytes=0, history_bytes=history_bytes))
+        sharded = host._replace(limits=limits._replace(quota_bytes=0))
         self.placement = Placement(
             self.regions, sharded, store, self._on_region_stopped, info.zone, limits.history_bytes
         )

@@ -181,3 +181,17 @@ def test_a_paginated_scan_delays_compaction_within_bounds(writes, interval_ms, i
         node.run(b"clerk", put(session, number, b"a", bytes(1_000), number))
 
     assert (node.machine.compacted <= revision) is is_readable
+
+
+@pytest.mark.parametrize(("region_mib", "overwritten_mib"), [(100, 512), (1_024, 2_048)])
+def test_a_scan_of_a_larger_region_survives_more_writes(region_mib, overwritten_mib):
+    compaction = AutoCompaction(HOUR_MS, 256 * 2**20)
+    compaction.scale_to(region_mib * 2**20)
+    compaction.on_scan(0, 1)
+    revision = 1
+    while compaction.revision <= 1:
+        revision += 1
+        compaction.on_applied(2**20)
+        compaction.update(0, revision)
+
+    assert revision == pytest.approx(overwritten_mib, abs=8)
