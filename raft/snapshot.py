@@ -17,13 +17,18 @@ from .state.progress import Progress, ProgressState
 from .state.record import IncomingSnapshot, Raft, Role, header, send, send_when_durable
 
 
-def state_saved(raft: Raft, index: int) -> None:
-    """Report that the state machine is durable up to `index`, and compact the log if possible."""
+def state_saved(raft: Raft, index: int, needed_after: int | None = None) -> None:
+    """Report that the state machine is durable up to `index`, and compact the log if possible.
+
+    The entries after `needed_after` are kept, whatever their size.
+    """
     assert index <= raft.last_applied
     if index <= raft.saved_index:
         return
     raft.saved_index = index
     compact_index = min(index, _compactable_index(raft))
+    if needed_after is not None:
+        compact_index = min(compact_index, needed_after)
     if compact_index > raft.log.truncated_index:
         membership.compact_to(raft, compact_index)
         raft.log.compact_to(compact_index)

@@ -45,6 +45,7 @@ from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
     AppendEntries,
+    AppendEntriesReply,
     FullDisk,
     Heartbeat,
     LimitWrites,
@@ -76,6 +77,7 @@ from ..raft.state.record import (
     RoleChangeReason,
     Write,
 )
+from .catch_up import UPDATE_TICKS, CatchUps, is_behind
 from .reconcile import (
     admit_server,
     change_peers,
@@ -160,6 +162,9 @@ class Peer:
         self._campaigns_until = 0  # in ticks, like the next two
         self._transfer_at = self._transfer_delay = 0
         self._delayed_sends = DelayedSends()
+        self._catch_ups = CatchUps(raft, tick_ms)
+        self._catch_ups_due = 0  # in ticks
+        self._is_disk_tight = False
         self._health_check: HealthCheck | None = None
         self._member_command_index = 0  # of the last membership command that this server appended
         self._feature_level = 1  # as last reported by the state machine
@@ -205,6 +210,13 @@ class Peer:
             remove_servers(self.raft, removed)
         if self._placement is not None:
             self._follow_catalog(self._placement)
+        if self.raft.clock >= self._catch_ups_due:
+            self._update_catch_ups()
+
+    def _update_catch_ups(self) -> None:
+        self._catch_ups_due = self.raft.clock + UPDATE_TICKS
+        messages = self._catch_ups.update(self.senders.silent(), is_disk_tight=self._is_disk_tight)
+        self._output.to_server.extend(messages)
 
     def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
         """Adapt the timeouts, and keep leadership away from much slower or less fit nodes."""
@@ -233,6 +245,8 @@ class Peer:
         if placement is None:
             return True
         successor = self._successor(placement)
+        if self._catch_ups.percent is not None:
+            return False  # a suspended region would keep reporting it
         return not (next_peer_changes(raft, placement) or node_of(successor) in live_nodes)
 
     def _successor(self, placement: DesiredPeers) -> int:
@@ -256,7 +270,7 @@ class Peer:
 
     def _transfer_to(self, successor: int) -> None:
         raft = self.raft
-        if successor == NOBODY or raft.clock < self._transfer_at:
+        if successor == NOBODY or raft.clock < self._transfer_at or is_behind(raft, successor):
             return
         progress = raft.progress[successor]
         is_active = progress.recent_active and successor not in self.senders.recently_silent()
@@ -333,7 +347,8 @@ class Peer:
         The limit is `trailing` bytes. While the disk is full, it is capped at
         `FULL_DISK_TRAILING_BYTES` to free space.
         """
-        if space.is_tight or not space.has_space:
+        self._is_disk_tight = space.is_tight or not space.has_space
+        if self._is_disk_tight:
             trailing = min(trailing, FULL_DISK_TRAILING_BYTES)
         core.set_log_trailing_bytes(self.raft, trailing)
 
@@ -360,12 +375,23 @@ class Peer:
         output, self._output = self._output, tuple.__new__(PeerTurn, ([], [], []))
         if output.to_peers and self._server_may_be_alone:
             output.to_peers[:] = [each for each in output.to_peers if not isinstance(each, Message)]
+        if self.raft.applying_index < self.raft.commit_index and self._is_joining_region:
+            # Storing entries is much faster than applying them. If this peer acknowledged them now,
+            # it could be asked to lead long before it can serve. The leader will probe it again.
+            output.to_peers[:] = [
+                each for each in output.to_peers if type(each) is not AppendEntriesReply
+            ]
         if output.to_peers or self._has_ticked:
             output.to_peers[:] = self._delayed_sends.release(
                 self.raft, output.to_peers, has_ticked=self._has_ticked
             )
             self._has_ticked = False
         return output
+
+    @property
+    def _is_joining_region(self) -> bool:
+        votes = self.is_voter or self.raft.server_id in self.raft.membership.outgoing
+        return self.region != SYSTEM_REGION and not votes
 
     @property
     def _server_may_be_alone(self) -> bool:
@@ -499,7 +525,7 @@ class Peer:
 
     def _on_state_saved(self, message: StateSaved) -> None:
         core.applied(self.raft, message.saved_index)  # the Applied message may arrive later
-        core.state_saved(self.raft, message.saved_index)
+        core.state_saved(self.raft, message.saved_index, self._catch_ups.needed_after())
 
     def _on_log_written(self, message: LogWritten) -> None:
         write = self.raft.writing

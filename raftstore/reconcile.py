@@ -15,6 +15,7 @@ from ..messages.local import DesiredPeers
 from ..messages.peer import NOBODY
 from ..raft.core import Action, Change, propose_membership
 from ..raft.state.record import Raft
+from .catch_up import is_behind
 
 
 def remove_servers(raft: Raft, removed: Collection[int]) -> None:
@@ -121,6 +122,8 @@ def change_peers(raft: Raft, desired: DesiredPeers, silent: Collection[int] = ()
     servers have not, even if Raft still considers them active because it was suspended.
     """
     changes = next_peer_changes(raft, desired)
+    if any(action is Action.PROMOTE and is_behind(raft, server) for action, server in changes):
+        return  # Raft limits only the number of missing entries, and they may be large
     voters = set(raft.membership.voters)
     voters |= {server for action, server in changes if action is Action.PROMOTE}
     voters -= {server for action, server in changes if action is Action.REMOVE}
