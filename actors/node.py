@@ -389,6 +389,7 @@ class Node:
             *(self._transport.counters() if self._transport else ()),
             ("disk_hung", int(is_disk_hung)),
             ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
+            ("snapshots_without_room", self._writer.snapshots_without_room),
             ("repairs", self._process.repairs),
             *self._process.gateway_counters(),
             *reported_settings(self._config, self._address),

@@ -109,6 +109,11 @@ class Disk:
         """
         self._databases = tuple(databases)
 
+    @property
+    def reserve_bytes(self) -> int:
+        """The free space that this file leaves for emergencies."""
+        return self._reserve_bytes
+
     def check_space(self) -> None:
         """Raise `OutOfSpace` if free disk space is below the amount reserved for emergencies."""
         if not self.has_space(self._reserve_bytes):

@@ -24,6 +24,8 @@ import zstandard
 
 from ..messages.history import CorruptRecord
 from ..messages.peer import Snapshot
+from .errors import OutOfSpace
+from .lmdb_env import free_bytes
 from .mvcc.tables import Tables
 from .saved import (
     META_BYTES_MAX,
@@ -47,6 +49,12 @@ BOUNDARIES_MAX = 4_096
 
 The reader keeps the offsets of the first chunk and of the most recent chunks.
 """
+
+FORWARD_BYTES_MAX = 256 * 1024 * 1024
+"""How much a new reader reads and discards to resume a transfer. All flushes wait for that."""
+
+RESERVES_LEFT = 4
+"""A large incoming snapshot leaves this multiple of its state's reserve free, for other regions."""
 
 BLOCK_BYTES_MAX = 4 * 1024 * 1024
 """The size limit for a decompressed snapshot chunk. A larger chunk is rejected as corrupt."""
@@ -99,9 +107,12 @@ class SnapshotReader:
     def __init__(self, state: StateStore, block_bytes: int = BLOCK_BYTES) -> None:
         assert 0 < block_bytes <= BLOCK_BYTES_MAX
         self._block_bytes = block_bytes
+        self._disk = state.disk
+        self._file_bytes = state.disk.usage().file_bytes
         self._txn = state.disk.environment.begin()
         saved = read_header(self._txn)
         self.snapshot = saved.snapshot
+        self.is_finished = False
         self._position = encode_position(saved.snapshot, saved.meta)
         self._databases = state.slots[saved.slot]
         self._records = 1 + sum(
@@ -136,6 +147,7 @@ class SnapshotReader:
             if boundary.records + 1 != self._records:
                 raise CorruptRecord("LMDB's row count differs from the number of readable rows")
             block = _TRAILER.pack(self._records, self._digest.digest())
+            self.is_finished = True
         elif boundary.sequence == self._digested:
             self._digest.update(block)
             self._digested += 1
@@ -143,6 +155,7 @@ class SnapshotReader:
         if not done:
             self._compression_ratio = len(data) / len(block)
             self._remember(offset + len(data), next_boundary)
+        self._disk.unmap_pages_if_due()
         return data, done
 
     def expected_bytes(self, offset: int) -> int:
@@ -152,6 +165,13 @@ class SnapshotReader:
         """
         raw_bytes_read = self._boundaries[offset].sequence * self._block_bytes
         return offset + int(max(0, self._raw_bytes - raw_bytes_read) * self._compression_ratio)
+
+    def is_filling_disk(self) -> bool:
+        """Return whether two more flushes like the last would fill the disk. Call it after each."""
+        file_bytes = self._disk.usage().file_bytes
+        growth = file_bytes - self._file_bytes
+        self._file_bytes = file_bytes
+        return growth > 0 and free_bytes(self._disk.path) < 2 * (growth + self._disk.reserve_bytes)
 
     def close(self) -> None:
         """End the read transaction, so that LMDB can reuse its pages."""
@@ -164,7 +184,9 @@ class SnapshotReader:
         """
         # Restarting from offset 0 is no alternative: the follower would ask for `offset` again.
         position = max(self._boundaries)
-        while position < offset:
+        blocks_left = FORWARD_BYTES_MAX // self._block_bytes
+        while position < offset and blocks_left:
+            blocks_left -= 1
             data, done = self.chunk(position)
             if done:
                 break
@@ -291,13 +313,21 @@ class SnapshotWriter:
         keys = rows if self._records else rows[1:]
         if any(not 0 < len(key) <= _KEY_BYTES_MAX for _, key, _ in keys):
             raise SnapshotCorrupt("a key is empty or too long")
-        self._disk.check_space()
+        self._check_space()
         with self._disk.transaction() as txn:
             for space, group in groupby(keys, itemgetter(0)):
                 self._put(txn.cursor(self._state.slots[self._slot][space]), group)
         self._meta, self._rest = meta, rest
         self._records += len(rows)
         self._digest.update(block)
+
+    def _check_space(self) -> None:
+        disk = self._disk
+        disk.check_space()
+        # A small snapshot needs no such margin, so that a node with a full disk can catch up.
+        margin_bytes = min(self._sequence * BLOCK_BYTES, RESERVES_LEFT * disk.reserve_bytes)
+        if not disk.has_space(margin_bytes):
+            raise OutOfSpace(f"{disk.path}: less than {margin_bytes} bytes are free")
 
     def _put(self, cursor: "lmdb.Cursor[bytes]", rows: Iterator[_Row]) -> None:
         while chunk := [(key, value) for _, key, value in islice(rows, _ROWS_MAX)]:

@@ -47,6 +47,9 @@ A transfer that is idle for this long has finished or failed, because lost chunk
 sooner.
 """
 
+NO_ROOM_S = 300.0
+"""How long a snapshot counts as lacking room, unless one succeeds. It outlasts an attempt."""
+
 INVALID_CHUNK = b"\0"
 """An invalid snapshot chunk, sent on purpose to make a follower restart the transfer."""
 
@@ -62,6 +65,7 @@ class Reader(Protocol):
     """The interface through which `StateWriter` reads a snapshot to send to a follower."""
 
     snapshot: Snapshot
+    is_finished: bool  # its last chunk has been read
 
     def chunk(self, offset: int, /) -> tuple[bytes, bool]:
         """Return the snapshot chunk at byte `offset`, and whether it is the last one.
@@ -71,6 +75,9 @@ class Reader(Protocol):
 
     def expected_bytes(self, offset: int, /) -> int:
         """Estimate the snapshot's size from its first `offset` bytes. Return 0 if unknown."""
+
+    def is_filling_disk(self) -> bool:
+        """Return whether the reader must be closed after a flush, so that pages can be reused."""
 
     def close(self) -> None:
         """Close the reader, and release its view of the stored state."""
@@ -114,6 +121,8 @@ class StateWriter(Generic[StateT]):
         verification: The background check for corruption. The caller should run its steps while no
             request is waiting.
         flushes: How long the flushes took.
+        snapshots_without_room: The number of regions whose snapshot has recently been refused or
+            abandoned for lack of disk space. Any thread may read it.
     """
 
     def __init__(
@@ -129,6 +138,8 @@ class StateWriter(Generic[StateT]):
         self._states = dict(states)
         self.verification = Verification(self._states, verify_interval_s, clock, log_event)
         self.flushes = Durations()
+        self.snapshots_without_room = 0
+        self._no_room_until: dict[int, float] = {}  # by region
         self._peers = peers
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the first parent's region
         self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
@@ -248,6 +259,7 @@ class StateWriter(Generic[StateT]):
         """Abandon all work in progress on a region's state."""
         self.close_readers_of(region)
         self._stagers.pop(region, None)
+        self._no_room_until.pop(region, None)
         self._held_installs.pop(region, None)
         self.verification.forget(region)
         for copy in self._copies_from(region):
@@ -287,6 +299,9 @@ class StateWriter(Generic[StateT]):
                 self._close_reader(key)
         for copy in self._copies.values():
             copy.resume()
+        self.snapshots_without_room = sum(
+            until > self._clock() for until in self._no_room_until.values()
+        )
         held: list[ToStateWriter] = [*self._held_installs.values(), *self._held_creations.values()]
         self._held_installs, self._held_creations = {}, {}
         return [response for request in held for response in self.handle(request)]
@@ -320,7 +335,15 @@ class StateWriter(Generic[StateT]):
         elapsed_s = self._clock() - started
         self.flushes.add(round(elapsed_s * 1e9))
         self._log_event("state_flushed", "debug", flush_ms=round(elapsed_s * 1000), region=region)
+        self._abandon_snapshots_without_room(region)
         return StateFlushed(region)
+
+    def _abandon_snapshots_without_room(self, region: int) -> None:
+        for (each, follower), (reader, _) in list(self._readers.items()):
+            if each == region and reader.is_filling_disk():
+                self._close_reader((region, follower))
+                if not reader.is_finished:
+                    self._no_room_until[region] = self._clock() + NO_ROOM_S
 
     def _read_chunk(self, region: int, chunk: InstallSnapshot) -> ChunkRead | SnapshotUnavailable:
         try:
@@ -333,6 +356,8 @@ class StateWriter(Generic[StateT]):
             # The follower has a part of other bytes at this index, such as those from before a
             # compaction. It would ask for this offset forever, unless a chunk fails its checks.
             data, done = INVALID_CHUNK, True
+        if reader.is_finished:
+            self._no_room_until.pop(region, None)
         expected_bytes = 0 if done else reader.expected_bytes(chunk.offset + len(data))
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 
@@ -389,6 +414,8 @@ class StateWriter(Generic[StateT]):
             self._log_event(
                 "snapshot_refused", "warning", peer=chunk.source, region=region, reason=error
             )
+            if isinstance(error, OutOfSpace):
+                self._no_room_until[region] = self._clock() + NO_ROOM_S
             return StagingFailed(region, chunk.source, index)
         return ChunkStaged(region, chunk.source, index, chunk.offset + len(chunk.data))
 
@@ -402,6 +429,7 @@ class StateWriter(Generic[StateT]):
             self._held_installs[region] = request
             return []
         del self._stagers[region]
+        self._no_room_until.pop(region, None)
         self.verification.restart(region)
         for copy in self._copies_from(region):
             copy.restart()

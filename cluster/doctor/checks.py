@@ -75,6 +75,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_fsync(survey),
         *_free_space(survey),
         *_unreturned_space(survey),
+        *_room_for_replicas(survey),
         *_descriptors(survey),
         _versions(survey),
         *_access(survey),
@@ -347,6 +348,20 @@ def _unreturned_space(survey: Survey) -> Iterator[Finding]:
         if size := node.counters.get("disk_unreturned_bytes"):
             detail = f"{size / GIB:,.2f} GiB is free in files that it cannot shrink by itself"
             yield Finding("unused space", node.name, WARNING, detail, fix)
+
+
+def _room_for_replicas(survey: Survey) -> Iterator[Finding]:
+    finding = partial(Finding, "regions")
+    room = "twice the region's size in `kvorum region list`"
+    for node in survey.nodes:
+        if node.counters.get("snapshots_without_room"):
+            detail = "too little free disk space to send or receive a region's replica"
+            fix = f"Free disk space or enlarge the disk, to leave {room}. The node keeps retrying."
+            yield finding(node.name, WARNING, detail, fix)
+    if survey.leader and (count := survey.leader.counters.get("repairs_without_room")):
+        detail = f"no node has the free disk space for a new replica of {count:,} of the regions"
+        fix = f"Add a node, or free disk space on one without a replica, to leave {room}."
+        yield finding(CLUSTER, WARNING, detail, fix)
 
 
 def _descriptors(survey: Survey) -> Iterator[Finding]:

@@ -74,6 +74,7 @@ class ClusterReports:
         oldest_ms = now_ms - DOWN_REPORTS * controller.settings.report_ms
         up = {store: each for store, (each, ms) in controller.statuses.items() if ms > oldest_ms}
         self._up = set(up)
+        self._free_bytes = {node_of(store): status.free_bytes for store, status in up.items()}
         self._reports = {
             report.peer: report
             for store, status in up.items()
@@ -127,6 +128,22 @@ class ClusterReports:
             ("regions_short_of_replicas", short),
             *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._cramped.items()),
         )
+
+    def repairs_without_room(self) -> int:
+        """Count the regions that need another peer, which only a lack of disk space prevents."""
+        catalog = self._cluster.catalog
+        nodes = self._free_bytes.keys() - set(self._cluster.draining)
+        count = 0
+        for record in catalog.regions.values():
+            healthy = {
+                peer.node for peer in record.desired_peers if not self._failure(record, peer.node)
+            }
+            targets = nodes - healthy
+            is_short = len(healthy) < catalog.spaces[record.space].replicas
+            if record.state is RegionState.ACTIVE and is_short and targets:
+                size = max((each.size for each in self._reports_of(record)), default=0)
+                count += all(self._free_bytes[node] <= size for node in targets)
+        return count
 
     def peer_flags(self) -> PeerFlags:
         """Return the health of each peer, for the quorum check of a membership change."""

@@ -137,7 +137,12 @@ class Placement:
         reports = self._cluster_reports()
         if reports is None:
             return counters
-        return *counters, *reports.gauges(), ("stores_reporting", reports.stores_reporting)
+        return (
+            *counters,
+            *reports.gauges(),
+            ("stores_reporting", reports.stores_reporting),
+            ("repairs_without_room", reports.repairs_without_room()),
+        )
 
     def exposure_counters(self) -> CounterList:
         """On the leader, return which zones and hosts the cluster cannot lose, sharded or not."""

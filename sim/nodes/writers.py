@@ -309,6 +309,7 @@ class SimulatedReader:
         state.check_intact()
         durable = state.stored.durable
         self.snapshot = durable.snapshot
+        self.is_finished = False
         self._data = as_bytes(durable)
         self._chunk_bytes = max(chunk_bytes, len(self._data) // CHUNKS_MAX)
 
@@ -317,7 +318,12 @@ class SimulatedReader:
         if offset >= len(self._data):
             raise UnknownOffset
         end = offset + self._chunk_bytes
+        self.is_finished |= end >= len(self._data)
         return self._data[offset:end], end >= len(self._data)
+
+    def is_filling_disk(self) -> bool:
+        """Return False, because a simulated snapshot takes no disk space."""
+        return False
 
     def expected_bytes(self, _offset: int) -> int:
         """Return 0, which means that the snapshot's total size is unknown."""

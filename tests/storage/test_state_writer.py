@@ -16,13 +16,14 @@ from kvorum.messages.local import (
     StateInstalled,
 )
 from kvorum.messages.peer import InstallSnapshot
+from kvorum.storage import lmdb_env, snapshot
 from kvorum.storage.errors import OutOfSpace
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state import StateStore
-from kvorum.storage.state_writer import READER_IDLE_S_MAX, StateWriter
-from tests.storage.fakes import IDENTITY, fill, pairs, position
+from kvorum.storage.state_writer import INVALID_CHUNK, READER_IDLE_S_MAX, StateWriter
+from tests.storage.fakes import IDENTITY, fill, pairs, position, put
 
 REGIONS = (0, 7)
 VERIFY_INTERVAL_S = 100.0
@@ -199,3 +200,49 @@ def test_an_installed_snapshot_is_verified_at_once(leader, follower):
 
     assert verify(follower) == 3
     assert dict(follower.writer.verification.counters())["verified_bytes"] > 0
+
+
+@pytest.mark.parametrize(("free", "has_room"), [(2**40, True), (lmdb_env.RESERVE_BYTES, False)])
+def test_a_snapshot_is_abandoned_before_it_fills_the_senders_disk(
+    leader, monkeypatch, free, has_room
+):
+    monkeypatch.setattr(snapshot, "free_bytes", lambda _: free)
+    leader.read(7)
+    put(leader.states[7], 10, {b"a": bytes(100_000)})
+    leader.states[7].freeze(b"", position(10), {0: 0})
+
+    leader.writer.handle(FlushState(7))
+    leader.writer.tick()
+
+    assert isinstance(leader.read(7), ChunkRead) is has_room
+    assert leader.writer.snapshots_without_room == (not has_room)
+
+
+def test_a_large_snapshot_is_refused_before_it_fills_the_receivers_disk(
+    leader, follower, monkeypatch
+):
+    first = leader.read(7).chunk
+    with monkeypatch.context() as patch:
+        patch.setattr(lmdb_env, "free_bytes", lambda _: 2 * lmdb_env.RESERVE_BYTES)
+        patch.setattr(snapshot, "BLOCK_BYTES", 2**30)  # what each chunk counts as
+        reader = SnapshotReader(leader.states[7], block_bytes=16)
+        first = first._replace(data=reader.chunk(0)[0])
+        second = first._replace(offset=len(first.data), data=reader.chunk(len(first.data))[0])
+        assert follower.writer.handle(StageChunk(7, first)) == [ChunkStaged(7, 1, 9, second.offset)]
+        assert follower.writer.handle(StageChunk(7, second)) == [StagingFailed(7, 1, 9)]
+    follower.writer.tick()
+    assert follower.writer.snapshots_without_room == 1
+
+    stage_both_regions(leader, follower)
+    follower.writer.handle(InstallState(7, position(9)))
+    follower.writer.tick()
+
+    assert follower.writer.snapshots_without_room == 0
+
+
+def test_a_transfer_restarts_if_resuming_it_would_hold_up_the_flushes(leader, monkeypatch):
+    offset = len(leader.read(7).chunk.data)
+    leader.writer.close_readers()
+    monkeypatch.setattr(snapshot, "FORWARD_BYTES_MAX", 0)
+
+    assert leader.read(7, offset).chunk.data == INVALID_CHUNK

@@ -199,3 +199,10 @@ def test_sealed_and_damaged_peers_count_only_as_peers():
 def test_the_health_of_peers_is_derived_from_the_reports(run, third):
     flags = dict(zip((peer.id for peer in PEERS), [VOTES, VOTES, *third], strict=False))
     assert dict(Observed().run(0, **run).peer_flags()) == flags
+
+
+@pytest.mark.parametrize(
+    ("down", "size", "count"), [([3], 2**31, 1), ([3], 9, 0), ([], 2**31, 0), ([3, 4], 2**31, 0)]
+)
+def test_a_repair_that_lacks_only_disk_space_is_counted(down, size, count):
+    assert Observed().run(1, down, {1: {"size": size}}).repairs_without_room() == count
