@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import cycle, islice
 from pathlib import Path
 from random import Random
@@ -19,6 +20,7 @@ from .. import Clerk, Cluster, KvorumError, RegionInfo
 from ..client import op
 from ..cluster.testing import reserve_ports
 from ..config import TESTING
+from .large_region import FULL_MIB, large_region
 from .limits import anonymous_bytes
 from .machine import describe_machine
 from .systems.base import cpu_seconds, run_command, until
@@ -42,6 +44,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.regions", description=__doc__)
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"any of {', '.join(ROWS)}")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--mib", type=int, default=FULL_MIB, help="the size of the large region")
     arguments = parser.parse_args()
     if unknown := set(arguments.rows) - ROWS.keys():
         parser.error(f"unknown row {min(unknown)}")
@@ -50,8 +53,9 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="bench-regions-") as directory:
         config = Path(directory) / "config.yaml"
         config.write_text(CONFIG)
-        for row in arguments.rows or ROWS:
-            ROWS[row](config, arguments.rounds)
+        rows = ROWS | {"large": partial(large_region, mib=arguments.mib)}
+        for row in arguments.rows or rows:
+            rows[row](config, arguments.rounds)
     return 0
 
 
@@ -220,6 +224,7 @@ ROWS: dict[str, Callable[[Path, int], None]] = {
     "add": added_store,
     "txn": transaction_latency,
     "idle": idle_regions,
+    "large": large_region,
 }
 
 
