@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from threading import Thread
+from threading import Event, Thread
 from typing import Self
 
 from rich.console import Console
@@ -19,14 +19,31 @@ from rich.progress import (
 
 from ..client.errors import KvorumError
 
+DETAIL_INTERVAL_S = 0.5
+
 
 @contextmanager
-def spinner(description: str) -> Iterator[None]:
-    """Show a spinner, a description and the elapsed time during the `with` body."""
+def spinner(description: str, detail: Callable[[], str] | None = None) -> Iterator[None]:
+    """Show a spinner, a description and the elapsed time during the `with` body.
+
+    Another thread keeps calling `detail` for text that follows the description.
+    """
+    is_done = Event()
+
+    def refresh(read: Callable[[], str]) -> None:
+        while not is_done.wait(DETAIL_INTERVAL_S):
+            with suppress(KvorumError):  # the spinner works without details
+                progress.update(task, description=description + read())
+
     columns = SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn()
     with _progress(*columns) as progress:
-        progress.add_task(description, total=None)
-        yield
+        task = progress.add_task(description, total=None)
+        if detail and not progress.disable:
+            Thread(target=refresh, args=(detail,), daemon=True).start()
+        try:
+            yield
+        finally:
+            is_done.set()
 
 
 @contextmanager

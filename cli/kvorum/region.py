@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from functools import wraps
 from typing import Any, NamedTuple
 
@@ -20,6 +21,7 @@ from ...cluster.status.regions import (
     READ_INTERVAL_S,
     RegionMap,
     RegionReader,
+    describe_copies,
     has_lost_quorum,
     show_key,
 )
@@ -41,11 +43,11 @@ region_argument = click.argument("region_id", type=click.IntRange(0), metavar="I
 
 timeout_option = click.option(
     "--timeout",
-    default=REGION_TIMEOUT_S,
-    callback=lambda _, __, value: seconds("--timeout", value),
+    type=float,
+    callback=lambda _, __, value: None if value is None else seconds("--timeout", value),
     metavar="SECONDS",
-    show_default=True,
-    help="How long to wait. The change continues after a timeout.",
+    help="How long to wait; by default, until there has been no progress for ten minutes."
+    " The change continues after a timeout.",
 )
 
 
@@ -72,6 +74,15 @@ class Regions(NamedTuple):
         if regions.error:
             raise OperationError(regions.error)
         return regions
+
+    def spinner(self, description: str, *ids: int) -> AbstractContextManager[None]:
+        """Return a spinner that shows how much of the regions with these IDs has been copied."""
+
+        def detail() -> str:
+            regions = self.clerk.admin.regions(consistency="stale")
+            return describe_copies(each for each in regions if each.id in ids)
+
+        return spinner(description, detail)
 
     def read_to_change(self) -> RegionMap:
         """Fetch the current regions, before a command splits or otherwise changes one.
@@ -140,7 +151,7 @@ def list_regions(cluster: Regions, *, show_all: bool) -> None:
 @click.argument("key", type=click.types.FuncParamType(os.fsencode))
 @timeout_option
 @with_regions
-def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
+def split(cluster: Regions, space: str, key: bytes, timeout: float | None) -> None:
     """Split a sharded space so that a region starts at KEY.
 
     Keys with the same shard key (the prefix through the space's separator) always stay in one
@@ -152,7 +163,10 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
         raise ConfigError("KEY must not be empty")
     if (parent := _region_with(regions, space, key)) is not None:
         _check_has_quorum(parent)
-    with spinner(f"Splitting {space}"), as_invalid_input(ValueError):
+    with (
+        cluster.spinner(f"Splitting {space}", parent.id if parent else 0),
+        as_invalid_input(ValueError),
+    ):
         is_new = cluster.clerk.admin.split_region(space, key, timeout=timeout)
     child = _region_with(cluster.read(), space, key)
     if child is None:
@@ -166,7 +180,7 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float) -> None:
 @click.argument("second", type=click.IntRange(0), metavar="ID")
 @timeout_option
 @with_regions
-def merge(cluster: Regions, first: int, second: int, timeout: float) -> None:
+def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> None:
     """Merge two neighboring regions of a space.
 
     If they are on different nodes, the smaller one is moved first. The merge waits until all of
@@ -183,7 +197,7 @@ def merge(cluster: Regions, first: int, second: int, timeout: float) -> None:
             )
         _check_has_quorum(left)
         _check_has_quorum(right)
-    with spinner(f"Merging regions {first} and {second}"):
+    with cluster.spinner(f"Merging regions {first} and {second}", first, second):
         child = cluster.clerk.admin.merge_regions(first, second, timeout=timeout)
     report(f"merged regions {first} and {second} into region {child}", region=child)
 
@@ -194,7 +208,7 @@ def merge(cluster: Regions, first: int, second: int, timeout: float) -> None:
 @click.argument("target", metavar="TO")
 @timeout_option
 @with_regions
-def move(cluster: Regions, region_id: int, source: str, target: str, timeout: float) -> None:
+def move(cluster: Regions, region_id: int, source: str, target: str, timeout: float | None) -> None:
     """Move a region's peer from one node to another.
 
     The new peer catches up before the old one is removed. Automatic balancing then leaves the
@@ -211,7 +225,9 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
         raise ConfigError(f"{source} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(info)
     _check_can_host(regions, new)
-    with spinner(f"Moving region {region_id} to {target}"):
+    if new not in nodes:
+        _check_has_room(cluster.clerk, regions, info, new)
+    with cluster.spinner(f"Moving region {region_id} to {target}", region_id):
         is_new = cluster.clerk.admin.move_region(region_id, old, new, timeout=timeout)
     moved = f"moved region {region_id} from {source} to {target}"
     report(moved if is_new else f"region {region_id} is on {target}", region=region_id)
@@ -222,7 +238,7 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
 @node_argument()
 @timeout_option
 @with_regions
-def transfer(cluster: Regions, region_id: int, name: str, timeout: float) -> None:
+def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None) -> None:
     """Transfer a region's leadership to a node.
 
     Automatic balancing then leaves the region alone for ten minutes.
@@ -254,7 +270,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float) -> Non
 @timeout_option
 @with_regions
 def recover(
-    cluster: Regions, region_id: int, name: str, timeout: float, *, empty: bool, yes: bool
+    cluster: Regions, region_id: int, name: str, timeout: float | None, *, empty: bool, yes: bool
 ) -> None:
     """Recover a region from the permanent loss of its quorum.
 
@@ -287,7 +303,7 @@ def recover(
     if not yes:
         raise ConfigError(f"{loss}. Add --yes to recover it on {name}")
     warn(loss)
-    with spinner(f"Recovering region {region_id}"):
+    with cluster.spinner(f"Recovering region {region_id}", region_id):
         successor = cluster.clerk.admin.recover_region(
             region_id, node, empty=empty, timeout=timeout
         )
@@ -333,8 +349,8 @@ def _successor(regions: RegionMap, region_id: int) -> int:
     return info.children[0] if info.state == "sealed" or survivors(info) else 0
 
 
-def _wait_for_leader(cluster: Regions, region_id: int, timeout: float) -> None:
-    deadline = time.monotonic() + timeout
+def _wait_for_leader(cluster: Regions, region_id: int, timeout: float | None) -> None:
+    deadline = time.monotonic() + (timeout or REGION_TIMEOUT_S)
     while (info := cluster.read().find(region_id)) and not (info.leader or info.children):
         if time.monotonic() >= deadline:
             raise OperationError(f"region {region_id} has no leader: see `kvorum region list`")
@@ -368,6 +384,17 @@ def _check_can_host(regions: RegionMap, node: int) -> None:
         raise ConfigError(f"{regions.name(node)} is being removed: choose another node")
     if node not in regions.reporting:
         raise ConfigError(f"{regions.name(node)} is not responding: start it first")
+
+
+def _check_has_room(clerk: Clerk, regions: RegionMap, info: RegionInfo, node: int) -> None:
+    counters = clerk.admin.counters(regions.members.endpoint(node), timeout=GRACE_S)
+    needed = info.size + counters.get("disk_reserve_bytes", 0)
+    free = counters.get("disk_free_bytes", needed)
+    if free < needed:
+        raise ConfigError(
+            f"region {info.id} needs at least {format_bytes(needed)} of free disk space, but"
+            f" {regions.name(node)} has {format_bytes(free)}: free some, or choose another node"
+        )
 
 
 def _system_region(regions: RegionMap) -> RegionInfo:

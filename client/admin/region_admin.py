@@ -1,6 +1,8 @@
 """Lists and changes regions. The methods of `Admin` document the arguments and errors."""
 
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from ...kv.clerk.op import Consistency, Request, Text
@@ -19,13 +21,45 @@ from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from ..steps import POLL_S, Sleep, Steps, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .recovery import pending_successor, recovery_obstacle, survivors
-from .region_info import RegionInfo, describe_region
+from .region_info import CopyTracker, RegionInfo, describe_region, holds_key
 from .status import draining_nodes
 
 T = TypeVar("T")
 
 REGION_TIMEOUT_S = 600.0
-"""The default timeout when waiting for a split, move or transfer."""
+"""How long a change may make no progress before a call without a timeout stops waiting for it."""
+
+PROGRESS_POLL_S = 1.0
+
+
+class _Wait:
+    """Lasts for `timeout` seconds or, without one, while a copy of an affected region advances."""
+
+    def __init__(self, timeout: float | None, is_affected: Callable[[RegionInfo], bool]) -> None:
+        self._timeout = timeout
+        self._is_affected = is_affected
+        self._polled_at = time.monotonic()
+        self._deadline = self._polled_at + (REGION_TIMEOUT_S if timeout is None else timeout)
+        self._copies = CopyTracker()
+
+    @property
+    def is_over(self) -> bool:
+        return time.monotonic() >= self._deadline
+
+    def pause(self, change: str) -> Steps[None]:
+        """Sleep until the next attempt, or raise `OutcomeUnknown` if the wait is over."""
+        if self.is_over:
+            raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
+        yield from self.sleep()
+
+    def sleep(self) -> Steps[None]:
+        yield Sleep(POLL_S)
+        if self._timeout is None and time.monotonic() - self._polled_at >= PROGRESS_POLL_S:
+            with suppress(NotApplied):  # it says nothing about the change
+                regions = yield from list_all(consistency="stale")
+                if self._copies.has_advanced(filter(self._is_affected, regions)):
+                    self._deadline = time.monotonic() + REGION_TIMEOUT_S
+            self._polled_at = time.monotonic()
 
 
 def list_all(
@@ -46,13 +80,13 @@ def list_all(
     return sorted(listed, key=lambda region: (region.space, region.start, region.id))
 
 
-def split(space: Text, key: Text, *, keep: bool = True, timeout: float) -> Steps[bool]:
-    deadline = time.monotonic() + timeout
+def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> Steps[bool]:
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
+    wait = _Wait(timeout, lambda each: holds_key(each, name, command.key))
     is_new = False
     while True:  # a split is abandoned if a peer fails before the region is sealed
-        is_new |= yield from _change_region(Request(command), deadline)
+        is_new |= yield from _change_region(Request(command), wait)
         spaces = (yield from call(list_regions(name))).spaces
         if not spaces:
             raise NoSuchSpace(
@@ -62,14 +96,14 @@ def split(space: Text, key: Text, *, keep: bool = True, timeout: float) -> Steps
         regions = yield from list_all(name)
         if any(each.start == start and each.is_serving and each.leader for each in regions):
             return is_new
-        yield from _pause(deadline, "the split")
+        yield from wait.pause("the split")
 
 
-def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
-    deadline = time.monotonic() + timeout
+def merge(first: int, second: int, *, timeout: float | None) -> Steps[int]:
+    wait = _Wait(timeout, lambda each: each.id in (first, second))
     _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
-    key: bytes = yield from _change_region(Request(MergeRegions(first, second)), deadline)
+    key: bytes = yield from _change_region(Request(MergeRegions(first, second)), wait)
     while True:
         _, records = yield from read_catalog(space)
         newer = (each for each in records if each.id > max(first, second))
@@ -81,15 +115,15 @@ def merge(first: int, second: int, *, timeout: float) -> Steps[int]:
                 return merged.id
         elif all(each.boundary is not Boundary.UNWANTED for each in records if each.start == key):
             raise NotApplied("the merge was cancelled by a split, or its space was dropped")
-        yield from _pause(deadline, "the merge")
+        yield from wait.pause("the merge")
 
 
-def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bool]:
-    deadline = time.monotonic() + timeout
+def move(region: int, source: Node, target: Node, *, timeout: float | None) -> Steps[bool]:
+    wait = _Wait(timeout, lambda each: each.id == region)
     source_id = yield from node_id(source)
     target_id = yield from node_id(target)
     command = MovePeer(region, 0, source_id, target_id)
-    is_new: bool = yield from _change_region(Request(command), deadline)
+    is_new: bool = yield from _change_region(Request(command), wait)
     while True:
         page = yield from call(list_regions(after=region - 1))
         record = next((each for each in page.regions if each.id == region), None)
@@ -99,7 +133,7 @@ def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bo
         # As long as any peer is leaving, even a cancelled move may still finish.
         if command.source not in nodes or not any(peer.is_leaving for peer in record.peers):
             break
-        yield from _pause(deadline, "the move")
+        yield from wait.pause("the move")
     if command.source in nodes:
         raise NotApplied(
             f"the move to node {target} was cancelled because a node failed or is being"
@@ -113,11 +147,11 @@ def move(region: int, source: Node, target: Node, *, timeout: float) -> Steps[bo
     return is_new
 
 
-def transfer(region: int, node: Node, *, timeout: float) -> Steps[None]:
-    deadline = time.monotonic() + timeout
+def transfer(region: int, node: Node, *, timeout: float | None) -> Steps[None]:
+    wait = _Wait(timeout, lambda each: each.id == region)
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
-    yield from _change_region(Request(command), deadline)
+    yield from _change_region(Request(command), wait)
     info = yield from _region(region)
     while info and info.leader != command.node:
         if info.preferred_leader != command.node:
@@ -125,14 +159,14 @@ def transfer(region: int, node: Node, *, timeout: float) -> Steps[None]:
                 f"the cluster has chosen another leader for region {region} instead of node"
                 f" {node}; check that the node is running, and retry"
             )
-        yield from _pause(deadline, "the transfer")
+        yield from wait.pause("the transfer")
         info = yield from _region(region)
     if info is None:
         raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
 
 
-def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> Steps[int]:
-    deadline = time.monotonic() + timeout
+def recover(region: int, node: Node, *, empty: bool = False, timeout: float | None) -> Steps[int]:
+    wait = _Wait(timeout, lambda each: each.id == region)
     survivor_id = yield from node_id(node)
     command = RecoverRegion(region, survivor_id, int(empty))
     regions = yield from list_all(include_sealed=True)
@@ -150,10 +184,10 @@ def recover(region: int, node: Node, *, empty: bool = False, timeout: float) -> 
         obstacle = recovery_obstacle(regions, info, command.node, running, removed, is_empty=empty)
         if obstacle:
             raise NotApplied(f"{obstacle}; see `kvorum region list`")
-    successor = successor or (yield from _change_region(Request(command), deadline))
+    successor = successor or (yield from _change_region(Request(command), wait))
     info = yield from _region(successor)
     while info and not (info.is_serving and info.leader):
-        yield from _pause(deadline, "the recovery")
+        yield from wait.pause("the recovery")
         info = yield from _region(successor)
     return successor
 
@@ -175,20 +209,14 @@ def read_catalog(
     return spaces, records
 
 
-def _change_region(request: Request[T], deadline: float) -> Steps[T]:
+def _change_region(request: Request[T], wait: _Wait) -> Steps[T]:
     while True:
         try:
             return (yield from call(request))
         except RegionBusy:
-            if time.monotonic() >= deadline:
+            if wait.is_over:
                 raise
-        yield Sleep(POLL_S)
-
-
-def _pause(deadline: float, change: str) -> Steps[None]:
-    if time.monotonic() >= deadline:
-        raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
-    yield Sleep(POLL_S)
+        yield from wait.sleep()
 
 
 def _region(region: int) -> Steps[RegionInfo | None]:

@@ -111,6 +111,28 @@ class RegionInfo(NamedTuple):
         return self.state == "active" and self.leader != 0 and are_voters
 
 
+class CopyTracker:
+    """Tells whether copies of regions advance. One that only keeps starting over does not."""
+
+    def __init__(self) -> None:
+        self._seen: set[tuple[int, frozenset[int], int]] = set()
+
+    def has_advanced(self, regions: Iterable[RegionInfo]) -> bool:
+        """Record the regions' progress, and return whether any has reached a new percentage."""
+        before = len(self._seen)
+        for region in regions:
+            if region.progress is not None:
+                nodes = frozenset(peer.node for peer in region.peers)
+                self._seen.add((region.id, nodes, region.progress))
+        return len(self._seen) > before
+
+
+def holds_key(region: RegionInfo, space: bytes, key: bytes) -> bool:
+    """Return whether a key of a space is in a region's range."""
+    is_in_range = region.start <= key and (not region.end or key < region.end)
+    return is_in_range and region.space == space.decode(errors="replace")
+
+
 def is_running(peer: PeerInfo) -> bool:
     """Return whether a peer takes part in its Raft group."""
     return peer.state not in ("down", "damaged")

@@ -1,7 +1,7 @@
 """Reads the status of the regions of sharded spaces, and waits for repairs and moves."""
 
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
@@ -10,8 +10,9 @@ from ...client._sync.link import perform
 from ...client.admin.monitor import ClusterStatus
 from ...client.admin.nodes import read_peers
 from ...client.admin.recovery import recovery_obstacle
-from ...client.admin.region_admin import read_catalog
+from ...client.admin.region_admin import REGION_TIMEOUT_S, read_catalog
 from ...client.admin.region_info import (
+    CopyTracker,
     PeerInfo,
     RegionInfo,
     describe_region,
@@ -119,6 +120,14 @@ def name_regions(regions: Collection[RegionInfo]) -> str:
     ids = sorted(region.id for region in regions)
     others = f" and {len(ids) - NAMED_MAX} more" if len(ids) > NAMED_MAX else ""
     return f"region{'s' * (len(ids) > 1)} {', '.join(map(str, ids[:NAMED_MAX]))}{others}"
+
+
+def describe_copies(regions: Iterable[RegionInfo]) -> str:
+    """Return a suffix such as " (region 4: 37% copied)", or "" if no region is being copied."""
+    copies = [
+        f"region {each.id}: {each.progress}%" for each in regions if each.progress is not None
+    ]
+    return f" ({', '.join(copies[:NAMED_MAX])} copied)" if copies else ""
 
 
 def show_key(key: bytes) -> str:
@@ -251,21 +260,27 @@ def wait_for_regions(
         "" on success. Otherwise, why the remaining regions make no progress, and what to do.
     """
     total, seen, progressed_at = 0, None, time.monotonic()
+    copies = CopyTracker()
+    copying_at = progressed_at
     for regions in maps:
         pending = find_pending(regions)
         if not (pending or regions.error):
             break
         total = max(total, len(pending))
         done = total - len(pending)
-        on_progress(f"{name}: {done:,} of {total:,} regions", done, total)
+        on_progress(f"{name}: {done:,} of {total:,} regions{describe_copies(pending)}", done, total)
         now = time.monotonic()
         # A voter's index does not count as progress, because any write advances it.
         peers = [peer[:2] if peer.votes else peer for each in pending for peer in each.peers]
-        if peers != seen:
+        if copies.has_advanced(pending) or peers != seen:
             seen, progressed_at = peers, now
         stuck = list(filter(has_lost_quorum, pending))
         is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)
-        if now - progressed_at >= (GRACE_S if is_stuck else STALL_TIMEOUT_S):
+        # One percent of a large region may take long, and so may the copies that are ahead in line.
+        if any(each.progress is not None for each in regions.regions):
+            copying_at = now
+        patience_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
+        if now - progressed_at >= (GRACE_S if is_stuck else patience_s):
             return regions.error or _explain_stall(pending, stuck)
     return ""
 
