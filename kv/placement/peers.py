@@ -219,7 +219,8 @@ class LocalPeers:
             flags |= PREPARED * catch_up.is_prepared | GAINING * catch_up.is_gaining
         # A deposed leader's entry may close a region after its split was abandoned.
         flags |= DRAINED * _close_or_reopen(self._regions[record.id], record)
-        return report._replace(flags=flags, progress=self._copied_percent(catalog, record))
+        copied = self._copied_percent(catalog, record)
+        return report._replace(flags=flags, progress=report.progress if copied is None else copied)
 
     def _copied_percent(self, catalog: RegionCatalog, record: RegionRecord) -> int | None:
         if record.state is not RegionState.SPLITTING:
