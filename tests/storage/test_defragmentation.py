@@ -81,7 +81,7 @@ def after_a_burst(monkeypatch, used: int, free: int, node: int = 1) -> tuple[int
 
 
 def test_nodes_with_the_same_load_copy_at_different_times(monkeypatch):
-    times = sorted(after_a_burst(monkeypatch, 30, 9_000, node)[0] for node in range(1, 6))
+    times = sorted(after_a_burst(monkeypatch, 30, 9_000, node)[0] or 0 for node in range(1, 6))
 
     assert all(later - earlier >= 4 for earlier, later in pairwise(times))
 

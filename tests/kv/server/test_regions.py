@@ -40,6 +40,7 @@ from kvorum.messages.local import (
     Propose,
     ReadIndexResponse,
     RoleChanged,
+    SnapshotProgress,
     StateFlushed,
 )
 from kvorum.messages.meta import NOSPACE, QUOTA_ALARM
@@ -336,3 +337,10 @@ def test_a_followers_limit_delays_writes_and_keeps_their_clients_waiting(server)
     assert Propose not in map(type, waiting.to_raft)
     assert waiting.replies == [(b"clerk", Busy(0, 7))]
     assert Propose in map(type, server.turn(301).to_raft)
+
+
+def test_a_leader_reports_the_progress_of_its_snapshot(server):
+    server.on_raft(SnapshotProgress(7, 40))
+    server.turn(1_000)
+
+    assert [report.progress for report in server.placement.reports()] == [40]
