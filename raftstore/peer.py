@@ -59,10 +59,11 @@ from ..messages.peer import (
     StoreMessage,
     StoreReport,
     SupportedLevel,
+    TimeoutNow,
     ZoneReport,
 )
 from ..raft import core, timeouts, transfer
-from ..raft.membership import membership_at
+from ..raft.membership import has_unapplied_change, membership_at
 from ..raft.state.progress import REPLICATE
 from ..raft.state.quorum import VoteResult, joint_vote_result, majority
 from ..raft.state.record import (
@@ -165,6 +166,7 @@ class Peer:
         self._catch_ups = CatchUps(raft, tick_ms)
         self._catch_ups_due = 0  # in ticks
         self._is_disk_tight = False
+        self._handover: TimeoutNow | None = None  # see `_is_early_handover`
         self._health_check: HealthCheck | None = None
         self._member_command_index = 0  # of the last membership command that this server appended
         self._feature_level = 1  # as last reported by the state machine
@@ -287,9 +289,18 @@ class Peer:
             return
         if isinstance(message, ServerMessage):
             self._output.to_server.append(message)
+        elif type(message) is TimeoutNow and self._is_early_handover(message):
+            self._handover = message
         else:
             assert not isinstance(message, StoreMessage), "these are for the store"
             core.step(self.raft, message)
+
+    def _is_early_handover(self, message: TimeoutNow) -> bool:
+        """Return whether a removed leader hands over before this peer has applied the removal.
+
+        Raft would ignore the message, and writes would pause for an election timeout.
+        """
+        return message.source not in self.raft.membership.voters and has_unapplied_change(self.raft)
 
     def on_full_disk(self, message: FullDisk, now_ms: int) -> None:
         """Pass on a follower's report if the responsive voters with space are not a quorum."""
@@ -522,6 +533,9 @@ class Peer:
     def _on_applied(self, message: Applied) -> None:
         self._feature_level = message.feature_level
         core.applied(self.raft, message.applied_index)
+        if self._handover and not has_unapplied_change(self.raft):
+            core.step(self.raft, self._handover)
+            self._handover = None
 
     def _on_state_saved(self, message: StateSaved) -> None:
         core.applied(self.raft, message.saved_index)  # the Applied message may arrive later

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.messages.codec import INTEGER_MAX
+from kvorum.messages.codec import INTEGER_MAX, encode_membership
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Applied,
@@ -33,6 +33,7 @@ from kvorum.messages.local import (
 from kvorum.messages.payload import Payload, decode_payload, encode_payload
 from kvorum.messages.peer import (
     COMMAND,
+    MEMBERSHIP,
     SYSTEM_REGION,
     AppendEntries,
     AppendEntriesReply,
@@ -511,3 +512,16 @@ def test_would_campaign_predicts_the_next_election(follower, leader):
     follower.tick()
     assert follower.raft.leader_id != 2
     assert not leader.would_campaign
+
+
+def test_a_removed_leaders_successor_campaigns_once_it_has_applied_the_removal(follower):
+    removal = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 3), removed=(2,))))
+    follower.on_remote(AppendEntries(0, 2, 1, 1, 1, 1, 2, (removal,)))
+    follower.on_remote(TimeoutNow(0, 2, 1, 1))
+    settle(follower)
+    follower.on_local(Applied(SYSTEM_REGION, 1))
+    assert follower.raft.current_term == 1
+
+    follower.on_local(Applied(SYSTEM_REGION, 2))
+
+    assert follower.raft.role is Role.CANDIDATE
