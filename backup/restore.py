@@ -30,11 +30,9 @@ from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
 from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
 from .leases import RestoredLeases
-from .sharded import OTHER_WRITER, ShardedRestore
+from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, ShardedRestore
 
 T = TypeVar("T")
-
-BLOCKS_IN_FLIGHT = 16
 
 BLOCK_TIMEOUT_S = 60.0
 """The timeout for writing a block, which may have to wait behind several large values."""

@@ -7,6 +7,7 @@ request, and a resumed restore compares the stored keys with the backup to find 
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
 from typing import Any
 
 from ..client import Clerk, ErrorCode, NotApplied, Request, op
@@ -16,6 +17,8 @@ from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
 from .leases import WRITE_TIMEOUT_S, RestoredLeases
+
+BLOCKS_IN_FLIGHT = 16
 
 OTHER_WRITER = (
     "another client is writing to this cluster: stop all clients, then restore into a new cluster,"
@@ -101,10 +104,25 @@ class ShardedRestore:
         """
         if split:
             self._split()
+        in_flight: deque[tuple[Sequence[Entry], Future[op.TxnResult]]] = deque()
+
+        def finish_oldest() -> None:
+            entries, future = in_flight.popleft()
+            # A block may exceed the limits of a transaction across regions.
+            if isinstance(future.exception(), NotApplied) or not future.result().succeeded:
+                self._write_each(entries, leases, force=force)
+            on_progress(len(entries))
+
         for index, block in enumerate(self.blocks()):
-            if index not in self.blocks_done:
-                self._write(block.items, leases, force=force)
-            on_progress(len(block.items))
+            if index in self.blocks_done:
+                on_progress(len(block.items))
+                continue
+            future = self._clerk.submit(_fill_empty_range(block.items, leases))
+            in_flight.append((block.items, future))
+            if len(in_flight) == BLOCKS_IN_FLIGHT:
+                finish_oldest()
+        while in_flight:
+            finish_oldest()
 
     def _split(self) -> None:
         automatic = set(self._sharding.automatic)
@@ -116,7 +134,7 @@ class ShardedRestore:
             if error.code is not ErrorCode.TOO_MANY_PEERS:
                 raise
 
-    def _write(self, entries: Sequence[Entry], leases: RestoredLeases, *, force: bool) -> None:
+    def _write_each(self, entries: Sequence[Entry], leases: RestoredLeases, *, force: bool) -> None:
         requests = (_write_key(leases.put(entry), entry.key, force=force) for entry in entries)
         results = self._clerk.batch(requests)
         for entry, result in zip(entries, results, strict=True):
@@ -161,6 +179,12 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
         # so these leases would otherwise keep their keys for `HOLD_MS`.
         leases.start()
     return created
+
+
+def _fill_empty_range(entries: Sequence[Entry], leases: RestoredLeases) -> Request[op.TxnResult]:
+    """Build the request that restores a whole block, unless its range already has a key."""
+    is_empty = op.missing(start=entries[0].key, end=entries[-1].key + b"\0")
+    return op.txn([is_empty], map(leases.put, entries), timeout=WRITE_TIMEOUT_S)
 
 
 def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:

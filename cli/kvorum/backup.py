@@ -35,7 +35,7 @@ from ..files import (
 )
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wants_json, warn
-from ..progress import KeyCounter
+from ..progress import KeyCounter, spinner
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
@@ -197,7 +197,8 @@ def restore(
                 keys = restore_region(clerk, reader, region, bar.advance)
             report(f"restored {keys:,} missing keys of region {region}", done=True, keys=keys)
             return
-        job = Restore(clerk, reader, force=force)
+        with spinner("Checking the backup and the cluster"):
+            job = Restore(clerk, reader, force=force)
         if (reader.header.created_at_us or 0) > time.time() * 1e6:
             warn(
                 f"the backup is dated {reader.header.created_at}, which is in the future. If this"

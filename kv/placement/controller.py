@@ -316,7 +316,9 @@ class _Decision:
 
     def _shape_of(self, space: bytes) -> SpaceShape:
         serving = [record.id for record in self._serving if record.space == space]
-        is_known = all(self._leaders[region] for region in serving)
+        has_reports = all(self._leaders[region] for region in serving)
+        # A restore fills one region after another, so the first would look too large.
+        is_known = has_reports and not self._cluster.is_restoring
         records = self._records.values()
         return SpaceShape(
             size=sum(self._sizes[region] for region in serving) if is_known else None,

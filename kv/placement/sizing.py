@@ -47,7 +47,7 @@ def size_bounds(settings: PlacementSettings, feature_level: int) -> SizeBounds:
 class SpaceShape(NamedTuple):
     """A space's size and number of regions, and what follows from them."""
 
-    size: int | None  # None while a region's size is unknown
+    size: int | None  # None while that is unknown
     regions: int  # once the splits and merges in progress have finished
     nodes: int
     bounds: SizeBounds
