@@ -22,6 +22,8 @@ from .disk_watchdog import DiskWatchdog
 from .log_writer import STATE_WRITER
 from .loop import Actor, Handler, send_local
 
+TICK_MS = 100
+
 BUSY_CPU_SHARE = 0.1
 """The node counts as busy while its other threads use more than this share of a core."""
 
@@ -32,8 +34,11 @@ It uses little CPU while it waits for an election, but a full-speed scan would d
 the replay of the log, and other nodes that are starting on the same host.
 """
 
-BUSY_VERIFY_S = 0.005
-"""The time per tick that a busy node spends checking its stored data for corruption."""
+BUSY_VERIFY_SHARE = 0.05
+"""The share of the time that a busy node spends checking its stored data for corruption.
+
+That includes the time spent waiting for the disk, so the share also holds for cold data.
+"""
 
 
 class StateWriterActor(Actor):
@@ -50,7 +55,7 @@ class StateWriterActor(Actor):
         defragmenter: StateDefragmenter,
         watchdog: DiskWatchdog,
     ) -> None:
-        super().__init__()
+        super().__init__(TICK_MS)
         self._writer = writer
         self._defragmenter = defragmenter
         self._requests: list[ToStateWriter] = []  # they wait while the KVServer replaces a file
@@ -61,6 +66,7 @@ class StateWriterActor(Actor):
         self._unsent: list[FromStateWriter] = []  # damage may be found before that frame
         self._has_ticked = False
         self._is_busy = True
+        self._verify_debt_s = 0.0  # by how much the last steps have exceeded their share
         self._startup_ends_at = time.monotonic() + STARTUP_S
         self._measured_at, self._other_cpu_s = time.monotonic(), _cpu_s_of_other_threads()
 
@@ -104,9 +110,12 @@ class StateWriterActor(Actor):
             self._defragment_next()
         elif self._has_ticked:
             self._has_ticked = False
+            earned_s = BUSY_VERIFY_SHARE * TICK_MS / 1000
             self._measure_load(now)
-            while verification.has_work and time.monotonic() < now + BUSY_VERIFY_S:
+            stop_at = now + earned_s - self._verify_debt_s
+            while verification.has_work and time.monotonic() < stop_at:
                 self._respond(self._writer.verify_step())
+            self._verify_debt_s = max(0.0, time.monotonic() - stop_at)
         elif not self._is_busy:
             self._respond(self._writer.verify_step())
 

@@ -9,6 +9,9 @@ from .mvcc.keyspaces import Verifier
 STEP_BYTES = 131_072
 """One verification step checks about this many bytes, which takes a millisecond or two."""
 
+BYTES_PER_INTERVAL = 4 * 10**9
+"""A node with more data than this pauses for proportionally longer between two passes."""
+
 
 class Verifiable(Protocol):
     """The interface through which `Verification` checks a stored state."""
@@ -33,7 +36,7 @@ class Verification:
 
     Args:
         states: The state store of each region, by region ID.
-        interval_s: The time between the end of one pass and the start of the next.
+        interval_s: The time between the end of one pass and the start of the next, on a small node.
         clock: Returns monotonic time in seconds.
         log_event: Records an event, given its name, level and fields.
     """
@@ -50,6 +53,7 @@ class Verification:
         self._clock = clock
         self._log_event = log_event
         self._passes: dict[int, _Pass] = {}  # the current or next one, by region
+        self._sizes: dict[int, int] = {}  # the bytes that each region's last pass has checked
         self._completed = self._checked_bytes = 0
         for region in states:
             self.restart(region)
@@ -69,12 +73,15 @@ class Verification:
         Set `is_new` if the data was just written or checked. The check then starts after the usual
         interval, instead of immediately.
         """
-        delay_s = self._interval_s if is_new else 0.0
+        intervals = max(1, sum(self._sizes.values()) / BYTES_PER_INTERVAL)
+        delay_s = intervals * self._interval_s if is_new else 0.0
+        self._passes.pop(region, None)  # it goes last, so that every region gets its turn
         self._passes[region] = _Pass(self._states[region].new_verifier(), self._clock() + delay_s)
 
     def forget(self, region: int) -> None:
         """Stop checking a region's stored data for damage, because the data is being deleted."""
         self._passes.pop(region, None)
+        self._sizes.pop(region, None)
 
     def step(self) -> None:
         """Check the next few stored rows for damage, if a verification is due.
@@ -94,6 +101,7 @@ class Verification:
         self._checked_bytes += verifier.checked_bytes - checked_before
         if verifier.is_done:
             self._completed += 1
+            self._sizes[region] = verifier.checked_bytes
             verify_ms = round((self._clock() - starts_at) * 1000)
             self._log_event(
                 "state_verified", bytes=verifier.checked_bytes, verify_ms=verify_ms, region=region
