@@ -55,6 +55,7 @@ _DAEMON_NAME = "kvorum-embedded"
 
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+_MADV_POPULATE_READ = 22
 _PROC_PIDTASKINFO = 4
 _RESIDENT_SIZE = struct.Struct("8xQ80x")  # proc_taskinfo.pti_resident_size
 _SIZE_IN_USE = struct.Struct("8xQ16x")  # malloc_statistics_t.size_in_use
@@ -463,6 +464,50 @@ def unmap(addresses: range) -> None:
         start, length = ctypes.c_void_p(addresses.start), ctypes.c_size_t(len(addresses))
         if madvise(start, length, mmap.MADV_DONTNEED):
             raise OSError(ctypes.get_errno(), "madvise failed to unmap the database pages")
+
+
+def major_faults(*, this_thread: bool = False) -> int:
+    """Return how often this process, or this thread, has waited for the disk to read a page."""
+    who = resource.RUSAGE_SELF
+    if this_thread:
+        who = getattr(resource, "RUSAGE_THREAD", who)
+    return resource.getrusage(who).ru_majflt
+
+
+def is_in_memory(addresses: range) -> bool:
+    """Return whether these mapped pages can be read without the disk. True if that is unknown."""
+    size = len(addresses)
+    pages = (ctypes.c_char * -(-size // mmap.PAGESIZE))()
+    has_failed = _mincore()(addresses.start, size, pages)
+    return bool(has_failed) or 0 not in pages.raw
+
+
+def read_memory(addresses: range) -> bytes:
+    """Return a copy of this process's memory at these addresses, which must be mapped."""
+    return ctypes.string_at(addresses.start, len(addresses))
+
+
+def start_reading(addresses: range) -> None:
+    """Ask the kernel to read exactly these mapped pages from the disk, in the background."""
+    _advise(addresses, mmap.MADV_WILLNEED)
+
+
+def wait_for_reading(addresses: range) -> None:
+    """Wait until these mapped pages are in memory. Before Linux 5.14, return at once."""
+    _advise(addresses, _MADV_POPULATE_READ)
+
+
+def _advise(addresses: range, advice: int) -> None:
+    if madvise := _libc("madvise"):
+        madvise(ctypes.c_void_p(addresses.start), ctypes.c_size_t(len(addresses)), advice)
+
+
+@cache
+def _mincore() -> Any:  # noqa: ANN401 - C functions are untyped
+    # PyDLL keeps the GIL. Getting that back would take much longer than this call does.
+    function = ctypes.PyDLL(None).mincore
+    function.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_void_p
+    return function
 
 
 @cache

@@ -33,6 +33,7 @@ from ..net.sockets import (
 )
 from .connections.inbox import Inbox
 from .connections.listener import Listener
+from .disk_reads import DiskReadMeter
 from .loop import Actor, Drain, Handler, send, send_local
 
 KVSERVER = b"kvserver"
@@ -74,9 +75,10 @@ class KVServerActor(Actor):
         audit: The node's audit log.
         is_encrypted: Whether the client port uses CURVE.
         local: A Unix socket on which to serve clients as well.
+        disk_reads: The owner of the server's page cache.
     """
 
-    def __init__(  # noqa: PLR0913 - the last two are optional
+    def __init__(  # noqa: PLR0913 - the last three are optional
         self,
         context: Context,
         server: Server,
@@ -88,10 +90,12 @@ class KVServerActor(Actor):
         *,
         is_encrypted: bool = False,
         local: Path | None = None,
+        disk_reads: DiskReadMeter | None = None,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
         self._metrics = server.metrics
+        self._disk_reads = disk_reads or DiskReadMeter()
         self._log = log
         self._audit = audit
         self._stop_s_max = stop_s_max
@@ -129,12 +133,19 @@ class KVServerActor(Actor):
         """
         return self._inbox.receive if socket is self._router else super().receiver(socket)
 
+    def begin_turn(self, *, has_messages: bool) -> None:
+        """Run the timers that are due, and start measuring the turn's disk reads."""
+        super().begin_turn(has_messages=has_messages)
+        if self._disk_reads.cache.is_cold:
+            self._disk_reads.begin_turn()
+
     def tick(self) -> None:
         """Run periodic work, such as flushing state to disk.
 
         Timers run before the message handlers, as `Placement.tick` requires after a pause.
         """
         server = self._server
+        self._disk_reads.tick(server.disk_queue.waited_ms)
         server.tick(time.monotonic())
         self._check_port()
         if server.disk.has_space != self._had_space:
@@ -221,6 +232,7 @@ class KVServerActor(Actor):
             send_local(self._raft, [local_codec.encode(to_raft)])
         if to_state_writer:
             send_local(self._state_writer, [local_codec.encode(to_state_writer)])
+        self._disk_reads.end_turn()
         self._metrics.on_turn_end(time.monotonic_ns())
 
     def wait_ms(self) -> int:

@@ -67,6 +67,7 @@ from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
 from .bootstrap import BootstrapActor, MemberSearch, join_names
 from .connections.peers import PeerTransport
+from .disk_reads import DiskReadMeter
 from .disk_watchdog import LOG_HUNG_S, STATE_HUNG_S, DiskWatchdog
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
@@ -176,6 +177,7 @@ class Node:
         self._directory = directory
         self._is_new_cluster = False
         self._transport: PeerTransport | None = None  # opened by the Raft thread
+        self._disk_reads = DiskReadMeter()
         self._log_watchdog = DiskWatchdog(LOG_HUNG_S)
         self._state_watchdog = DiskWatchdog(STATE_HUNG_S)
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
@@ -387,6 +389,7 @@ class Node:
             *self._writer.verification.counters(),
             *self._writer.flushes.counters("flushes"),
             *(self._transport.counters() if self._transport else ()),
+            *self._disk_reads.counters(),
             ("disk_hung", int(is_disk_hung)),
             ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
             ("snapshots_without_room", self._writer.snapshots_without_room),
@@ -455,6 +458,7 @@ class Node:
             PlacementSettings(*astuple(config.regions)),
             {peer: region for region, peer, its in self._peers if not its},
             (*CORRUPTION_ERRORS, Damaged),
+            page_cache=self._disk_reads.cache,
         )
         probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
         flush_at = FlushLimits(
@@ -481,4 +485,5 @@ class Node:
             ),
             is_encrypted=self._process.encryption.covers(address.client),
             local=served_socket(config, address),
+            disk_reads=self._disk_reads,
         )

@@ -149,6 +149,11 @@ GAUGES = (
     Definition(
         "kvorum_disk_hung", "1 if a read or write of the node's data does not finish.", "disk_hung"
     ),
+    Definition(
+        "kvorum_disk_read_wait_percent",
+        "Share of about the last ten seconds in which a request was waiting for a disk read.",
+        "disk_read_wait_percent",
+    ),
     Definition("kvorum_disk_used_bytes", "Disk space used by the node's data.", "disk_bytes"),
     Definition("kvorum_disk_free_bytes", "Free space on the data file system.", "disk_free_bytes"),
     Definition("kvorum_disk_size_bytes", "Size of the data file system.", "disk_size_bytes"),

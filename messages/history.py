@@ -101,6 +101,13 @@ class EventChunk(NamedTuple):
     work: int
 
 
+class NotInMemory(Exception):  # noqa: N818 - it is no error
+    """A read was given up, because it would have to wait for the disk to read some pages.
+
+    The arguments are those pages, as ranges of addresses.
+    """
+
+
 class CorruptRecord(Exception):  # noqa: N818 - names the condition
     """Stored rows fail their checksum, or some are missing or out of order."""
 

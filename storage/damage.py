@@ -18,7 +18,7 @@ from typing import TextIO
 
 from ..platforms import sync, sync_directory
 from .errors import LOG, REGIONS, STATE, Damaged
-from .page_check import META_PAGES
+from .page_format import META_PAGES
 
 MARKER = "damaged"
 CRASH_REPORT = "crash.log"

@@ -17,7 +17,9 @@ from ..messages.meta import DATABASES
 from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
 from .errors import LOG, Damaged, DiskFailed, OutOfSpace, StorageUnusable
 from .identity import Identity, decode_identity
-from .page_check import META_PAGES, check_pages, claimed_bytes
+from .page_check import check_pages, claimed_bytes
+from .page_finder import PageFinder
+from .page_format import META_PAGES
 
 MAP_BYTES = 1 << 40
 """The size of the memory map. It reserves address space only, because the files are sparse."""
@@ -196,6 +198,10 @@ class Disk:
     def remove_copy(self) -> None:
         """Delete whatever is left of `write_copy`."""
         shutil.rmtree(self.path / COPY, ignore_errors=True)
+
+    def page_finder(self, name: bytes) -> PageFinder:
+        """Return a `PageFinder` for a named database. It is valid until the file is closed."""
+        return PageFinder(self._addresses, self._page_bytes, name)
 
     def unmap_pages(self) -> None:
         """Unmap the pages that were read, so that they no longer count as resident memory.

@@ -9,30 +9,26 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from struct import Struct
 from typing import BinaryIO, NamedTuple
 
-META_PAGES = 2
-
-_FORMAT = (0xBEEFC0DE, 1)  # the magic number and data version of LMDB 0.9
-_META = Struct("=16xII56xQ40xQQQ")
-_PAGE = Struct("=Q2xHHH")  # the page's number, its kind, and the bounds of its free space
-_OVERFLOW_PAGE = Struct("=Q2xHI")  # ends with the number of pages that the value takes
-_NODE = Struct("=IHH")  # the value's size or the child page, the flags, and the key's size
-_DATABASE_ROOT = Struct("=40xQ")
-_NUMBER = Struct("=Q")
-_BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
-_IN_OVERFLOW, _IS_DATABASE = 1, 2
-_NO_PAGE = 2**64 - 1
-
-
-class _Meta(NamedTuple):
-    magic: int
-    version: int
-    free_root: int
-    main_root: int
-    last_page: int
-    txn_id: int
+from .page_format import (
+    BRANCH,
+    FORMAT,
+    IN_OVERFLOW,
+    IS_DATABASE,
+    LEAF,
+    META,
+    META_PAGES,
+    NO_PAGE,
+    NODE,
+    NUMBER,
+    OVERFLOW,
+    OVERFLOW_PAGE,
+    PAGE,
+    TREE,
+    Meta,
+    Tree,
+)
 
 
 class _Row(NamedTuple):
@@ -50,7 +46,7 @@ def check_pages(file: Path, page_bytes: int) -> None:
     """
     with file.open("rb") as stream:
         first, second = _read_meta_pages(stream, page_bytes)
-        if (first.magic, first.version) != _FORMAT:
+        if (first.magic, first.version) != FORMAT:
             return  # LMDB has accepted the file, so it has a layout that this module does not know
         # LMDB uses the meta page with the higher ID, so a damaged ID could undo the last commit.
         if abs(first.txn_id - second.txn_id) != 1:
@@ -85,14 +81,14 @@ def find_large_value(file: Path, page_bytes: int, key: bytes) -> int | None:
     """
     with file.open("rb") as stream:
         meta = max(_read_meta_pages(stream, page_bytes), key=lambda meta: meta.txn_id)
-        if (meta.magic, meta.version) != _FORMAT:
+        if (meta.magic, meta.version) != FORMAT:
             return None
         walk = _Walk(stream.fileno(), page_bytes, meta.last_page)
         return walk.find_large_value(meta.main_root, key)
 
 
-def _read_meta_pages(stream: BinaryIO, page_bytes: int) -> list[_Meta]:
-    return [_Meta(*_META.unpack_from(stream.read(page_bytes))) for _ in range(META_PAGES)]
+def _read_meta_pages(stream: BinaryIO, page_bytes: int) -> list[Meta]:
+    return [Meta(*META.unpack_from(stream.read(page_bytes))) for _ in range(META_PAGES)]
 
 
 class _Walk:
@@ -105,54 +101,54 @@ class _Walk:
 
     def tree(self, root: int, *, is_free_list: bool) -> None:
         for page, _, flags, size, start in self._rows(root):
-            if flags & _IN_OVERFLOW:
-                (number,) = _NUMBER.unpack_from(page, start)
+            if flags & IN_OVERFLOW:
+                (number,) = NUMBER.unpack_from(page, start)
                 value = self._overflow(number, size, is_needed=is_free_list)
             else:
                 value = page[start : start + size]
             if is_free_list:
-                (count,) = _NUMBER.unpack_from(value)
-                for number in struct.unpack_from(f"={count}Q", value, _NUMBER.size):
+                (count,) = NUMBER.unpack_from(value)
+                for number in struct.unpack_from(f"={count}Q", value, NUMBER.size):
                     self._claim(number)
-            elif flags & _IS_DATABASE:
-                self.tree(_DATABASE_ROOT.unpack_from(value)[0], is_free_list=False)
+            elif flags & IS_DATABASE:
+                self.tree(Tree(*TREE.unpack_from(value)).root, is_free_list=False)
 
     def find_large_value(self, root: int, key: bytes) -> int | None:
         for row in self._rows(root):
-            if row.key == key and row.flags & _IN_OVERFLOW:
-                (number,) = _NUMBER.unpack_from(row.page, row.value_start)
-                return int(number) * self._page_bytes + _OVERFLOW_PAGE.size
+            if row.key == key and row.flags & IN_OVERFLOW:
+                (number,) = NUMBER.unpack_from(row.page, row.value_start)
+                return int(number) * self._page_bytes + OVERFLOW_PAGE.size
         return None
 
     def _rows(self, number: int) -> Iterator[_Row]:
         """Yield each row under a B-tree page."""
-        if number == _NO_PAGE:
+        if number == NO_PAGE:
             return
         self._claim(number)
         page = self._read(number, self._page_bytes)
-        stored_number, kind, lower, upper = _PAGE.unpack_from(page)
-        offsets = struct.unpack_from(f"={(lower - _PAGE.size) // 2}H", page, _PAGE.size)
+        stored_number, kind, lower, upper = PAGE.unpack_from(page)
+        offsets = struct.unpack_from(f"={(lower - PAGE.size) // 2}H", page, PAGE.size)
         is_packed = lower % 2 == 0 and lower <= upper == min(offsets, default=self._page_bytes)
-        if stored_number != number or kind not in (_BRANCH, _LEAF) or not is_packed:
+        if stored_number != number or kind not in (BRANCH, LEAF) or not is_packed:
             raise ValueError(f"page {number} has an invalid header")
         for offset in offsets:
-            size, flags, key_bytes = _NODE.unpack_from(page, offset)
-            if kind == _BRANCH:
+            size, flags, key_bytes = NODE.unpack_from(page, offset)
+            if kind == BRANCH:
                 yield from self._rows(size | flags << 32)
             else:
-                key_start = offset + _NODE.size
+                key_start = offset + NODE.size
                 value_start = key_start + key_bytes
                 yield _Row(page, page[key_start:value_start], flags, size, value_start)
 
     def _overflow(self, number: int, size: int, *, is_needed: bool) -> bytes:
         """Check a large value's overflow pages. Return the value if `is_needed`, or else b""."""
         self._claim(number)
-        stored_number, kind, pages = _OVERFLOW_PAGE.unpack(self._read(number, _PAGE.size))
-        if (stored_number, kind) != (number, _OVERFLOW) or size > pages * self._page_bytes:
+        stored_number, kind, pages = OVERFLOW_PAGE.unpack(self._read(number, PAGE.size))
+        if (stored_number, kind) != (number, OVERFLOW) or size > pages * self._page_bytes:
             raise ValueError(f"page {number} has an invalid header")
         for following in range(number + 1, number + pages):
             self._claim(following)
-        return self._read(number, _PAGE.size + size)[_PAGE.size :] if is_needed else b""
+        return self._read(number, PAGE.size + size)[PAGE.size :] if is_needed else b""
 
     def _claim(self, number: int) -> None:
         if number >= len(self._is_claimed) or self._is_claimed[number]:

@@ -51,6 +51,10 @@ EMPTY = StateHeader(0, installed=False, snapshot=Snapshot(0, 0, Membership()), m
 """The header of a new state machine, which has not applied any log entries."""
 
 
+def database_name(slot: int, number: int) -> bytes:
+    return b"keys%d.%d" % (slot, number)
+
+
 def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
     """Open both sets of LMDB databases (slots), creating them for a new node.
 
@@ -63,7 +67,7 @@ def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
         is_new = txn.get(_SAVED) is None
         first, second = (
             {
-                number: disk.environment.open_db(b"keys%d.%d" % (slot, number), txn, create=is_new)
+                number: disk.environment.open_db(database_name(slot, number), txn, create=is_new)
                 for number in numbers
             }
             for slot in range(2)

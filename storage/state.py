@@ -22,7 +22,8 @@ from .lmdb_env import RESERVE_BYTES, Disk
 from .mvcc.database import RawRow
 from .mvcc.keyspaces import Databases, Keyspaces, Unflushed, Verifier, flush
 from .mvcc.tables import Layout
-from .saved import Slot, open_slots, read_header, read_slot, write_header
+from .page_cache import ColdDatabase, PageCache
+from .saved import Slot, database_name, open_slots, read_header, read_slot, write_header
 
 LAYOUT = Layout()
 
@@ -50,6 +51,8 @@ class Frozen(NamedTuple):
 class LmdbDatabase:
     """Implements `Database` for one LMDB database within one transaction."""
 
+    is_cold = False
+
     def __init__(self, txn: "lmdb.Transaction[bytes]", database: "lmdb._Database") -> None:
         self._txn = txn
         self._database = database
@@ -58,7 +61,7 @@ class LmdbDatabase:
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return dict(self._txn.cursor(self._database).getmulti(keys))
 
-    def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
+    def between(self, start: bytes, end: bytes, *, reads_all: bool = False) -> Iterator[RawRow]:  # noqa: ARG002
         cursor = self._txn.cursor(self._database)
         if not cursor.set_range(start):
             return iter(())
@@ -103,6 +106,7 @@ class StateStore:
         self._frozen: Frozen | None = None
         self.has_garbage = False  # the last flush left compacted versions for the next to delete
         self._page_bytes = environment.stat()["psize"]
+        self._cache: PageCache | None = None
         self._switch_to(environment.begin())
         self.keyspaces = Keyspaces(self._databases, LAYOUT)
 
@@ -232,7 +236,7 @@ class StateStore:
     def read_flushed(self) -> Iterator[Databases]:
         """Open a view of the state on disk, without the memtables, for a background thread."""
         with self.disk.environment.begin() as txn:
-            yield databases_of(txn, self.slots[read_slot(txn)])
+            yield self._open_databases(txn, read_slot(txn), PageCache())
         self.disk.unmap_pages_if_due()
 
     def new_verifier(self) -> Verifier:
@@ -300,6 +304,14 @@ class StateStore:
         self.keyspaces.read_from(self._databases, self._frozen.changes if self._frozen else None)
         self._preallocate()
 
+    def read_through(self, cache: PageCache | None) -> None:
+        """Let `cache` check the pages of lookups. With None, lookups go straight to LMDB."""
+        if cache is not self._cache:
+            self._cache = cache
+            self._databases = self._open_databases(self._read, self._saved.slot, cache)
+            frozen = self._frozen.changes if self._frozen else None
+            self.keyspaces.read_from(self._databases, frozen)
+
     def close(self) -> None:
         """Close the store without flushing.
 
@@ -330,7 +342,20 @@ class StateStore:
         for stat in map(newer.stat, self.slots[self._saved.slot].values()):
             self._leaf_pages += stat["leaf_pages"]
             self._data_pages += stat["leaf_pages"] + stat["branch_pages"] + stat["overflow_pages"]
-        self._databases = databases_of(newer, self.slots[self._saved.slot])
+        self._databases = self._open_databases(newer, self._saved.slot, self._cache)
+
+    def _open_databases(
+        self, txn: "lmdb.Transaction[bytes]", slot: int, cache: PageCache | None
+    ) -> Databases:
+        databases = databases_of(txn, self.slots[slot])
+        if cache is None:
+            return databases
+
+        def open_cold(number: int) -> ColdDatabase:
+            finder = self.disk.page_finder(database_name(slot, number))
+            return ColdDatabase(databases(number), finder, cache)
+
+        return open_cold
 
 
 def is_superseded(frozen: Snapshot, saved: Snapshot, *, installed: bool) -> bool:

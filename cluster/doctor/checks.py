@@ -71,6 +71,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_room_for_copies(survey),
         *_survival(survey),
         *_speed(survey),
+        *_disk_reads(survey),
         *_peers(survey),
         *_fsync(survey),
         *_free_space(survey),
@@ -221,6 +222,18 @@ def _speed(survey: Survey) -> Iterator[Finding]:
         slowness = node.report.status.slowness if node.report else ""
         if slowness:
             yield Finding("speed", node.name, WARNING, f"slowed down: {slowness}", fix)
+
+
+def _disk_reads(survey: Survey) -> Iterator[Finding]:
+    fix = (
+        "The data in use is not in memory. Unless the host has just started, give the node more"
+        " memory for the page cache or a faster disk, or spread a sharded space over more nodes."
+    )
+    for node in survey.nodes:
+        percent = node.counters.get("disk_read_wait_percent", 0)
+        if percent > 50:
+            detail = f"requests are waiting for disk reads {percent}% of the time"
+            yield Finding("disk reads", node.name, WARNING, detail, fix)
 
 
 def _peers(survey: Survey) -> Iterator[Finding]:

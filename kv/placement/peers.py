@@ -47,6 +47,7 @@ from ...messages.regions import (
 )
 from ..commands import encode
 from ..commands.regions import Seal, SetClosed
+from ..region.disk_queue import PageCache
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
 from ..region.host import Host
 from ..region.region import Region
@@ -75,6 +76,7 @@ class StoreSetup(NamedTuple):
     damage_errors: tuple[type[Exception], ...] = (StateMismatch,)
     machine_factory: Callable[[int], MachineFactory] = lambda _: StateMachine  # by region
     hash_check_ms: int = CHECK_INTERVAL_MS
+    page_cache: PageCache | None = None  # also for the system region; None if all is in memory
 
 
 class Phase(Enum):

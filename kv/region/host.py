@@ -12,6 +12,7 @@ from ..audit.auditor import Auditor
 from ..shares import Shares, is_within_share
 from ..state.machine import StateMachine
 from ..timers import Timers
+from .disk_queue import DiskQueue
 
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""
@@ -205,3 +206,4 @@ class Host(NamedTuple):
     is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory
     wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
     audit: Auditor
+    disk_queue: DiskQueue

@@ -1,16 +1,22 @@
 """Serves reads at the requested consistency, without going through the log."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
 from types import GeneratorType
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
 from ...messages.client import LEASE, RENEW, STALE, Operation, ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
+from ...messages.history import NotInMemory
 from ...messages.payload import UnsupportedFeatureLevel
-from ..commands import OPCODE, SPACE, TRANSACTION, decode, revision_of
-from ..commands.command import Rejected, Sliced, approximate_size
-from ..state.machine import StateMachine
+from ..commands import COMMANDS, OPCODE, SPACE, TRANSACTION, decode, encode, revision_of
+from ..commands.command import Key, Rejected, Sliced, approximate_size
+from ..commands.get import Lookup
+from ..commands.spec import Scope
+from ..commands.transaction import Compare
+from ..state.view import ReadView
+from .disk_queue import PageCache
 from .host import LARGE_BYTES, Host
 from .renewals import Renewals
 from .replica import Replica
@@ -40,16 +46,27 @@ PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
 PART_BYTES_MAX = 2_097_152
 """Results are split over several messages of at most this size, unless one value is larger."""
 
+FETCH_BYTES_MAX = 4_194_304
+"""A request stops looking for further missing pages once it has found this many bytes."""
+
+FETCHES_MAX = 16
+"""A read that has fetched pages this often without progress waits for them on the thread instead.
+
+It therefore ends even if its pages are evicted as fast as they are read, or cannot be read.
+"""
+
 _OK = ErrorCode.OK
 
 
 class LongRead(NamedTuple):
     """A read that may take several turns."""
 
-    request_id: int
+    request: ReadRequest
     slices: Sliced[Any]
-    machine: StateMachine
+    view: ReadView
     operation: Operation
+    fetches: int = 0  # since it last made progress
+    may_restart: bool = False  # it began on a cold node, and is no restart itself
 
 
 class Reads:
@@ -104,12 +121,31 @@ class Reads:
             for operation in job.subject.operations
         )
 
-    def _serve(self, client: bytes, request: ReadRequest) -> int:
-        replica, machine = self._replica, self._replica.machine
-        view = replica.read_view(self._host.user_of(client))
+    def _serve(self, client: bytes, request: ReadRequest, fetches: int = 0) -> int:
+        view = self._replica.read_view(self._host.user_of(client))
         if view is None:
             self._refuse(client, request.request_id, ErrorCode.UNAUTHENTICATED)
             return 0
+        cache = self._host.disk_queue.cache
+        if cache and fetches < FETCHES_MAX and (missing := _missing_pages(cache, view, request)):
+            self._serve_after_reading(client, request, missing, fetches + 1)
+            return OPERATION_STEPS * len(request.operations) + len(missing)
+        return self._execute(client, request, view, fetches)
+
+    def _serve_after_reading(
+        self, client: bytes, request: ReadRequest, missing: Sequence[range], fetches: int
+    ) -> None:
+        size = REQUEST_BYTES + approximate_size(request.operations) + sum(map(len, missing))
+        account = self._host.account_of(client)
+        serve = partial(self._serve, fetches=fetches)
+        job = Job(Lane.READ, account, client, request.request_id, serve, request, size)
+        if self._scheduler.has_capacity(job, self._host.limits.reads_max, READY_PER_ACCOUNT_MAX):
+            self._scheduler.add_after_reading(job, missing)
+        else:
+            self._refuse(client, request.request_id, ErrorCode.OVERLOADED)
+
+    def _execute(self, client: bytes, request: ReadRequest, view: ReadView, fetches: int) -> int:
+        machine = self._replica.machine
         values: list[Any] = []
         size = refused = 0
         is_stale = request.consistency == STALE
@@ -121,7 +157,8 @@ class Reads:
                 if type(value) is GeneratorType:  # such a command is alone in its request
                     if operation[OPCODE] == TRANSACTION:
                         value = _with_revision(view.revision, value)
-                    read = LongRead(request.request_id, value, machine, operation)
+                    may_restart = bool(self._host.disk_queue.cache) and fetches < FETCHES_MAX
+                    read = LongRead(request, value, view, operation, fetches, may_restart)
                     return self._continue(client, read)
                 if type(value) is not bytes:
                     value = _wire_format(value)
@@ -141,28 +178,45 @@ class Reads:
 
     def _continue(self, client: bytes, read: LongRead) -> int:
         """Run one slice of a long read, and then respond or queue the next slice."""
-        if read.machine is not self._replica.machine:  # a snapshot has replaced the state
-            self._refuse(client, read.request_id, ErrorCode.OVERLOADED)
+        view = read.view
+        request_id = read.request.request_id
+        if view.machine is not self._replica.machine:  # a snapshot has replaced the state
+            self._refuse(client, request_id, ErrorCode.OVERLOADED)
             return 0
+        cache = self._host.disk_queue.cache
+        view.avoid_disk(cache.without_waiting if cache and read.fetches < FETCHES_MAX else None)
         steps = 1
         try:
-            while steps <= self._host.limits.slice_steps:
+            while steps <= self._host.limits.slice_steps and not view.missing:
                 steps += next(read.slices)
         except StopIteration as stop:
             value = _wire_format(stop.value)
         except Rejected as rejected:
+            if rejected.code == ErrorCode.COMPACTED and read.may_restart:
+                # Waiting for the disk must not fail a short scan in a space with little history.
+                return steps + self._serve(client, read.request, FETCHES_MAX)
             value = self._on_rejected(client, read.operation, rejected)
         else:
-            account = self._host.account_of(client)
-            job = Job(Lane.LONG_READ, account, client, read.request_id, self._continue, read)
-            if self._scheduler.has_capacity(job, PAUSED_MAX, PAUSED_PER_CLIENT_MAX):
-                self._scheduler.add(job)
-            else:
-                self._refuse(client, read.request_id, ErrorCode.OVERLOADED)
-            return steps
+            self._pause(client, read._replace(fetches=0) if steps > 1 else read)
+            return steps + len(view.missing)
         self.operations_served += 1
-        self._respond(client, read.request_id, (value,), approximate_size(value))
+        self._respond(client, request_id, (value,), approximate_size(value))
         return steps
+
+    def _pause(self, client: bytes, read: LongRead) -> None:
+        missing = read.view.missing
+        if missing:
+            read = read._replace(fetches=read.fetches + 1)
+        account = self._host.account_of(client)
+        request_id = read.request.request_id
+        size = sum(map(len, missing))
+        job = Job(Lane.LONG_READ, account, client, request_id, self._continue, read, size)
+        if not self._scheduler.has_capacity(job, PAUSED_MAX, PAUSED_PER_CLIENT_MAX):
+            self._refuse(client, request_id, ErrorCode.OVERLOADED)
+        elif missing:
+            self._scheduler.add_after_reading(job, missing)
+        else:
+            self._scheduler.add(job)
 
     def _on_rejected(self, client: bytes, read: Operation, error: Rejected) -> tuple[int, int]:
         self._host.audit.on_rejected(client, self._host.user_of(client), read, error.code)
@@ -182,6 +236,42 @@ class Reads:
 
     def _refuse(self, client: bytes, request_id: int, code: ErrorCode) -> None:
         self._replica.refuse(client, 0, request_id, code)
+
+
+def _missing_pages(cache: PageCache, view: ReadView, request: ReadRequest) -> list[range]:
+    """Try a request's reads of single keys, and return what the disk must read for them.
+
+    Reads of ranges need no such trial, because they can pause wherever a page is missing.
+    """
+    missing: list[range] = []
+    missing_bytes = result_bytes = 0
+    for operation in _reads_of_one_key(request.operations):
+        if not cache.wants_check():
+            continue
+        read = partial(decode(operation).apply, view)
+        try:
+            result_bytes += approximate_size(cache.without_waiting(read))
+        except NotInMemory as error:
+            missing += error.args
+            missing_bytes += sum(map(len, error.args))
+        except Rejected:
+            continue  # the real attempt reports it
+        if missing_bytes > FETCH_BYTES_MAX or result_bytes > RESPONSE_BYTES_MAX:
+            break
+    view.reset_steps()
+    return missing
+
+
+def _reads_of_one_key(operations: Sequence[Operation]) -> Iterator[Operation]:
+    for operation in operations:
+        spec = COMMANDS.get(operation[OPCODE])
+        if operation[OPCODE] == TRANSACTION:
+            _, compares, then, otherwise = operation
+            for compare in map(Compare._make, compares):
+                yield encode(Lookup(Key(compare.start), space=compare.space))
+            yield from _reads_of_one_key((*then, *otherwise))
+        elif spec and spec.scope is Scope.KEY:
+            yield operation
 
 
 def split_values(values: tuple[Any, ...], size: int) -> Iterator[tuple[int, tuple[Any, ...], int]]:

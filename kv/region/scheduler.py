@@ -2,12 +2,14 @@
 
 A job that must be linearizable first joins a batch, which shares one read index from Raft (thesis
 §6.4), and is ready once the state machine has applied that index. A region's only member needs no
-index. Ready jobs share each turn's budget through a fair queue.
+index. Ready jobs share each turn's budget through a fair queue. A job whose data is not in memory
+comes back once the disk has read it.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import IntEnum, auto
+from functools import partial
 from typing import Any
 
 from msgspec import Struct
@@ -74,6 +76,7 @@ class ReadScheduler:
         self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
         self._context = self._batch_started_ms = 0
         self._indexed: deque[tuple[int, list[Job]]] = deque()  # with their read index
+        self._fetching: dict[int, Job] = {}  # waiting for the disk, by `id`
         self._ready = FairQueue[Job]()
 
     def has_capacity(self, job: Job, lane_max: int, account_max: int) -> bool:
@@ -98,6 +101,19 @@ class ReadScheduler:
             self._ready.add((job.lane, job.account), job)
         else:
             self._unbatched.setdefault(lease, []).append(job)
+
+    def add_after_reading(self, job: Job, extents: Sequence[range]) -> None:
+        """Queue a job that was ready before, but needs these extents in memory."""
+        self.size += 1
+        self.sizes[job.lane] += 1
+        self._budget.add((job.lane, job.account), job.size)
+        self._fetching[id(job)] = job
+        self._host.disk_queue.fetch(job.account, extents, partial(self._on_fetched, job))
+
+    def _on_fetched(self, job: Job) -> None:
+        del self._fetching[id(job)]
+        self._ready.add((job.lane, job.account), job)
+        self._request_turn()
 
     def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
         """Record a batch's read index.
@@ -158,7 +174,8 @@ class ReadScheduler:
     def jobs(self) -> list[Job]:
         """Return all jobs."""
         batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
-        return [job for jobs in batches for job in jobs] + self._ready.items()
+        batched = [job for jobs in batches for job in jobs]
+        return [*batched, *self._fetching.values(), *self._ready.items()]
 
     def _request_turn(self) -> None:
         self._host.wake(self._replica.id)

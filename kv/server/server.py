@@ -65,6 +65,7 @@ from ...messages.peer import (
 from ..audit.auditor import Auditor
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
+from ..region.disk_queue import DiskQueue
 from ..region.host import (
     JOBS_BYTES_MAX,
     WATCHES_BYTES_MAX,
@@ -139,6 +140,8 @@ class Server:
         self._flush_policy = FlushPolicy(self.disk, flush_limits, now_s)
         store = store or StoreSetup()
         self._damage_errors = store.damage_errors
+        self._page_cache = store.page_cache
+        self.disk_queue = DiskQueue(store.page_cache, self.timers)
         endpoints = dict(info.endpoints)
         host = Host(
             limits,
@@ -157,6 +160,7 @@ class Server:
             self._flush_policy.is_behind,
             wall_clock,
             self.audit,
+            self.disk_queue,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
@@ -329,6 +333,13 @@ class Server:
         self._flush_policy.tick(now_s)
         self.placement.tick(now_s)
         self._is_sharded = self.placement.is_needed
+        if self._page_cache and (self._page_cache.is_cold or self.disk_queue.cache):
+            self.disk_queue.update()
+            for region in list(self.regions.values()):
+                try:
+                    self._page_cache.attach(region.state)
+                except self._damage_errors as error:
+                    self._on_damage(region, error)
 
     def turn(self, now_ms: int) -> Outgoing:
         """Run the timers that are due and the regions that have work, and return what to send."""

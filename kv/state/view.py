@@ -4,6 +4,8 @@ The view checks the user's permissions whenever a command accesses data.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, TypeVar
 
 from ...messages.access import READ, USERS, WRITE
 from ...messages.errors import ErrorCode
@@ -13,6 +15,7 @@ from ...messages.history import (
     Chunk,
     EventChunk,
     KeyRange,
+    NotInMemory,
     Position,
     Record,
     position_of,
@@ -44,6 +47,8 @@ LAG_REVISIONS_MAX = 10**8
 The revisions of a region never jump, so it would wait forever and miss every change.
 """
 
+T = TypeVar("T")
+
 
 class ReadView:
     """One user's read-only view of the state machine, fixed at the revision of its creation.
@@ -53,9 +58,14 @@ class ReadView:
         guard: The user's permissions, or None if the user may do everything.
         now_ms: The time against which the remaining time of leases is reported.
         wall_clock: Returns the node's Unix time. Without it, that time is 0.
+
+    Attributes:
+        missing: What the disk must read before the last range read can make progress.
     """
 
     is_write = False
+    missing: tuple[range, ...] = ()
+    _without_waiting: Callable[[Callable[[], Any]], Any] | None = None
 
     def __init__(
         self,
@@ -120,6 +130,22 @@ class ReadView:
     def reset_steps(self) -> None:
         """Reset the work counter, `steps`, so that the next request can reuse this view."""
         self.steps = 0
+
+    def avoid_disk(self, without_waiting: Callable[[Callable[[], Any]], Any] | None) -> None:
+        """Run the next range reads through `PageCache.without_waiting`. With None, they wait."""
+        self._without_waiting = without_waiting
+        self.missing = ()
+
+    def read_range(self, read: Callable[[], T], no_progress: T) -> T:
+        """Return `read()`, or `no_progress` if that needs the disk and the view must avoid it."""
+        if self._without_waiting is None:
+            return read()
+        try:
+            result: T = self._without_waiting(read)
+        except NotInMemory as error:
+            self.missing = error.args
+            return no_progress
+        return result
 
     def keys(self, space: bytes | None) -> "SpaceReader":
         if space not in self._readers:
@@ -321,7 +347,9 @@ class SpaceReader:
     ) -> Chunk:
         self._check_range(READ, keys)
         before = self._position(revision, offset)
-        return self._keyspace.scan(*keys, before, reverse=reverse, values=values, limit=limit)
+        scan = self._keyspace.scan
+        read = partial(scan, *keys, before, reverse=reverse, values=values, limit=limit)
+        return self._view.read_range(read, Chunk([], keys, 0))
 
     def retain(self, revision: int) -> None:
         if self._space.name != USERS:  # it has its own revisions
@@ -332,7 +360,8 @@ class SpaceReader:
 
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)
-        return self._keyspace.count(*keys, self._position(revision, offset))
+        read = partial(self._keyspace.count, *keys, self._position(revision, offset))
+        return self._view.read_range(read, (0, keys, 0))
 
     def events(
         self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False

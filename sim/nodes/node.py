@@ -47,6 +47,7 @@ from ..transcript import TICK
 from .backlog import backlog
 from .disk import LogDisk, NodeDisk
 from .network import ClientNetwork, PeerNetwork
+from .page_cache import SimulatedPageCache
 from .process import Handler, Process, SimulatedActor
 from .swarm import NodePlan
 from .writers import UNITS_PER_S, LogWriterThread, SimulatedPeers, SimulatedState, StateWriterThread
@@ -297,6 +298,7 @@ class SimulatedNode(Process):
             damage_errors=(),  # a state mismatch is a violation
             machine_factory=self._machine_factory,
             hash_check_ms=plan.hash_check_ms,
+            page_cache=SimulatedPageCache(self.timeline) if plan.has_cold_data else None,
         )
         flush = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
         return Server(info, limits, flush, regions, self._now_s, store=store)

@@ -14,6 +14,7 @@ from .limits import lowered_limits
 from .liveness import check_liveness, for_liveness
 from .nemesis import NodeNemesis
 from .operator import Operator
+from .page_cache import has_cold_data
 from .swarm import draw_nodes
 from .watchers import SimulatedWatcher
 
@@ -36,6 +37,7 @@ class NodeSimulation:
         if liveness:
             self.swarm, self.plan = for_liveness(self.swarm, self.plan)
         self.liveness = liveness
+        self.plan = self.plan._replace(has_cold_data=has_cold_data(seed))
         self.timeline = Timeline(random, self.swarm, transcript)
         self.timeline.note(0, "configuration", self.swarm)
         self.timeline.note(0, "node configuration", self.plan)

@@ -79,6 +79,7 @@ class NodePlan(NamedTuple):
     quotas: Quotas = NO_QUOTAS  # of the nodes with odd numbers, so that the configurations differ
     placement: PlacementSettings = PlacementSettings()
     background_ticks: int = 1  # between the timer ticks of all actors but Raft
+    has_cold_data: bool = False  # reads sometimes wait for the disk
     zones: Mapping[int, str] = {}  # by node; empty if the nodes have no zones
 
     def nodes_in_zone_of(self, number: int) -> list[int]:

@@ -10,6 +10,7 @@ from ..invariants.keys import SPACE, KeyHistory
 from ..invariants.shards import CatalogInvariants
 from ..nodes.cluster import NodeCluster
 from ..nodes.limits import lowered_limits
+from ..nodes.page_cache import has_cold_data
 from ..timeline import Timeline
 from ..transcript import TICK, Transcript
 from .clerks import COUNTER, LOG, OPERATOR_LOGIN, SEPARATOR, ShardClerk, Workload, shard_keys
@@ -55,6 +56,7 @@ class RegionSimulation:
         else:
             draw = draw_regions
         self.swarm, self.plan, plan = draw(random)
+        self.plan = self.plan._replace(has_cold_data=has_cold_data(seed))
         self.timeline = Timeline(random, self.swarm, transcript)
         for settings in self.swarm, self.plan, plan:
             self.timeline.note(0, "configuration", settings)

@@ -33,14 +33,20 @@ RawRow = tuple[bytes, bytes]
 class Database(Protocol):
     """A transaction's view of an ordered map from bytes to bytes."""
 
+    is_cold: bool
+    """Whether rows may be on disk only. `get_many` then reads them in parallel."""
+
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value, or None if the key does not exist."""
 
     def get_many(self, keys: Sequence[bytes], /) -> dict[bytes, bytes]:
         """Return a dict from key to value for the keys that exist."""
 
-    def between(self, start: bytes, end: bytes, /) -> Iterator[RawRow]:
-        """Iterate over the rows in `[start, end)` in ascending order."""
+    def between(self, start: bytes, end: bytes, /, *, reads_all: bool = False) -> Iterator[RawRow]:
+        """Iterate over the rows in `[start, end)` in ascending order.
+
+        `reads_all` says that the caller needs all of them, so they may be read ahead.
+        """
 
     def put_many(self, rows: Iterable[RawRow], /) -> None:
         """Insert or replace rows. Only a write transaction supports this."""
@@ -55,6 +61,8 @@ class Database(Protocol):
 class DictDatabase:
     """An in-memory `Database`, used in simulations and for keyspaces with no data on disk."""
 
+    is_cold = False
+
     def __init__(self, rows: dict[bytes, bytes] | None = None) -> None:
         self.rows = {} if rows is None else rows
         self.get = self.rows.get
@@ -62,7 +70,7 @@ class DictDatabase:
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return {key: self.rows[key] for key in keys if key in self.rows}
 
-    def between(self, start: bytes, end: bytes) -> Iterator[RawRow]:
+    def between(self, start: bytes, end: bytes, *, reads_all: bool = False) -> Iterator[RawRow]:  # noqa: ARG002
         return iter(sorted([(key, self.rows[key]) for key in self.rows if start <= key < end]))
 
     def put_many(self, rows: Iterable[RawRow]) -> None:
@@ -101,7 +109,7 @@ class LongKeys:
     def first_rows(self, start: bytes, end: bytes, limit: int) -> tuple[list[bytes], list[bytes]]:
         """Return the keys and the values of the first `limit` rows in `[start, end)`."""
         if _are_short([start, end]):
-            rows = list(islice(self._database.between(start, end), limit))
+            rows = list(islice(self._database.between(start, end, reads_all=True), limit))
             if _are_short(keys := list(map(_KEY, rows))):  # so none is a link
                 return keys, list(map(_VALUE, rows))
         rows = list(islice(self.between(start, end), limit))

@@ -171,6 +171,8 @@ class Keyspace:
         interval = self._layout.checkpoint_interval
         frozen = self.frozen.newest if self.frozen else {}
         old_expiries = {}
+        if disk.is_cold and len(writes) > 1:
+            disk.live.read_ahead([key for _, key, _, _ in writes if key not in memtable.newest])
         for revision, key, value, expiry in writes:
             head = (
                 memtable.newest.get(key)
@@ -437,7 +439,9 @@ class Keyspace:
     def _row(self, head: Version) -> Row:
         """Convert the key version `head` to a `Row`, loading its value from disk if necessary."""
         version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
-        return version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, {})
+        if type(version[VALUE]) is bytes:
+            return version[ROW]
+        return self._row_from_buffer(version, self._disk.blobs([version]))
 
     def _rows(self, versions: Sequence[Version]) -> list[Row]:
         """Convert versions to rows, loading their values from disk if necessary."""
@@ -450,7 +454,7 @@ class Keyspace:
             unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
             loaded = iter(self._disk.versions(unloaded))
             versions = [next(loaded) if type(each[VALUE]) is int else each for each in versions]
-        blobs: dict[Position, bytes] = {}  # the appends to one key share a blob
+        blobs = self._disk.blobs(versions)
         return [
             version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, blobs)
             for version in versions
@@ -462,8 +466,6 @@ class Keyspace:
 
     def _row_from_buffer(self, version: Version, blobs: dict[Position, bytes]) -> Row:
         key, created, modified, number, (source, length), expiry = version[ROW]
-        if type(source) is bytes and source not in blobs:
-            blobs[source] = self._disk.blob(source)
         buffer = blobs[source] if type(source) is bytes else source
         return key, created, modified, number, bytes(buffer[:length]), expiry
 

@@ -101,6 +101,7 @@ class Tables:
     ) -> None:
         self._database = LongKeys(database)
         self._layout = layout
+        self.is_cold = database.is_cold
         self.verified = set() if verified is None else verified
         self._all = [
             Table(self._database, prefix, layout.segment, self.verified)
@@ -169,9 +170,12 @@ class Tables:
             total += count
         return total
 
-    def blob(self, position: Position) -> bytes:
-        """Return the large value that is stored separately for the version at `position`."""
-        return self._blobs.get_many([position])[0]
+    def blobs(self, versions: Sequence[Version]) -> dict[Position, bytes]:
+        """Return the separately stored values of these versions, by the position of each blob."""
+        sources = [each[VALUE][SOURCE] for each in versions if type(each[VALUE]) is tuple]
+        # The appends to one key share a blob.
+        positions = sorted({source for source in sources if type(source) is bytes})
+        return dict(zip(positions, self._blobs.get_many(positions), strict=True))
 
     def first_checkpoint(self, key: bytes, position: Position) -> Position | None:
         """Return the position of the key's oldest checkpoint at or after `position`, or None.

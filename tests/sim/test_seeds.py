@@ -14,6 +14,7 @@ RARE_EVENTS = (
     "nested transactions",
     "writes rejected by an alarm",
     "reads cancelled",
+    "reads of cold data",
     "turns without a read index",
     "corrupt states detected",
     "snapshots installed",

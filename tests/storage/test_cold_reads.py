@@ -1,0 +1,213 @@
+"""A server reads a real LMDB file whose pages have been evicted from the page cache."""
+
+import os
+from random import Random
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from kvorum.kv.clerk import op
+from kvorum.kv.commands import encode as encode_operation
+from kvorum.kv.commands.command import Bound
+from kvorum.kv.commands.scan import Count, Scan
+from kvorum.kv.placement.peers import StoreSetup
+from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, WAIT_MS_MAX, DiskQueue
+from kvorum.kv.region.replica import RegionSetup
+from kvorum.kv.server.server import Server
+from kvorum.kv.timers import Timers
+from kvorum.messages.client import STALE, ReadRequest
+from kvorum.messages.client_codec import encode
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.history import CorruptRecord
+from kvorum.messages.peer import Membership, Snapshot
+from kvorum.platforms import is_in_memory, major_faults
+from kvorum.storage.lmdb_env import open_environment
+from kvorum.storage.page_cache import CHECKS_MAX, PageCache
+from kvorum.storage.state import StateStore
+from tests.cluster.harness.cluster import pause, until
+from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill, unwrapped
+from tests.storage.fakes import IDENTITY
+
+KEYS = [b"key%04d" % number for number in range(3_000)]
+VALUES = {key: key * 140 for key in Random(0).sample(KEYS, len(KEYS))}
+VALUES |= {b"large%02d" % number: bytes([number]) * 20_000 for number in range(20)}
+VALUES[b"huge"] = bytes(1_000_000)
+
+
+class ColdNode:
+    def __init__(self, path) -> None:
+        self.state = StateStore(open_environment(path, IDENTITY))
+        self.cache = PageCache()
+        self.now_ms = 0
+        base = Snapshot(0, 0, Membership((1, 2, 3)))
+        system = RegionSetup(0, NODE_INFO.server_id, self.state, base, 0)
+        store = StoreSetup(page_cache=self.cache)
+        limits = LIMITS._replace(reads_max=1_000)
+        self.server = Server(NODE_INFO, limits, FLUSH_LIMITS, [system], now_s=0, store=store)
+        fill(self.state.keyspaces[0], VALUES)
+        self.state.freeze(b"", base, {0: 0})
+        self.state.flush()
+        self.state.release()
+        self.file_bytes = self.state.disk.usage().file_bytes
+
+    def evict(self):
+        self.cache.set_cold(is_cold=True)
+        self.cache.on_disk_reads(CHECKS_MAX)
+        self.server.tick(0)
+        self.server.turn(self.now_ms)
+        self.state.disk.unmap_pages()
+        with (self.state.disk.path / "data.mdb").open("rb") as file:
+            os.fsync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        if self.cached_pages():
+            pytest.skip("this file system keeps its files in memory")
+
+    def cached_pages(self):
+        starts = self.state.disk._addresses[: self.file_bytes : 4_096]
+        return sum(is_in_memory(range(start, start + 1)) for start in starts)
+
+    def send(self, *commands, client=b"clerk"):  # noqa: ANN002
+        request = ReadRequest(1, STALE, tuple(map(encode_operation, commands)))
+        assert self.server.on_frame(client, encode(request))
+
+    def turn(self):
+        self.now_ms += 1
+        return unwrapped(self.server.turn(self.now_ms).replies)
+
+    def values(self):
+        ((_, reply),) = until(self.turn)
+        return reply.values
+
+
+@pytest.fixture
+def node(tmp_path):
+    if not hasattr(os, "posix_fadvise"):
+        pytest.skip("this system cannot evict a file from its page cache")
+    created = ColdNode(tmp_path / "state")
+    yield created
+    created.state.close()
+    created.state.disk.environment.close()
+
+
+def get(key):
+    return op.get(key).command
+
+
+READS: dict[str, list[Any]] = {
+    "get": [get(KEYS[7])],
+    "missing key": [get(b"key1500x")],
+    "large value": [get(b"huge")],
+    "many keys": list(map(get, KEYS[::15])),
+    "transaction": [op.txn(then=map(op.get, KEYS[::30])).command],
+    "scan": [Scan(Bound(b"key1"), Bound(b"key2"), 0, 400, 0)],
+    "scan of large values": [Scan(Bound(b"large"), Bound(b""), 0, 400, 0)],
+    "count": [Count(Bound(b"key1"), Bound(b"key2"), 0)],
+}
+
+
+@pytest.mark.parametrize("name", READS)
+def test_a_cold_read_has_the_same_result_and_never_blocks_the_thread(node, name):
+    node.send(*READS[name])
+    expected = node.values()
+    node.evict()
+    faults = major_faults(this_thread=True)
+
+    node.send(*READS[name])
+
+    assert node.turn() == []
+    assert node.values() == expected
+    assert major_faults(this_thread=True) == faults
+
+
+def test_a_cold_get_reads_only_its_own_pages_and_a_warm_one_overtakes_it(node):
+    node.evict()
+    node.send(get(KEYS[0]))
+    node.values()
+    pages = node.cached_pages()
+
+    node.send(get(KEYS[2_000]), client=b"cold")
+    node.send(get(KEYS[0]), client=b"warm")
+
+    assert [client for client, _ in node.turn()] == [b"warm"]
+    assert node.values() == (VALUES[KEYS[2_000]],)
+    assert 2 <= node.cached_pages() - pages <= 4  # two leaves, and perhaps their branch pages
+
+
+@pytest.mark.parametrize("name", ["many keys", "scan"])
+def test_the_file_can_be_replaced_while_a_read_waits(node, name):
+    node.send(*READS[name])
+    expected = node.values()
+    node.state.disk.write_copy()
+    node.evict()
+    node.send(*READS[name])
+    assert node.turn() == []
+
+    node.state.switch_to_copy()
+
+    assert node.values() == expected
+
+
+def test_a_stopped_region_redirects_the_reads_that_wait(node):
+    node.evict()
+    node.send(get(KEYS[0]))
+    node.turn()
+
+    node.server.system.stop()
+
+    assert [reply.code for _, reply in node.server._outbox.replies] == [ErrorCode.NOT_LEADER]
+
+
+def test_damage_in_a_cold_page_is_detected(node):
+    path = node.state.disk.path / "data.mdb"
+    with path.open("r+b") as file:
+        file.write(path.read_bytes().replace(VALUES[KEYS[7]], VALUES[KEYS[8]]))
+    node.evict()
+    node.send(get(KEYS[7]))
+
+    with pytest.raises(CorruptRecord):
+        node.values()
+
+
+def test_the_pages_that_a_client_waits_for_are_charged_to_it(node):
+    node.evict()
+    # The disk reads the tree, but never gets to the value.
+    node.cache.start_reading = lambda each: len(each) > 4_096 or PageCache.start_reading(each)
+    node.send(get(b"huge"))
+    while not any(job.size > 1_000_000 for job in node.server.system._scheduler.jobs()):
+        assert node.turn() == []
+        pause(0.01)
+
+    for _ in range(100):
+        node.send(get(b"huge"), client=b"greedy")
+    node.send(get(b"huge"), client=b"modest")
+    replies = node.turn()
+
+    assert {(to, reply.code) for to, reply in replies} == {(b"greedy", ErrorCode.OVERLOADED)}
+
+
+def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
+    node.evict()
+    node.cache.start_reading = lambda _: None
+    node.send(get(KEYS[0]))
+    node.turn()
+
+    node.now_ms += WAIT_MS_MAX
+    node.turn()
+    node.server.tick(0)
+    node.now_ms += WAIT_MS_MAX
+
+    assert node.server.disk_queue.cache is None
+    assert node.values() == (VALUES[KEYS[0]],)
+
+
+def test_a_large_fetch_does_not_hold_up_another_account():
+    timers, done = Timers(), list[str]()
+    queue = DiskQueue(Mock(), timers)
+    queue.fetch(b"scanner", [range(1)] * 10 * IN_FLIGHT_MAX, lambda: done.append("scan"))
+    queue.fetch(b"reader", [range(1)], lambda: done.append("get"))
+
+    timers.advance(1)
+    timers.advance(2)
+
+    assert done == ["get"]
