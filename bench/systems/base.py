@@ -139,11 +139,11 @@ class System(ABC):
         for node in self.nodes:
             self.start(node)
 
-    def start(self, node: NodeAddress) -> None:
-        """Start or restart one node."""
+    def start(self, node: NodeAddress, prefix: Iterable[str] = ()) -> None:
+        """Start or restart one node. `prefix` is a command that runs the node's."""
         with (self.directory / f"{node.name}.log").open("ab") as log:
             self._processes[node.name] = subprocess.Popen(  # noqa: S603 - a trusted command
-                END_WITH_PARENT + self.command(node),
+                [*END_WITH_PARENT, *prefix, *self.command(node)],
                 cwd=self.directory,  # avoids picking up a stray ./config.yaml
                 env=self.environment,
                 stdin=subprocess.DEVNULL,

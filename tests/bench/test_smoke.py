@@ -120,11 +120,16 @@ def test_job_queue_runs(run):
     assert output.startswith("4 waiting, 16 workers: ")
 
 
-def test_capacity_resyncs_every_key(run):
-    _, output, errors = run("kvorum.bench.capacity", "--keys", "100")
+@pytest.mark.parametrize(
+    ("scenario", "result"),
+    [("compare", "KiB read per get"), ("lifecycle", "100 of 100 keys are intact")],
+)
+def test_capacity_runs_to_its_end(run, scenario, result):
+    options = "--keys=100", "--memory-mib=0", "--seconds=0.5", "--without-etcd"
 
-    assert errors == ""
-    assert "the resynced node has 100 of 100 keys" in output
+    _, output, errors = run("kvorum.bench.capacity", scenario, *options)
+
+    assert result in output, errors
 
 
 def test_peers_prints_every_row_and_names_what_is_not_installed(run):

@@ -1,0 +1,4 @@
+"""Measures clusters that have more data than memory.
+
+Read `__main__.py` first.
+"""
