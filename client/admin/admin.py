@@ -23,6 +23,7 @@ from ..link import perform
 from . import auth, nodes, region_admin
 from .auth import Access, Permissions, UserInfo
 from .nodes import STATUS_TIMEOUT_S, Node
+from .region_admin import REGION_TIMEOUT_S
 from .region_info import RegionInfo
 from .status import leadership
 
@@ -37,8 +38,8 @@ class AsyncAdmin(Linked[AsyncTransport]):
     while the node is bootstrapping.
 
     Identify a node by its client address (`host:port`), name or ID. Looking up a name or ID costs
-    an extra round of status requests. Timeouts are in seconds. Without one, a call that changes a
-    region waits until the change is complete, or has made no progress for ten minutes.
+    an extra round of status requests. Timeouts are in seconds. With `timeout=None`, a call that
+    changes a region waits until the change is complete, or has made no progress for ten minutes.
 
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster.key file is always an administrator, so the operator cannot be locked out.
@@ -198,7 +199,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         return await perform(self, steps)
 
     async def split_region(
-        self, space: Text, key: Text, *, keep: bool = True, timeout: float | None = None
+        self, space: Text, key: Text, *, keep: bool = True, timeout: float | None = REGION_TIMEOUT_S
     ) -> bool:
         """Split the region that holds `key` in two, and wait until the split is complete.
 
@@ -216,7 +217,9 @@ class AsyncAdmin(Linked[AsyncTransport]):
         """
         return await perform(self, region_admin.split(space, key, keep=keep, timeout=timeout))
 
-    async def merge_regions(self, first: int, second: int, *, timeout: float | None = None) -> int:
+    async def merge_regions(
+        self, first: int, second: int, *, timeout: float | None = REGION_TIMEOUT_S
+    ) -> int:
         """Merge two neighboring regions, and return the new region's ID once it serves requests.
 
         If they are on different nodes, the smaller one is moved first. A result that exceeds the
@@ -231,7 +234,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         return await perform(self, region_admin.merge(first, second, timeout=timeout))
 
     async def move_region(
-        self, region: int, source: Node, target: Node, *, timeout: float | None = None
+        self, region: int, source: Node, target: Node, *, timeout: float | None = REGION_TIMEOUT_S
     ) -> bool:
         """Move a region's replica from one node to another, and wait until it has moved.
 
@@ -251,7 +254,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         return await perform(self, region_admin.move(region, source, target, timeout=timeout))
 
     async def transfer_region(
-        self, region: int, node: Node, *, timeout: float | None = None
+        self, region: int, node: Node, *, timeout: float | None = REGION_TIMEOUT_S
     ) -> None:
         """Make a node the leader of a region, and wait until it is.
 
@@ -265,7 +268,12 @@ class AsyncAdmin(Linked[AsyncTransport]):
         await perform(self, region_admin.transfer(region, node, timeout=timeout))
 
     async def recover_region(
-        self, region: int, node: Node, *, empty: bool = False, timeout: float | None = None
+        self,
+        region: int,
+        node: Node,
+        *,
+        empty: bool = False,
+        timeout: float | None = REGION_TIMEOUT_S,
     ) -> int:
         """Replace a region that has permanently lost its quorum, and return the new region's ID.
 

@@ -27,7 +27,7 @@ from .status import draining_nodes
 T = TypeVar("T")
 
 REGION_TIMEOUT_S = 600.0
-"""How long a change may make no progress before a call without a timeout stops waiting for it."""
+"""The default timeout for a change. Without a timeout, how long it may make no progress."""
 
 PROGRESS_POLL_S = 1.0
 

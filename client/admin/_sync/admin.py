@@ -24,6 +24,7 @@ from ...errors import CrossShard, InvalidRequest
 from .. import auth, nodes, region_admin
 from ..auth import Access, Permissions, UserInfo
 from ..nodes import STATUS_TIMEOUT_S, Node
+from ..region_admin import REGION_TIMEOUT_S
 from ..region_info import RegionInfo
 from ..status import leadership
 
@@ -38,8 +39,8 @@ class Admin(Linked[Transport]):
     while the node is bootstrapping.
 
     Identify a node by its client address (`host:port`), name or ID. Looking up a name or ID costs
-    an extra round of status requests. Timeouts are in seconds. Without one, a call that changes a
-    region waits until the change is complete, or has made no progress for ten minutes.
+    an extra round of status requests. Timeouts are in seconds. With `timeout=None`, a call that
+    changes a region waits until the change is complete, or has made no progress for ten minutes.
 
     When authentication is enabled, all changes require the `admin` permission. A client that can
     read the cluster.key file is always an administrator, so the operator cannot be locked out.
@@ -199,7 +200,7 @@ class Admin(Linked[Transport]):
         return perform(self, steps)
 
     def split_region(
-        self, space: Text, key: Text, *, keep: bool = True, timeout: float | None = None
+        self, space: Text, key: Text, *, keep: bool = True, timeout: float | None = REGION_TIMEOUT_S
     ) -> bool:
         """Split the region that holds `key` in two, and wait until the split is complete.
 
@@ -217,7 +218,9 @@ class Admin(Linked[Transport]):
         """
         return perform(self, region_admin.split(space, key, keep=keep, timeout=timeout))
 
-    def merge_regions(self, first: int, second: int, *, timeout: float | None = None) -> int:
+    def merge_regions(
+        self, first: int, second: int, *, timeout: float | None = REGION_TIMEOUT_S
+    ) -> int:
         """Merge two neighboring regions, and return the new region's ID once it serves requests.
 
         If they are on different nodes, the smaller one is moved first. A result that exceeds the
@@ -232,7 +235,7 @@ class Admin(Linked[Transport]):
         return perform(self, region_admin.merge(first, second, timeout=timeout))
 
     def move_region(
-        self, region: int, source: Node, target: Node, *, timeout: float | None = None
+        self, region: int, source: Node, target: Node, *, timeout: float | None = REGION_TIMEOUT_S
     ) -> bool:
         """Move a region's replica from one node to another, and wait until it has moved.
 
@@ -251,7 +254,9 @@ class Admin(Linked[Transport]):
         """
         return perform(self, region_admin.move(region, source, target, timeout=timeout))
 
-    def transfer_region(self, region: int, node: Node, *, timeout: float | None = None) -> None:
+    def transfer_region(
+        self, region: int, node: Node, *, timeout: float | None = REGION_TIMEOUT_S
+    ) -> None:
         """Make a node the leader of a region, and wait until it is.
 
         Automatic balancing then leaves the region alone for ten minutes.
@@ -264,7 +269,12 @@ class Admin(Linked[Transport]):
         perform(self, region_admin.transfer(region, node, timeout=timeout))
 
     def recover_region(
-        self, region: int, node: Node, *, empty: bool = False, timeout: float | None = None
+        self,
+        region: int,
+        node: Node,
+        *,
+        empty: bool = False,
+        timeout: float | None = REGION_TIMEOUT_S,
     ) -> int:
         """Replace a region that has permanently lost its quorum, and return the new region's ID.
 

@@ -54,6 +54,7 @@ class Space(Stores):
     def come_to_rest(self):
         """Run until nothing changes any more, and return how often each command was issued."""
         commands = Counter[type]()
+        issued = []
         for _ in range(50):
             issued = self.run(20)
             if not issued:
