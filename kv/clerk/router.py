@@ -84,11 +84,13 @@ class Router:
         self._now = now
         self._completed: list[Completion] = []
         self.shards = ShardRouter(self, random)
+        self._members_listed_at = -NEVER
         self._shared = SharedState(
             Authenticator(credentials, forwarding),
             observer or Observer(),
             watch_check_s,
             self.shards.check_route,
+            lambda: self._members_listed_at,
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[int, RegionSession] = {}  # by region, or by `_two_phase_key`
@@ -487,7 +489,12 @@ class Router:
     def _on_cluster_reply(self, reply: Welcome | MemberList) -> None:
         if isinstance(reply, Welcome):
             self._on_welcome(reply)
-        elif reply.members and reply.members != self._members:
+        elif reply.members:
+            self._on_members(reply)
+
+    def _on_members(self, reply: MemberList) -> None:
+        self._members_listed_at = self._now
+        if reply.members != self._members:
             # Only busy sessions ask for the members. The others would be left with no running
             # server once all the nodes that they know have been replaced.
             self._members = reply.members

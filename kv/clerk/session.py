@@ -81,6 +81,7 @@ class SharedState(NamedTuple):
     observer: Observer
     watch_check_s: float
     check_route: Callable[[int, float], None]  # takes the region and the time
+    members_listed_at: Callable[[], float]  # when any session last received the list of members
 
 
 class Handshake:
@@ -297,13 +298,20 @@ class RegionSession:
             if has_reads and now >= self._read_flow_control.not_before:
                 requests += self._read_requests()
             if now >= self._members_at:
-                self._members_at = now + MEMBERS_S
-                requests.append(MembersRequest(self._next_id()))
+                requests += self._members_request()
         forwarding = self._shared.authenticator.forwarding
         if forwarding and forwarding.source and requests:  # ZeroMQ may have reconnected silently
             requests.insert(0, forwarding.request(self._next_id()))
         messages += zip(repeat(selector.endpoint), requests)
         return messages
+
+    def _members_request(self) -> list[ClientRequest]:
+        """Ask for the members, unless the client has a recent list, which all sessions share."""
+        self._members_at = self._shared.members_listed_at() + MEMBERS_S
+        if self._now < self._members_at:
+            return []
+        self._members_at = self._now + MEMBERS_S
+        return [MembersRequest(self._next_id())]
 
     def _start_handshake(self) -> list[ClientRequest]:
         authenticator = self._shared.authenticator

@@ -12,10 +12,10 @@ from . import COMMANDS, OPCODE, PART, PART_OPCODES, TRANSACTION, decode
 from .spec import Kind, Scope, never, opcodes_where
 
 RANGE_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.RANGE)
+PLAIN_KEY_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.KEY and spec.needs_pin is never)
 
 _RANGE_WRITES = RANGE_OPCODES & opcodes_where(lambda spec: spec.kind is Kind.WRITE)
 _ONE_SHARD_OPCODES = opcodes_where(lambda spec: spec.scope in (Scope.SHARD, Scope.SPACE))
-_PLAIN_KEY_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.KEY and spec.needs_pin is never)
 
 
 class Span(NamedTuple):
@@ -91,7 +91,7 @@ def region_error(operation: Operation, shard: Shard) -> ErrorCode | None:
     """
     space, start, end, sharding, _, _ = shard
     opcode = operation[OPCODE]
-    if opcode in _PLAIN_KEY_OPCODES:  # the common case
+    if opcode in PLAIN_KEY_OPCODES:  # the common case
         _, key, *_, its_space = operation
         is_inside = its_space == space and start <= key and (not end or key < end)
         return None if is_inside else ErrorCode.WRONG_REGION

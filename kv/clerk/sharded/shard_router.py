@@ -39,7 +39,7 @@ from ...commands.command import Command, Name
 from ...commands.pins import PinLease
 from ...commands.regions import ListRegions
 from ...commands.scan import REVERSE, SORT_BITS, Scan
-from ...commands.spans import RANGE_OPCODES, sharding_error, spans_of
+from ...commands.spans import PLAIN_KEY_OPCODES, RANGE_OPCODES, sharding_error, spans_of
 from ...commands.spec import KEY_FIELDS, Scope, opcodes_where
 from ...commands.transaction import COUNT, PINNED_RELATION, UNCHANGED, Transaction
 from ...commands.watch import Changes
@@ -346,6 +346,9 @@ class ShardRouter:
         call.position = call.stream.position if call.stream else None
         if sharding is None:
             self._send(call, routes.all[0])
+        elif operation[OPCODE] in PLAIN_KEY_OPCODES:  # the common case, which needs no checks
+            _, key, *_ = operation
+            self._send(call, routes.of_key(key))
         elif code := sharding_error(operation, call.space, sharding):
             self._refuse(call, routes, code)
         elif operation[OPCODE] in RANGE_OPCODES and not sharding.is_one_shard(_keys_of(operation)):

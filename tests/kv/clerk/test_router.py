@@ -219,6 +219,22 @@ def test_the_members_that_one_region_reports_are_used_for_all_regions():
     assert idle.endpoints == client.router.endpoints == ("a", "d")
 
 
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_a_region_asks_for_the_members_unless_another_has_just_received_them(is_answered):
+    client = Harness(("a",))
+    client.router.session(8)
+    client.router.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
+    (request,) = (each for _, each in client.turn() if isinstance(each, MembersRequest))
+    if is_answered:
+        members = (ListedMember(1, "voter", "", "a", ""),)
+        client.receive("a", MemberList(request.request_id, members))
+
+    client.router.read(LINEARIZABLE, ReadCall("l", encode(Get(Key(b"l"))), 60.0), region=8)
+
+    has_asked = ("a", MembersRequest) in client.turn_types()
+    assert has_asked != is_answered
+
+
 def test_a_redirect_loop_is_slowed_down():
     client = Harness(("a", "b"))
     endpoint, request = client.send_read()
