@@ -1,4 +1,4 @@
-"""Benchmarks sharding: splits, merges, CPU use per node, rebalancing and idle regions."""
+"""Benchmarks sharding: splits, merges, rebalancing, transactions and idle regions."""
 
 import argparse
 import os
@@ -28,9 +28,6 @@ from .systems.kvorum import CHECKOUT
 
 SPACE, SHARDS = "bench", 12_000
 TIMEOUT_S, SETTLE_S = 60.0, 600.0
-BATCH_PUTS, VALUE_BYTES = (200, 1_000), 256
-LOAD_S = 15.0
-"""The length of one round of the CPU measurement, which covers three flushes."""
 
 CONFIG = """
 storage: {history_ms: 5000}
@@ -117,31 +114,6 @@ def expired_regions(config: Path, _rounds: int, count: int = 100) -> None:
         )
 
 
-def cpu_per_put(config: Path, rounds: int) -> None:
-    """Compare the busiest node's CPU time per put with 1 region on 3 nodes and with 12 on 6.
-
-    Both clusters get batches of the same size, so their log entries are equally large.
-    """
-    with ExitStack() as stack:
-        setups = {}
-        for stores, regions in ((3, 1), (6, 12)):
-            cluster = stack.enter_context(Cluster(stores, config=config))
-            clerk = stack.enter_context(cluster.clerk(TIMEOUT_S))
-            setups[regions] = _create(clerk, regions), _pids(clerk)
-        for batch_puts in BATCH_PUTS:
-            results: dict[int, list[list[float]]] = {regions: [] for regions in setups}
-            for _ in range(rounds):
-                for regions, (space, pids) in setups.items():
-                    results[regions].append(_cpu_us_per_put(space, regions, batch_puts, pids))
-            one, twelve = (statistics.median(map(max, rows)) for rows in results.values())
-            totals = [statistics.median(map(sum, rows)) for rows in results.values()]
-            print(
-                f"batches of {batch_puts}: the busiest store needs {twelve / one:.2f} times the CPU"
-                f" per put ({one:.1f} us with 1 region, {twelve:.1f} us with 12;"
-                f" all stores together {totals[0]:.1f} us and {totals[1]:.1f} us)"
-            )
-
-
 def added_store(config: Path, _rounds: int) -> None:
     """Measure rebalancing after a fifth node joins a cluster with 20 regions, under write load."""
     options = "--config", str(config), "--data", str(config.with_name("data"))
@@ -220,7 +192,6 @@ ROWS: dict[str, Callable[[Path, int], None]] = {
     "split": split_pause,
     "merge": merge_pause,
     "shrink": expired_regions,
-    "cpu": cpu_per_put,
     "add": added_store,
     "txn": transaction_latency,
     "idle": idle_regions,
@@ -304,37 +275,6 @@ def _writers(connect: Callable[[float], Clerk], shards: Sequence[int]) -> Iterat
 
 def _pids(clerk: Clerk) -> list[int]:
     return [status.pid for status in clerk.admin.statuses().values() if status]
-
-
-def _cpu_us_per_put(space: Clerk, regions: int, batch_puts: int, pids: list[int]) -> list[float]:
-    """Return the CPU microseconds per put of each node process in `pids`.
-
-    The load writes a batch of `batch_puts` keys to each region in turn, and is warmed up first.
-    """
-    random, width = Random(), SHARDS // regions
-    value = random.randbytes(VALUE_BYTES)
-    batches = cycle(
-        [
-            [
-                op.put(_key(shard, random.randrange(8)), value)
-                for shard in random.sample(range(first, first + width), batch_puts)
-            ]
-            for first in islice(cycle(range(0, SHARDS, width)), 8 * SHARDS // batch_puts)
-        ]
-    )
-
-    def write(seconds: float) -> int:
-        puts, deadline = 0, time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            puts += len(space.batch(next(batches)))
-        return puts
-
-    write(LOAD_S / 3)
-    before = list(map(cpu_seconds, pids))
-    puts = write(LOAD_S)
-    return [
-        (cpu_seconds(pid) - start) * 1e6 / puts for pid, start in zip(pids, before, strict=True)
-    ]
 
 
 def _spread(counts: Counter[int], nodes: int) -> float:

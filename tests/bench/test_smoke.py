@@ -1,12 +1,15 @@
 """Runs each benchmark at a tiny size."""
 
 import json
+import shutil
 import sys
 
 import pytest
 
 from kvorum.bench.latency.systems import install_hint
+from kvorum.bench.scale_out import results
 from kvorum.bench.systems.etcd import PROGRAMS, Etcd
+from tests import ROOT
 
 pytestmark = pytest.mark.exhaustive
 
@@ -97,6 +100,38 @@ def test_scale_refuses_a_damaged_file_before_it_measures(run, tmp_path):
 
     assert (code, output) == (1, "")
     assert "is not a valid results file" in errors
+
+
+def test_scale_out_times_real_nodes(run):
+    options = ("3x3", "--loads", "A", "E", "--seconds=1", "--slowdown=2")
+    code, output, errors = run("kvorum.bench.scale_out", *options)
+
+    assert code == 0, errors
+    assert output.count("Timing(per_s=") == 2
+    assert "per_s=0," not in output
+
+
+def test_scale_out_saves_the_same_counts_in_every_run_and_keeps_the_timings(run, tmp_path):
+    for file in (results.README, results.GUIDE, results.RESULTS):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / file, tmp_path / file)
+    slow, fast = results.Timing(1_000, 1, 0), results.Timing(77_000, 1, 0)
+    layouts = {"3x0": {"put": slow, "get": slow}, "9x9": {"put": fast, "get": fast}}
+    results.save(results.Results(timed=results.Run("An earlier day.", layouts)), tmp_path)
+    options = ("3x3", "--counts", "--loads=A", "--operations=1000", f"--save={tmp_path}")
+
+    counts = []
+    for seed in "12":
+        code, _, errors = run("kvorum.bench.scale_out", *options, PYTHONHASHSEED=seed)
+        assert code == 0, errors
+        counts.append(results.read(tmp_path).counted.layouts["3x3"]["A"])
+
+    assert counts[0] == counts[1]
+    guide = (tmp_path / results.GUIDE).read_text()
+    assert f"| {counts[0].per_s:,} " in guide
+    assert "| 77,000 (77.0) " in guide
+    assert "77.0 times the puts" in (tmp_path / results.README).read_text()
+    assert "Timed" in (tmp_path / results.CHART).read_text()
 
 
 def test_failover_loses_no_acknowledged_write(run):

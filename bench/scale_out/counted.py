@@ -1,0 +1,143 @@
+"""Counts the work per operation in a modeled cluster. The machine's speed does not matter."""
+
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from ...client import Request, op
+from ...kv.clerk.op.pagination import Paginator
+from ...kv.commands.command import Key, Name
+from ...kv.commands.regions import SplitRegion
+from ...storage.lmdb_env import Disk
+from .loads import CLIENTS, POLL_S, SPACE, STEADY_S, VALUE, Layout, Load, Operation, initial_keys
+from .model import Task, World, total_calls
+from .results import Counts
+
+OPERATIONS = 4_000
+OPERATIONS_MIN = 1_000  # hundreds complete at once
+
+
+class Profile(NamedTuple):
+    """The calls of each function during a measurement."""
+
+    busiest_node: Counter[str]
+    clients: Counter[str]
+
+
+@contextmanager
+def loaded_cluster(layout: Layout) -> Iterator[World]:
+    """Start a cluster whose regions are balanced and filled, and whose clients have sessions."""
+    transaction = Disk.transaction
+
+    def counted_transaction(disk: Disk, *, can_redo: bool = False) -> object:
+        world.on_syncs(1 if can_redo else 2)
+        return transaction(disk, can_redo=can_redo)
+
+    with ExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-scale-out-"))
+        world = World(Path(directory), layout.nodes, CLIENTS)
+        for node in world.nodes.values():
+            stack.callback(node.close)
+        stack.enter_context(patch.object(Disk, "transaction", counted_transaction))
+        # This depends on the real clock.
+        stack.enter_context(patch.object(Disk, "unmap_pages_if_due", lambda _: None))
+        world.clients[0].start(_send(op.create_space(SPACE, sharded=layout.regions > 0)))
+        _finish_tasks(world)
+        if layout.regions:
+            _divide(world, layout)
+        for number, client in enumerate(world.clients):
+            for key in initial_keys(number):
+                client.start(_perform(Operation("put", key)))
+        _finish_tasks(world)
+        yield world
+
+
+def measure(world: World, load: Load, operations: int = OPERATIONS) -> tuple[Counts, Profile]:
+    """Run a load, and count the work for `operations` of its operations.
+
+    Half as many come first, as a warm-up. The nodes flush in the middle of the measurement, and so
+    write as many changes as it makes.
+    """
+    sequence = load.operations()
+    warm_up = operations // 2
+    completed = 0
+
+    def caller() -> Task:
+        nonlocal completed
+        while completed < warm_up + operations:
+            yield from _perform(next(sequence))
+            completed += 1
+
+    nodes = [node.core for node in world.nodes.values()]
+    clients = [client.core for client in world.clients]
+    _flush(world)
+    world.run_for(POLL_S)
+    world.is_counting = True
+    for number in load.callers:
+        world.clients[number].start(caller())
+    world.run_until(lambda: completed >= warm_up)
+    for core in nodes + clients:
+        core.reset_counts()
+    started_s = world.now_s()
+    world.run_until(lambda: completed >= operations)
+    _flush(world)
+    world.run_until(lambda: completed >= warm_up + operations)
+    world.is_counting = False
+    busiest = max(nodes, key=lambda core: core.busy_us)
+    profile = Profile(total_calls([busiest]), total_calls(clients))
+    counts = Counts(
+        per_s=round(operations / (world.now_s() - started_s)),
+        calls=round(profile.busiest_node.total() / operations, 1),
+        messages=round(busiest.messages / operations, 2),
+        syncs=round(busiest.syncs / operations, 4),
+        client_calls=round(profile.clients.total() / operations, 1),
+    )
+    _finish_tasks(world)
+    return counts, profile
+
+
+def _divide(world: World, layout: Layout) -> None:
+    """Split the space, and wait until the controller has balanced its regions."""
+    system = world.nodes[world.endpoints[1]].server.system
+    previous = None
+    changed_s = world.now_s()
+    while world.now_s() < changed_s + STEADY_S:
+        _flush(world)
+        world.run_for(POLL_S)
+        records = list(system.machine.catalog.regions.regions.values())
+        if records != previous or not layout.is_reached(records):
+            previous = records
+            changed_s = world.now_s()
+        for key in layout.next_splits(records):
+            world.clients[0].start(_send(Request(SplitRegion(Name(SPACE.encode()), Key(key)))))
+        _finish_tasks(world)
+
+
+def _flush(world: World) -> None:
+    for node in world.nodes.values():
+        node.flush()
+
+
+def _finish_tasks(world: World) -> None:
+    while any(client.tasks for client in world.clients):
+        world.run_for(0.01)
+
+
+def _send(request: Request[Any]) -> Task:
+    yield request
+
+
+def _perform(operation: Operation) -> Task:
+    if operation.kind == "put":
+        yield op.in_space(SPACE, op.put(operation.key, VALUE))
+    elif operation.kind == "get":
+        value = yield op.in_space(SPACE, op.get(operation.key))
+        assert value == VALUE
+    else:
+        pages = Paginator(start=operation.key, limit=operation.limit)
+        while request := pages.next():
+            pages.take((yield op.in_space(SPACE, request)))
