@@ -13,7 +13,18 @@ from ...kv.clerk.op.pagination import Paginator
 from ...kv.commands.command import Key, Name
 from ...kv.commands.regions import SplitRegion
 from ...storage.lmdb_env import Disk
-from .loads import CLIENTS, POLL_S, SPACE, STEADY_S, VALUE, Layout, Load, Operation, initial_keys
+from .loads import (
+    CLIENTS,
+    POLL_S,
+    REST_S,
+    SPACE,
+    STEADY_S,
+    VALUE,
+    Layout,
+    Load,
+    Operation,
+    initial_keys,
+)
 from .model import Task, World, total_calls
 from .results import Counts
 
@@ -53,6 +64,8 @@ def loaded_cluster(layout: Layout) -> Iterator[World]:
             for key in initial_keys(number):
                 client.start(_perform(Operation("put", key)))
         _finish_tasks(world)
+        _flush(world)
+        world.run_for(REST_S)
         yield world
 
 

@@ -23,6 +23,9 @@ HISTORY_MS = 5_000
 
 POLL_S = 0.2
 
+REST_S = 1.2
+"""The pause after loading, in which clients acknowledge the response that the space is sharded."""
+
 STEADY_S = 3
 """Balancing has finished once the catalog has not changed for this long."""
 

@@ -61,7 +61,8 @@ class Results(Struct):
 
 def throughput_table(run: Run[Cell]) -> str:
     """Format the operations per second, and their ratio to those of the unsharded cluster."""
-    loads = [name for name in LOADS if any(name in cells for cells in run.layouts.values())]
+    measured: set[str] = set().union(*run.layouts.values())
+    loads: list[str] = [name for name in LOADS if name in measured]
     rows = [["Nodes", "Regions", *(LOADS[name].title for name in loads)]]
     for layout, cells in run.layouts.items():
         row = _layout_cells(layout)

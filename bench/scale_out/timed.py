@@ -34,6 +34,7 @@ from .loads import (
     KEYS,
     LOADS,
     POLL_S,
+    REST_S,
     SPACE,
     STEADY_S,
     VALUE,
@@ -187,7 +188,7 @@ async def _run_clients(
             clerk = await stack.enter_async_context(AsyncClerk(nodes.endpoints, timeout=TIMEOUT_S))
             clients.append(clerk.space(SPACE))
         await _fill(clients, layout)
-        await asyncio.sleep(pace.window_s)  # until the keys have been flushed
+        await asyncio.sleep(REST_S)
         clock.SlowClock().slow_down(pace.slowdown)
         nodes.slow_down()
         return {name: await _run_load(nodes, clients, LOADS[name], pace) for name in loads}

@@ -124,7 +124,9 @@ def test_scale_out_saves_the_same_counts_in_every_run_and_keeps_the_timings(run,
     for seed in "12":
         code, _, errors = run("kvorum.bench.scale_out", *options, PYTHONHASHSEED=seed)
         assert code == 0, errors
-        counts.append(results.read(tmp_path).counted.layouts["3x3"]["A"])
+        saved = results.read(tmp_path).counted
+        assert saved
+        counts.append(saved.layouts["3x3"]["A"])
 
     assert counts[0] == counts[1]
     guide = (tmp_path / results.GUIDE).read_text()
