@@ -117,9 +117,12 @@ class ColdDatabase:
         self._require_key(key)
         return self._database.get(key)
 
-    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    def read_ahead(self, keys: Sequence[bytes]) -> None:
         if len(keys) > 1 or not self._cache.may_wait:
             self._cache.require_keys(self._finder, keys)
+
+    def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        self.read_ahead(keys)
         return self._database.get_many(keys)
 
     def between(self, start: bytes, end: bytes, *, reads_all: bool = False) -> Iterator[RawRow]:

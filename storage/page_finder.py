@@ -82,7 +82,7 @@ class PageFinder:
     """Finds the missing pages of one database, and returns them as ranges of addresses.
 
     It cannot see below a missing page, so a search may find more once that has been read. Use it
-    only during one read transaction, which keeps LMDB from reusing the pages.
+    only during one transaction, which keeps LMDB from reusing the pages.
 
     Args:
         addresses: Where LMDB has mapped the file.

@@ -46,6 +46,7 @@ class Frozen(NamedTuple):
     retention: Mapping[int, int]  # by database: the oldest revision that must stay readable
     meta: bytes
     size: int = 0  # an estimate of the bytes that the flush writes
+    is_cold: bool = False  # the pages that it changes may not be in memory
 
 
 class LmdbDatabase:
@@ -57,6 +58,9 @@ class LmdbDatabase:
         self._txn = txn
         self._database = database
         self.get: Callable[[bytes], bytes | None] = partial(txn.get, db=database)
+
+    def read_ahead(self, keys: Sequence[bytes]) -> None:
+        pass
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return dict(self._txn.cursor(self._database).getmulti(keys))
@@ -176,7 +180,8 @@ class StateStore:
         assert self._frozen is None, "the previous frozen memtable was not released"
         assert snapshot.last_included_index >= self.applied_index
         size = self.memtable_bytes
-        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta, size)
+        is_cold = self._cache is not None
+        self._frozen = Frozen(self.keyspaces.freeze(), snapshot, retention, meta, size, is_cold)
 
     def thaw(self) -> None:
         """Undo `freeze` after a flush failed because the disk was full.
@@ -209,7 +214,7 @@ class StateStore:
                     txn.drop(slot[database], delete=False)
                 # Without unmapping pages along the way, the whole file would end up mapped.
                 self.has_garbage = flush(
-                    databases_of(txn, slot),
+                    self._open_databases(txn, saved.slot, PageCache() if frozen.is_cold else None),
                     LAYOUT,
                     frozen.changes,
                     frozen.retention,

@@ -20,6 +20,13 @@ POLL_MS = 1
 WAIT_MS_MAX = 1_000
 """After this long, an extent is no longer waited for. It may be unreadable, or its file deleted."""
 
+RETRY_MS = 60_000
+"""For how long reads simply wait on the thread if the kernel has never completed a hint.
+
+A file system with a cache of its own, such as ZFS, may ignore all of them. The period doubles with
+each attempt.
+"""
+
 T = TypeVar("T")
 
 
@@ -72,12 +79,13 @@ class DiskQueue:
         self._queued = FairQueue[_Read]()
         self._in_flight: list[tuple[_Read, int]] = []  # with their deadlines
         self._polled_ms = 0
-        self._completed = self._expired = 0
+        self._has_completed = False
+        self._retry_at_ms = 0
+        self._retry_delay_ms = RETRY_MS
 
     def update(self) -> None:
         """Decide whether reads must check the page cache."""
-        # A file system with a cache of its own, such as ZFS, may never complete a hint.
-        ignores_hints = self._expired > self._completed
+        ignores_hints = not self._has_completed and self._timers.now_ms < self._retry_at_ms
         is_useful = self._cache is not None and self._cache.is_cold and not ignores_hints
         self.cache = self._cache if is_useful else None
 
@@ -109,9 +117,9 @@ class DiskQueue:
         unfinished = []
         for read, deadline_ms in self._in_flight:
             if self._cache.is_in_memory(read.extent):
-                self._completed += 1
+                self._has_completed = True
             elif now_ms >= deadline_ms:
-                self._expired += 1
+                self._on_expired(now_ms)
             else:
                 unfinished.append((read, deadline_ms))
                 continue
@@ -120,3 +128,8 @@ class DiskQueue:
                 read.fetch.on_done()
         self._in_flight = unfinished
         self._start_reads()
+
+    def _on_expired(self, now_ms: int) -> None:
+        if now_ms >= self._retry_at_ms:
+            self._retry_at_ms = now_ms + self._retry_delay_ms
+            self._retry_delay_ms *= 2

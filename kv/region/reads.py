@@ -11,10 +11,10 @@ from ...messages.errors import ErrorCode
 from ...messages.history import NotInMemory
 from ...messages.payload import UnsupportedFeatureLevel
 from ..commands import COMMANDS, OPCODE, SPACE, TRANSACTION, decode, encode, revision_of
-from ..commands.command import Key, Rejected, Sliced, approximate_size
+from ..commands.command import Rejected, Sliced, approximate_size
 from ..commands.get import Lookup
+from ..commands.scan import PAGE_BYTES
 from ..commands.spec import Scope
-from ..commands.transaction import Compare
 from ..state.view import ReadView
 from .disk_queue import PageCache
 from .host import LARGE_BYTES, Host
@@ -209,7 +209,7 @@ class Reads:
             read = read._replace(fetches=read.fetches + 1)
         account = self._host.account_of(client)
         request_id = read.request.request_id
-        size = sum(map(len, missing))
+        size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # it holds a partial page
         job = Job(Lane.LONG_READ, account, client, request_id, self._continue, read, size)
         if not self._scheduler.has_capacity(job, PAUSED_MAX, PAUSED_PER_CLIENT_MAX):
             self._refuse(client, request_id, ErrorCode.OVERLOADED)
@@ -267,8 +267,8 @@ def _reads_of_one_key(operations: Sequence[Operation]) -> Iterator[Operation]:
         spec = COMMANDS.get(operation[OPCODE])
         if operation[OPCODE] == TRANSACTION:
             _, compares, then, otherwise = operation
-            for compare in map(Compare._make, compares):
-                yield encode(Lookup(Key(compare.start), space=compare.space))
+            for _, _, start, _, _, space in compares:
+                yield encode(Lookup(start, space=space))
             yield from _reads_of_one_key((*then, *otherwise))
         elif spec and spec.scope is Scope.KEY:
             yield operation

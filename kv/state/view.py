@@ -361,7 +361,8 @@ class SpaceReader:
     def count(self, keys: KeyRange, revision: int, offset: int) -> tuple[int, KeyRange | None, int]:
         self._check_range(READ, keys)
         read = partial(self._keyspace.count, *keys, self._position(revision, offset))
-        return self._view.read_range(read, (0, keys, 0))
+        no_progress: tuple[int, KeyRange | None, int] = 0, keys, 0
+        return self._view.read_range(read, no_progress)
 
     def events(
         self, keys: KeyRange, after: int, offset: int, *, previous: bool, compacted: bool = False

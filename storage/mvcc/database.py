@@ -34,7 +34,10 @@ class Database(Protocol):
     """A transaction's view of an ordered map from bytes to bytes."""
 
     is_cold: bool
-    """Whether rows may be on disk only. `get_many` then reads them in parallel."""
+    """Whether rows may be on disk only. Otherwise `read_ahead` does nothing."""
+
+    def read_ahead(self, keys: Sequence[bytes], /) -> None:
+        """Read the pages that have these keys, or would have them, from the disk in parallel."""
 
     def get(self, key: bytes, /) -> bytes | None:
         """Return the value, or None if the key does not exist."""
@@ -66,6 +69,9 @@ class DictDatabase:
     def __init__(self, rows: dict[bytes, bytes] | None = None) -> None:
         self.rows = {} if rows is None else rows
         self.get = self.rows.get
+
+    def read_ahead(self, keys: Sequence[bytes]) -> None:
+        pass
 
     def get_many(self, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         return {key: self.rows[key] for key in keys if key in self.rows}

@@ -171,8 +171,8 @@ class Keyspace:
         interval = self._layout.checkpoint_interval
         frozen = self.frozen.newest if self.frozen else {}
         old_expiries = {}
-        if disk.is_cold and len(writes) > 1:
-            disk.live.read_ahead([key for _, key, _, _ in writes if key not in memtable.newest])
+        if disk.is_cold:
+            disk.read_heads_ahead(key for _, key, _, _ in writes if key not in memtable.newest)
         for revision, key, value, expiry in writes:
             head = (
                 memtable.newest.get(key)

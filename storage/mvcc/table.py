@@ -126,10 +126,6 @@ class Table:
         except KeyError as error:
             raise CorruptRecord(f"the LMDB record {error.args[0][:80]!r} is missing") from None
 
-    def read_ahead(self, keys: Sequence[bytes]) -> None:
-        """Bring the pages that have these keys, or would have them, into memory."""
-        self._database.get_many(self._stored(keys))
-
     def read(
         self, start: bytes, end: bytes, *, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes], KeyRange]:

@@ -15,7 +15,7 @@ keys never touches large values. A short value is repeated in its head, which sa
 random lookup for each key. Each version points to the key's previous one.
 """
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from itertools import starmap
 from operator import itemgetter
 from struct import Struct
@@ -51,6 +51,7 @@ Each batch has `Layout.batch` key versions.
 """
 
 _STATUS_KEY = b"a"
+_LIVE = b"k"
 _HEAD = Struct(">QQQIq12sB")
 _HEAD_BYTES = _HEAD.size
 _POSITION = itemgetter(POSITION)
@@ -101,11 +102,12 @@ class Tables:
     ) -> None:
         self._database = LongKeys(database)
         self._layout = layout
+        self._read_ahead = database.read_ahead
         self.is_cold = database.is_cold
         self.verified = set() if verified is None else verified
         self._all = [
             Table(self._database, prefix, layout.segment, self.verified)
-            for prefix in (b"k", b"v", b"b", b"d", b"c")
+            for prefix in (_LIVE, b"v", b"b", b"d", b"c")
         ]
         self.live, self._versions, self._blobs, self.deleted, self._checkpoints = self._all
         value = database.get(_STATUS_KEY)
@@ -129,6 +131,10 @@ class Tables:
             return None
         created, modified, number, length, expiry, at, depth = _HEAD.unpack_from(body)
         return key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth
+
+    def read_heads_ahead(self, keys: Iterable[bytes]) -> None:
+        """Make the lookups of these keys' heads fast, if their pages are not in memory."""
+        self._read_ahead([_LIVE + key for key in keys])
 
     def version(self, position: Position) -> Version:
         """Return the change at `position`, which encodes a revision and an index within it.

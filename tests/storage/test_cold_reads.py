@@ -12,7 +12,7 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import Count, Scan
 from kvorum.kv.placement.peers import StoreSetup
-from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, WAIT_MS_MAX, DiskQueue
+from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, RETRY_MS, WAIT_MS_MAX, DiskQueue
 from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.server import Server
 from kvorum.kv.timers import Timers
@@ -199,6 +199,11 @@ def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
 
     assert node.server.disk_queue.cache is None
     assert node.values() == (VALUES[KEYS[0]],)
+
+    node.now_ms += RETRY_MS  # the disk may only have been slow
+    node.turn()
+    node.server.tick(0)
+    assert node.server.disk_queue.cache is node.cache
 
 
 def test_a_large_fetch_does_not_hold_up_another_account():

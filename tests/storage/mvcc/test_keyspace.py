@@ -25,11 +25,12 @@ def test_a_scan_loads_only_the_values_of_its_chunk(state, before, reverse):
     for revision in (1, 2):
         fill(state, revision, {b"%03d" % number: bytes(100_000) for number in range(50)})
 
-    with patch.object(Tables, "blob", autospec=True, side_effect=Tables.blob) as load:
+    with patch.object(Tables, "blobs", autospec=True, side_effect=Tables.blobs) as load:
         rows = state.keyspaces[0].scan(b"", b"", before, reverse=reverse).rows
 
     assert rows[0][0] == (b"049" if reverse else b"000")
-    assert load.call_count == len(rows) <= CHUNK_BYTES // 100_000 + 1
+    loaded = sum(len(versions) for (_, versions), _ in load.call_args_list)
+    assert loaded == len(rows) <= CHUNK_BYTES // 100_000 + 1
 
 
 def test_a_historical_read_skips_most_versions_of_a_hot_key(state):
