@@ -68,8 +68,12 @@ SEALED_PEERS_MAX = 16
 SMALL_SHARE, IDLE_SHARE = 1 / 4, 1 / 100
 """Neighbors merge if together they stay within these shares of the lowest size and load limits."""
 
-BUSY_SHARE = 1 / 10
-"""A region is busy above this share of the load limit. Busy regions get different leaders."""
+BUSY_SHARE, BUSY_REPORTS, CALM_REPORTS = 1 / 10, 10, 60
+"""A region becomes *busy* once it has exceeded this share of the load limit for BUSY_REPORTS.
+
+It stays busy until it has had less than half of that load for CALM_REPORTS. Busy regions get
+different leaders, so every change may cause a transfer.
+"""
 
 CHANGES_PER_STORE_MAX = 2
 """The maximum number of concurrent splits, merges and incoming peers on one store."""
@@ -116,6 +120,7 @@ class Controller:
         self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
         self._since_ms: dict[tuple[object, ...], int] = {}
         self.merging: set[int] = set()  # the regions that the last decision wanted to merge
+        self.busy: set[int] = set()  # the regions that it found busy
         self.cramped: dict[int, set[int]] = {}  # by node, the regions that it has no room to copy
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
@@ -130,6 +135,7 @@ class Controller:
         decision = _Decision(self, cluster, self._since_ms, now_ms)
         commands = list(decision.commands())
         self._since_ms, self.merging = decision.since_ms, decision.merging
+        self.busy = set(decision.busy)
         self.cramped = dict(decision.cramped)
         return commands
 
@@ -192,7 +198,8 @@ class _Decision:
         self._held = {record.id for record in self._records.values() if self._is_held(record)}
         self._load_max = settings.region_load_max or LOAD_MAX_DEFAULT
         self._serving = [record for record in self._records.values() if record.state in SERVING]
-        self._busy = {record.id: record for record in self._serving if self._is_busy(record)}
+        self._earlier_busy = controller.busy
+        self.busy = {record.id: record for record in self._serving if self._is_busy(record)}
         self._shapes = {space: self._shape_of(space) for space in cluster.catalog.spaces}
         self._excess_history = self._find_excess_history()
 
@@ -311,8 +318,15 @@ class _Decision:
         return max((report.load for report in self._region_reports[record.id]), default=0)
 
     def _is_busy(self, record: RegionRecord) -> bool:
-        is_enabled = self._cluster.feature_level >= SIZING_LEVEL
-        return is_enabled and self._load(record) > BUSY_SHARE * self._load_max
+        if self._cluster.feature_level < SIZING_LEVEL:
+            return False
+        share = self._load(record) / self._load_max
+        if self._earlier_busy.isdisjoint((record.id, *record.parents)):
+            return share > BUSY_SHARE and self._has_lasted(BUSY_REPORTS, "busy", record.id)
+        return not (share < BUSY_SHARE / 2 and self._has_lasted(CALM_REPORTS, "calm", record.id))
+
+    def _has_lasted(self, reports: int, *condition: object) -> bool:
+        return self._duration_ms(*condition) >= reports * self._settings.report_ms
 
     def _shape_of(self, space: bytes) -> SpaceShape:
         serving = [record.id for record in self._serving if record.space == space]
@@ -621,22 +635,17 @@ class _Decision:
     def _should_split(self, record: RegionRecord, leader: PeerReport) -> bool:
         if self._cluster.feature_level < SIZING_LEVEL:
             return True  # a leader reports a split key only once it has exceeded a fixed limit
-        if leader.size > self._shapes[record.space].size_limit:
-            return True
-        return bool(leader.flags & DIVIDES_LOAD) and self._can_share_load(record)
+        if leader.flags & DIVIDES_LOAD:  # such a key may hardly divide the data
+            return self._can_share_load(record)
+        return leader.size > self._shapes[record.space].size_limit
 
     def _can_share_load(self, record: RegionRecord) -> bool:
-        """Return whether one of a hot region's nodes is free to lead half of it."""
-        # A change in progress may be about to give that node work. Just after one, the new regions
-        # have not measured their load yet, so the node must have been free for a while.
-        if not self._settings.balance or any(self._changes[node] for node in _nodes(record)):
-            return False
-        counts = self._leader_counts(self._busy.values())
-        if all(counts[node] for node in _nodes(record)):
-            return False
-        if counts.get(record.preferred_leader) != 1:
-            return False  # the free node can lead one of the leader's busy regions as it is
-        return self._duration_ms("free node", record.id) >= DOWN_REPORTS * self._settings.report_ms
+        """Return whether another node is free to lead half of a hot region."""
+        if not self._settings.balance or any(self._changes.values()):
+            return False  # a change in progress may be about to give that node work
+        if self._leader_counts(self.busy.values()).get(record.preferred_leader) != 1:
+            return False  # that node can take one of the leader's busy regions as it is
+        return record.id in self.busy and len(self.busy) < len(self._stores)
 
     def _pairs_to_merge(self) -> list[tuple[RegionRecord, RegionRecord]]:
         """Return the neighbors that should merge next. No region is in two pairs."""
@@ -689,7 +698,7 @@ class _Decision:
         if right.boundary is not Boundary.AUTOMATIC or ids & self._held or not are_active:
             return False
         shape = self._shapes[left.space]
-        if ids <= self._busy.keys() and len(self._busy) <= REGIONS_PER_NODE_MAX * shape.nodes:
+        if ids <= self.busy.keys() and len(self.busy) <= REGIONS_PER_NODE_MAX * shape.nodes:
             return False  # a node could be left without load, and the region would split again
         return shape.allows_merge(self._sizes[left.id] + self._sizes[right.id])
 
@@ -762,8 +771,8 @@ class _Decision:
         ]
         # The busy regions' leaders are spread first. The others then even out the total numbers.
         groups = [
-            self._leader_group(self._busy.values(), [r for r in regions if r.id in self._busy]),
-            self._leader_group(self._serving, [r for r in regions if r.id not in self._busy]),
+            self._leader_group(self.busy.values(), [r for r in regions if r.id in self.busy]),
+            self._leader_group(self._serving, [r for r in regions if r.id not in self.busy]),
         ]
         for group in groups:
             if transfers := balance.leader_moves(*group):
@@ -795,5 +804,10 @@ class _Decision:
         move = balance.peer_move(stores, regions, pinned)
         if move or not all(map(self._is_settled, self._serving)):
             return move  # once all have settled, a transfer may be enough to give a node work
-        moves = (balance.move_for_leadership(stores, group) for group in groups)
-        return next(filter(None, moves), None)
+        busy, others = groups
+        # Only a heavy load is worth copying a region for, such as the larger half of a hot one.
+        heavy = [r for r in busy.regions if 2 * self._load(self._records[r.id]) > self._load_max]
+        move = balance.move_for_leadership(stores, busy._replace(regions=heavy))
+        # A node's only busy region would not be transferred afterwards.
+        spare = [r for r in regions if r.id not in pinned]
+        return move or balance.move_for_leadership(stores, others._replace(regions=spare))

@@ -113,15 +113,27 @@ def test_a_hot_space_splits_only_while_another_node_can_take_load(nodes):
     assert len(space.serving()) == len(space.leaders()) == nodes
 
 
-def test_a_hot_range_in_a_large_space_gets_several_leaders_and_keeps_them():
-    space = Space(3)
+@pytest.mark.parametrize("nodes", [3, 6])
+def test_a_hot_range_in_a_large_space_spreads_over_all_nodes(nodes):
+    space = Space(nodes)
     space.size = 25 * GIB
     space.come_to_rest()
 
-    space.load, space.used_keys = 50_000, range(1_000)
+    space.load, space.used_keys = 100_000, range(1_000)
 
-    assert space.come_to_rest()[SplitRegion] == 2
-    assert space.leaders() == {1, 2, 3}
+    assert space.come_to_rest()[SplitRegion] == nodes - 1
+    assert len(space.leaders()) == nodes
+
+
+def test_short_bursts_move_nothing():
+    space = Space(6)
+    space.size = 25 * GIB
+    space.come_to_rest()
+
+    space.load = 3_000
+    for quarter in [0, 1, 2, 3] * 3:
+        space.used_keys = range(quarter * KEYS // 4, (quarter + 1) * KEYS // 4)
+        assert space.run(3) == []
 
 
 def test_a_single_hot_key_splits_nothing():
