@@ -10,8 +10,9 @@ from ...kv.clerk.outcomes import rejected
 from ...kv.clerk.txn_buffer import Steps
 from ...kv.commands.command import Rejected
 from ...kv.commands.validate import SizeLimits
+from ...kv.commands.work import WRITE_STEPS_MAX
 from ..base import BaseTransaction
-from ..errors import Compacted, Conflict, KvorumError, OutcomeUnknown, make_error
+from ..errors import Compacted, Conflict, KvorumError, OutcomeUnknown, TooLarge, make_error
 from .link import drive
 
 T = TypeVar("T")
@@ -77,7 +78,7 @@ class Transaction(BaseTransaction[Transport, V]):
         """
         self._check_open()
         try:
-            return self._run(self._buffer.commit())
+            return self._commit()
         except KvorumError as error:
             self._buffer.on_commit_failed(error)
             raise
@@ -98,6 +99,18 @@ class Transaction(BaseTransaction[Transport, V]):
             self.commit()
         if self._buffer.committed is False:
             raise Conflict("a key that the transaction read has changed; nothing was written")
+
+    def _commit(self) -> bool:
+        try:
+            return self._drive(self._buffer.commit())
+        except TooLarge as error:
+            if error.limit != WRITE_STEPS_MAX or not self._buffer.has_scanned:
+                raise
+        try:
+            return self._drive(self._buffer.commit_by_contents())
+        except TooLarge:  # a new attempt has less history to check
+            self._buffer.on_conflict()
+            return False
 
     def _discard(self, error_type: type[BaseException]) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""

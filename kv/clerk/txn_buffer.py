@@ -14,7 +14,8 @@ from ...messages.regions import Sharding
 from ..commands.delete import Delete
 from ..commands.increment import Increment
 from ..commands.put import Append, Put, PutWithOptions
-from ..commands.transaction import PINNED_RELATION, Compare
+from ..commands.scan import PAGE_KEYS
+from ..commands.transaction import COUNT, PINNED_RELATION, Compare
 from ..commands.validate import LIST_LENGTH_MAX
 from . import op
 from .op import Item, Page, Request, Text
@@ -95,9 +96,14 @@ class TxnBuffer:
         self._revisions: dict[SpaceKey | None, int] = {}  # by shard key; None if unsharded
         self._items: dict[SpaceKey, tuple[Item | None, int]] = {}  # with the revision of the read
         self._ranges: list[Compare] = []  # that each scanned range is unchanged
+        self._contents: dict[Compare, list[Compare]] = {}  # what can replace each of those
         self._has_wide_scan = False  # over several shard keys
         self._writes: list[tuple[bytes, Write]] = []
         self._included: list[Request[Any]] = []
+
+    @property
+    def has_scanned(self) -> bool:
+        return bool(self._ranges)
 
     def write(self, command: Write, space: bytes = b"") -> None:
         self._writes.append((space, command))
@@ -130,7 +136,7 @@ class TxnBuffer:
         while True:
             if is_first_of_region:
                 keys = page.scope if isinstance(page, ScopedPage) else None
-                self._on_scanned(space, keys or (low_of_page, high), page.revision)
+                self._on_scanned(space, keys or (low_of_page, high), page)
             values |= {item.key: item.value for item in pages.take(page)}
             if (request := pages.next()) is None:
                 break
@@ -152,10 +158,25 @@ class TxnBuffer:
         """
         self.close()
         if self._writes or self._included:
-            self.committed = (yield self._commit_request()).succeeded
+            self.committed = (yield self._commit_request(self._ranges)).succeeded
         else:
             self.committed = yield from self.check_reads()
         return bool(self.committed)
+
+    def commit_by_contents(self) -> Steps[bool]:
+        """Repeat a commit that was rejected because it had to check too much of the history.
+
+        That work grows with other clients' writes to any key. This commit checks the current keys
+        of each small range instead.
+        """
+        ranges: list[Compare] = []
+        for compare in self._ranges:
+            ranges += self._contents.get(compare, [compare])
+        self.committed = (yield self._commit_request(ranges)).succeeded
+        return bool(self.committed)
+
+    def on_conflict(self) -> None:
+        self.committed = False
 
     def check_reads(self) -> Steps[bool]:
         """Return whether all reads saw the store as it was at one moment."""
@@ -172,20 +193,25 @@ class TxnBuffer:
     def close(self) -> None:
         self.is_open = False
 
-    def _commit_request(self) -> Request[op.TxnResult]:
+    def _commit_request(self, ranges: list[Compare]) -> Request[op.TxnResult]:
         compares = [
             _in_space(space, _is_unchanged(key, item))
             for (space, key), (item, _) in self._items.items()
         ]
-        compares += self._ranges
+        compares += ranges
         writes = [_in_space(space, Request[Any](command)) for space, command in self._writes]
         return op.txn(compares, writes + self._included, timeout=self._timeout)
 
-    def _on_scanned(self, space: bytes, keys: KeyRange, revision: int) -> None:
-        compare = op.unchanged(revision, start=keys[0], end=keys[1])
-        if self._sharding_of(space):
+    def _on_scanned(self, space: bytes, keys: KeyRange, first_page: Page) -> None:
+        start, end = keys
+        sharding = self._sharding_of(space)
+        compare = op.unchanged(first_page.revision, start=start, end=end)
+        if sharding:
             compare = compare._replace(relation=PINNED_RELATION)
-        self._ranges.append(_in_space(space, compare))
+        compare = _in_space(space, compare)
+        self._ranges.append(compare)
+        if contents := _has_same_keys(keys, first_page, sharding):
+            self._contents[compare] = [_in_space(space, each) for each in contents]
 
     def _read_page(self, space: bytes, start: bytes, end: bytes) -> Steps[Page]:
         """Read the first page of a range, at the revision of the earlier reads if it has one."""
@@ -241,3 +267,18 @@ def _is_unchanged(key: bytes, item: Item | None) -> Compare:
     If `item` is None, the key did not exist, and the compare holds if the key is still missing.
     """
     return op.missing(key) if item is None else op.mod_revision(key) == item.mod_revision
+
+
+def _has_same_keys(keys: KeyRange, page: Page, sharding: Sharding | None) -> list[Compare] | None:
+    """Build compares that hold if a range still equals a page, or None if there are none."""
+    start, end = keys
+    count = len(page.items)
+    if page.rest is not None or count >= PAGE_KEYS:
+        return None
+    if not count:
+        return [op.missing(start=start, end=end)]
+    if sharding and not sharding.is_one_shard(keys):  # COUNT cannot span shard keys
+        return None
+    none_written = op.mod_revision(start=start, end=end) < page.revision + 1
+    none_deleted = (op.version(start=start, end=end) == count)._replace(target=COUNT)
+    return [none_written, none_deleted]
