@@ -283,8 +283,12 @@ class Lease(BaseLease):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.revoke()
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        try:
+            self.revoke()
+        except KvorumError:
+            if error_type is None:  # otherwise keep the block's own exception
+                raise
 
 
 class LeaseKeeper:
@@ -391,8 +395,12 @@ class AsyncLease(BaseLease):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.revoke()
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        try:
+            await self.revoke()
+        except KvorumError:
+            if error_type is None:  # otherwise keep the block's own exception
+                raise
 
 
 class AsyncLeaseKeeper:

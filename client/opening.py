@@ -2,6 +2,7 @@
 
 from collections.abc import Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
+from types import TracebackType
 from typing import Any, TypeVar
 
 C = TypeVar("C", bound=AbstractAsyncContextManager[Any])
@@ -32,5 +33,10 @@ class Opening(Coroutine[Any, Any, C]):
         self._opened = await self._coroutine
         return self._opened
 
-    async def __aexit__(self, *_: object) -> None:
-        await self._opened.__aexit__(None, None, None)
+    async def __aexit__(
+        self,
+        error_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await self._opened.__aexit__(error_type, error, traceback)

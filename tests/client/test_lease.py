@@ -6,8 +6,9 @@ import time
 
 import pytest
 
-from kvorum import OutcomeUnknown
+from kvorum import OutcomeUnknown, Unavailable
 from kvorum.client.lease import BaseLease, RenewalSchedule, Terms, state_of
+from tests.client.faults.harness import Fault, Trial
 
 TTL_S = 60
 
@@ -64,3 +65,18 @@ def test_another_thread_can_forget_an_async_lease(cluster, has_loop):
             await renewer
 
     asyncio.run(main())
+
+
+def test_a_failed_revocation_does_not_replace_the_exception_of_the_block(cluster, clerk):
+    def fail(db):
+        Trial(clerk, Fault(Unavailable), position=0).attach(db)
+        raise ZeroDivisionError
+
+    async def main():
+        async with cluster.async_clerk(timeout=30) as db, db.lease(TTL_S):
+            fail(db)
+
+    with pytest.raises(ZeroDivisionError), cluster.clerk(timeout=30) as db, db.lease(TTL_S):
+        fail(db)
+    with pytest.raises(ZeroDivisionError):
+        asyncio.run(main())

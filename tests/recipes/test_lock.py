@@ -8,8 +8,19 @@ from random import Random
 
 import pytest
 
-from kvorum import AsyncClerk, AsyncLock, Clerk, LeaseExpired, Lock, UsageError, op
+from kvorum import (
+    AsyncClerk,
+    AsyncLock,
+    Clerk,
+    LeaseExpired,
+    Lock,
+    OutcomeUnknown,
+    Unavailable,
+    UsageError,
+    op,
+)
 from kvorum.kv.commands.transaction import Transaction
+from tests.client.faults.harness import Fault, Trial
 from tests.cluster.harness.cluster import until
 
 FAULT_POINTS = range(1, 5)
@@ -247,3 +258,17 @@ def test_semaphore_admits_a_waiter_whichever_holder_leaves(clerk):
             assert not any(each.done() for each in waiting)
             permits[leaver].release()
             assert waiting.pop(0).result()
+
+
+@pytest.mark.parametrize("fault", [Fault(Unavailable), Fault(OutcomeUnknown, is_applied=True)])
+def test_a_failed_release_can_be_repeated(cluster, clerk, fault):
+    with cluster.clerk(timeout=30) as db:
+        lock = db.lock(fault.error.__name__, ttl=600)
+        lock.acquire()
+        Trial(clerk, fault, position=0).attach(db)
+        with pytest.raises(fault.error):
+            lock.release()
+        lock.release()
+        assert not lock.locked()
+        with pytest.raises(UsageError):
+            lock.release()

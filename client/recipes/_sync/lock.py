@@ -11,7 +11,7 @@ One write grants the lease and creates the key, and another revokes the lease. W
 import secrets
 import time
 from contextlib import suppress
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Request, Text
@@ -19,6 +19,12 @@ from ...errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageErr
 from ...lease import Lease, Terms
 from ..common import BaseLock, check_count, deadline_after, key_prefix, random_lease_id
 from .base import ClerkLike, check_clerk, is_sharded, read_together, wait_for_change
+
+
+class _Release(NamedTuple):
+    key: bytes
+    lease: Lease
+    was_lost: bool  # when `release` was first called
 
 
 class Lock(BaseLock[Lease]):
@@ -43,6 +49,7 @@ class Lock(BaseLock[Lease]):
     ) -> None:
         check_clerk(clerk, "lock")
         super().__init__(clerk.with_codec("bytes"), name, ttl, timeout)
+        self._failed_release: _Release | None = None
 
     def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> int:
         """Wait for the lock, and return the fencing token.
@@ -84,6 +91,7 @@ class Lock(BaseLock[Lease]):
             self._key = key
             self._lease = leases[0]
             self._is_held = True
+            self._failed_release = None
         elif blocking:
             raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
         return token
@@ -91,16 +99,31 @@ class Lock(BaseLock[Lease]):
     def release(self) -> None:
         """Release the lock to the next waiter.
 
+        If the request fails, as with `Unavailable` or `OutcomeUnknown`, it is safe to repeat the
+        call. Otherwise the lock expires after its TTL, because it is no longer renewed.
+
         Raises:
             LeaseExpired: The lock had already been lost, so others may have held it meanwhile.
             UsageError: This instance does not hold the lock.
         """
-        if not self._is_held:
-            raise UsageError(f"cannot release {self!r}, because it is not held")
-        key, lease, self._is_held = self._key, self.lease, False
-        self._in_use.release()
-        if not self._leave(key, lease):
-            raise LeaseExpired("the lock was lost before it was released", key=key)
+        release = self._failed_release
+        is_repeated = release is not None
+        if release is None:
+            if not self._is_held:
+                raise UsageError(f"cannot release {self!r}, because it is not held")
+            release = _Release(self._key, self.lease, self.is_lost)
+            self._is_held = False
+            self._in_use.release()
+        self._failed_release = None
+        try:
+            was_alive = self._leave(release.key, release.lease)
+        except BaseException:
+            if not self._is_held:  # unless this instance has been acquired again meanwhile
+                self._failed_release = release
+            raise
+        # A repeated call may find the lease ended by the first one, which is not a loss.
+        if not was_alive and (release.was_lost or not is_repeated):
+            raise LeaseExpired("the lock was lost before it was released", key=release.key)
 
     def locked(self) -> bool:
         """Return whether a new `acquire` would have to wait, for this client or any other."""
@@ -111,7 +134,7 @@ class Lock(BaseLock[Lease]):
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if not self._is_held:  # released inside the block
+        if not self._is_held and self._failed_release is None:  # released inside the block
             return
         try:
             self.release()
