@@ -91,6 +91,7 @@ nav:
           - Use Kvorum from a shell: guides/applications/shell.md
           - Use locks, elections and caches: guides/applications/recipes.md
           - Run a job queue: guides/applications/queue.md
+          - Move from RQ: guides/applications/rq.md
           - Run scheduled jobs: guides/applications/scheduler.md
           - Run Celery beat with failover: guides/applications/celery.md
           - Share APScheduler jobs: guides/applications/apscheduler.md

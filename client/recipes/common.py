@@ -6,7 +6,7 @@ import socket
 import threading
 import time
 from traceback import format_exception_only
-from typing import Any, Generic, TypeVar
+from typing import Any, AnyStr, Generic, TypeVar
 
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
@@ -18,6 +18,9 @@ from ..hints import ProcessLocal
 from ..lease import BaseLease
 
 ERROR_CHARACTERS_MAX = 500
+
+HEAD_LENGTH_MIN = 50
+"""How much room a long last line leaves for the lines before it, when an error is shortened."""
 
 RANDOM_LEASE_BITS = 62
 
@@ -171,7 +174,25 @@ def check_limits(
 def describe_error(error: BaseException | str) -> str:
     """Return a short description of a failure that is safe to store."""
     text = error if isinstance(error, str) else "".join(format_exception_only(error)).strip()
-    return text[:ERROR_CHARACTERS_MAX].encode(errors="replace").decode()
+    return shorten(text, ERROR_CHARACTERS_MAX).encode(errors="replace").decode()
+
+
+def shorten(text: AnyStr, length: int) -> AnyStr:
+    """Fit an error into a length. Its last line has priority, because that names the cause."""
+    if len(text) <= length:
+        return text
+    *earlier_lines, last_line = text.splitlines(keepends=True)
+    head_length = sum(map(len, earlier_lines))
+    last_line = _cut_middle(last_line, length - min(head_length, HEAD_LENGTH_MIN))
+    return _cut_middle(text[:head_length], length - len(last_line)) + last_line
+
+
+def _cut_middle(text: AnyStr, length: int) -> AnyStr:
+    if len(text) <= length:
+        return text
+    gap = " ... " if isinstance(text, str) else b" ... "  # type: ignore[redundant-expr]
+    half = length // 2
+    return text[:half] + gap + text[len(gap) - half :]
 
 
 def deadline_after(timeout: float | None) -> float:

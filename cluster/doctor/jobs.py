@@ -99,7 +99,8 @@ def _check_schedule(status: ScheduleStatus, space: str) -> Iterator[Finding]:
     if status.is_ahead:
         yield _finding(FAILED, f"{job} is scheduled impossibly far ahead, at {due}", FIX_CLOCK)
     if status.failure:
-        error = status.failure.error[:ERROR_CHARACTERS_MAX]
+        _, _, last_line = status.failure.error.rpartition("\n")
+        error = last_line[:ERROR_CHARACTERS_MAX]
         reason = "its last attempt was lost" if status.failure.outcome == "lost" else repr(error)
         yield _finding(WARNING, f"{job} is failing: {reason}", FIX_FAILING.format(name=name))
     if status.is_overdue:

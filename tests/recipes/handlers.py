@@ -7,6 +7,7 @@ import multiprocessing
 import os
 import signal
 import subprocess
+import sys
 import threading
 from pathlib import Path
 from unittest.mock import patch
@@ -93,3 +94,22 @@ def busy_run(clerk, run) -> None:
 
 def crash() -> None:
     os._exit(7)
+
+
+def complete_and_exit(job) -> None:
+    job.done()
+    if job.value == b"sys":
+        sys.exit()
+    os._exit(0)
+
+
+def wait_on_a_thread(_job) -> None:
+    threading.Event().wait(5)
+
+
+async def wait_in_a_coroutine(_job) -> None:
+    await asyncio.Event().wait()
+
+
+def compute_in_c(_job) -> None:
+    sum(range(10**15))  # runs no Python signal handler

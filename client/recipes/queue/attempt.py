@@ -1,5 +1,6 @@
 """One attempt at a job of a queue, in the process that holds its claim."""
 
+import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -11,18 +12,34 @@ from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.compares import AllOf
 from ....kv.commands.transaction import Compare
-from ...errors import KvorumError, LeaseExpired, NotApplied, OutcomeUnknown, UsageError
+from ...errors import (
+    KvorumError,
+    LeaseExpired,
+    NotApplied,
+    OutcomeUnknown,
+    Overloaded,
+    Unavailable,
+    UsageError,
+)
 from ...lease import state_of
 from ..base import AsyncClerkLike
+from ..runners.calls import Failure
 from .claimer import AsyncClaimer
 from .claims import ClaimedJob, Ending
 from .keys import Step
 
 COMPLETION_FAILED = "its completion failed"
 
+RETRY_S = 0.1
+"""The pause before `done` repeats its request."""
+
 
 class AsyncJobAttempt:
-    """Sends the requests of an `AsyncJob`, and remembers what they have achieved."""
+    """Sends the requests of an `AsyncJob`, and remembers what they have achieved.
+
+    Attributes:
+        failing_step: The step that counts this attempt as failed, once there is one.
+    """
 
     def __init__(
         self,
@@ -31,6 +48,7 @@ class AsyncJobAttempt:
         claim: ClaimedJob,
         time_limit: float,
     ) -> None:
+        self.failing_step: Step | None = None
         self._clerk = clerk
         self._claimer = claimer
         self._tickets = claimer.tickets
@@ -64,7 +82,7 @@ class AsyncJobAttempt:
         request = op.txn([self.fence()], [*self._tickets.remove(self._claim.key), *writes])
         self._unconfirmed_completions += 1
         try:
-            is_done = not self._is_overdue and (await self._clerk.call(request)).succeeded
+            is_done = not self._is_overdue and await self._complete(request)
         except NotApplied:
             self._unconfirmed_completions -= 1
             raise
@@ -117,15 +135,19 @@ class AsyncJobAttempt:
 
         The result is None if the handler has already ended the attempt itself.
         """
-        if self._is_finished or self._is_overdue:
-            return self.abort(is_overdue=True)
+        if self._is_finished:
+            return self.abort(None)
+        if self._is_overdue:
+            return self.abort(Failure.overdue(self._time_limit).details)
         self._is_finished = True
         if self._has_succeeded(error):
             return Step(self._claim.key, None)
-        return self._tickets.fail(self._claim.key, error or COMPLETION_FAILED)
+        return self._count_as_failed(error or COMPLETION_FAILED)
 
-    def abort(self, *, is_overdue: bool) -> Step | None:
+    def abort(self, error: str | None) -> Step | None:
         """Take the job from its handler. Return the step that ends the attempt, if it needs one.
+
+        With an error, the attempt fails. Without one, it does not count.
 
         A handler on a thread may be ending the job at this moment. That is harmless, because only
         the first of the two writes finds the job.
@@ -133,10 +155,16 @@ class AsyncJobAttempt:
         self._is_aborted = True
         if self._is_finished:
             return self._unconfirmed_step
-        if is_overdue:
-            error = f"it exceeded its time limit of {self._time_limit:g} s"
-            return self._tickets.fail(self._claim.key, error)
+        if error is not None:
+            return self._count_as_failed(error)
         return self._tickets.requeue(self._claim.key)
+
+    @property
+    def makes_dead_letter(self) -> bool:
+        """Whether this was the last attempt, and its failure still decides what happens next."""
+        if self._unconfirmed_completions or not state_of(self._claim.lease).is_valid:
+            return False
+        return self.failing_step is not None and self.failing_step.is_dead
 
     @property
     def _id(self) -> str:
@@ -145,6 +173,54 @@ class AsyncJobAttempt:
     @property
     def _is_overdue(self) -> bool:
         return self._is_aborted or time.monotonic() >= self._deadline
+
+    @property
+    def _is_claimed(self) -> bool:
+        # Asking `lease.is_lost` would give up a lease that the next leader may still renew.
+        is_valid = state_of(self._claim.lease).is_valid
+        return is_valid and not self._is_overdue and not self._is_finished
+
+    async def _complete(self, request: Request[op.TxnResult]) -> bool:
+        """Send a completion until the cluster responds, and return whether it was applied.
+
+        The fence lets at most one of the requests succeed.
+        """
+        unknown: OutcomeUnknown | None = None
+        while True:
+            try:
+                if (await self._clerk.call(request)).succeeded:
+                    return True
+                if unknown is None:
+                    return False
+                if await self._was_removed_by_this_call():
+                    return True
+                break
+            except OutcomeUnknown as error:
+                unknown = error
+                if not self._is_claimed:
+                    raise
+            except NotApplied as error:
+                is_temporary = isinstance(error, Overloaded | Unavailable)
+                if not (is_temporary and self._is_claimed):
+                    if unknown is None:
+                        raise
+                    raise unknown from error
+            await asyncio.sleep(RETRY_S)
+        raise unknown
+
+    async def _was_removed_by_this_call(self) -> bool:
+        """Return whether only this call of `done` can have made the fence fail.
+
+        No other worker moves the job while the lease of its claim exists.
+        """
+        guard = self._claimer.guard(self._claim.lease.id)
+        lease_check = await self._clerk.call(op.txn([guard], consistency="linearizable"))
+        has_rival = self._is_aborted or self._is_finished or self._unconfirmed_completions > 1
+        return lease_check.succeeded and not has_rival
+
+    def _count_as_failed(self, error: str) -> Step:
+        self.failing_step = self._tickets.fail(self._claim.key, error)
+        return self.failing_step
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.
@@ -160,6 +236,8 @@ class AsyncJobAttempt:
         # the job's block would requeue an overdue job, whose attempt must count as failed.
         if self._is_aborted:
             return
+        if step.error is not None:
+            self.failing_step = step
         self._unconfirmed_step = step
         self._is_finished = True
         try:

@@ -43,6 +43,7 @@ class WorkOptions(NamedTuple):
     grace: float
     time_limit: float
     processes: bool
+    max_jobs_per_child: int | None
 
 
 class ClaimState(IntEnum):

@@ -77,8 +77,11 @@ class AsyncJob(ProcessLocal, Generic[V]):
         The writes therefore happen exactly once per job, however many workers attempt it. They may
         include a follow-up job from `put_request`.
 
+        While the cluster is unavailable, this keeps trying for as long as the claim lasts.
+
         Raises:
             LeaseExpired: The claim was lost, so nothing was written and the attempt has failed.
+            Unavailable: The outage has outlasted the claim, and nothing was written.
             OutcomeUnknown: This call, or an earlier one, may have completed the job. It is safe to
                 call `done` again.
             UsageError: The job was already completed or requeued.

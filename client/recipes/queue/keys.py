@@ -43,6 +43,7 @@ from ....kv.commands.sequences import (
     PutStamped,
 )
 from ....kv.commands.validate import LIST_LENGTH_MAX
+from ..common import shorten
 from ..scheduler.schedules import CLOCK_ERROR_MS
 
 logger = logging.getLogger("kvorum")
@@ -209,11 +210,7 @@ def describe_failure(error: BaseException | str) -> str:
     """Return the text of a failure, with an exception's traceback, in at most ERROR_BYTES_MAX."""
     text = error if isinstance(error, str) else "".join(format_exception(error))
     data = text.strip().encode(errors="replace")
-    if len(data) > ERROR_BYTES_MAX:
-        half = ERROR_BYTES_MAX // 2
-        gap = b"\n...\n"
-        data = data[: half - len(gap)] + gap + data[-half:]
-    return data.decode(errors="ignore")
+    return shorten(data, ERROR_BYTES_MAX).decode(errors="ignore")
 
 
 def together(requests: Sequence[Request[Any]]) -> Sequence[Request[Any]]:
@@ -242,6 +239,11 @@ class Tickets:
         self.batch_max = min(BATCH_MAX, BATCH_KEY_BYTES // key_bytes_max)
         self._max_attempts = max_attempts
         self._backoff = backoff if callable(backoff) else delay_ms(backoff, "backoff") / 1000
+
+    @property
+    def queue_name(self) -> str:
+        name, _, _ = self.root.partition(b"//")
+        return name.decode(errors="replace")
 
     def is_job(self, key: bytes) -> bool:
         """Return whether a key of this queue is a well-formed waiting, taken or dead job."""

@@ -183,6 +183,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
         processes: bool = False,
+        max_jobs_per_child: int | None = None,
     ) -> None: ...
     @overload
     async def work(
@@ -193,6 +194,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         grace: op.Duration = GRACE_S,
         background: Literal[True],
         processes: bool = False,
+        max_jobs_per_child: int | None = None,
     ) -> AsyncWorker: ...
     # async-only: begin
     @overload
@@ -204,6 +206,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
         processes: Literal[True],
+        max_jobs_per_child: int | None = None,
     ) -> None: ...
     @overload
     async def work(
@@ -214,6 +217,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         grace: op.Duration = GRACE_S,
         background: Literal[True],
         processes: Literal[True],
+        max_jobs_per_child: int | None = None,
     ) -> AsyncWorker: ...
     # async-only: end
     async def work(
@@ -224,6 +228,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         grace: op.Duration = GRACE_S,
         background: bool = False,
         processes: bool = False,
+        max_jobs_per_child: int | None = None,
     ) -> AsyncWorker | None:
         """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
 
@@ -241,18 +246,27 @@ class AsyncQueue(AttributeHints, Generic[V]):
             processes: Run the handler in `concurrency` child processes, one job at a time in each.
                 It may then hold the GIL or crash, and the time limit kills it. Each child imports
                 the handler's module. A blocking handler gets a blocking `Job` there.
+            max_jobs_per_child: Replace a child process after this many attempts, whatever their
+                outcome, to free the memory that the handler leaks. None keeps it.
 
         Raises:
             TypeError: The handler does not take a job, or cannot be sent to a child process.
+            ValueError: A count is not positive, or `max_jobs_per_child` lacks `processes=True`.
             PermissionDenied: The user cannot read and write the queue's keys.
         """
         check_count(concurrency, "concurrency")
+        if max_jobs_per_child is not None:
+            check_count(max_jobs_per_child, "max_jobs_per_child")
+            if not processes:
+                raise ValueError("max_jobs_per_child needs child processes; pass processes=True")
         if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
             raise TypeError(f"a handler cannot be a generator function: {handler!r}")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
         grace_s = delay_ms(grace, "grace") / 1000
-        options = WorkOptions(handler, concurrency, grace_s, self._time_limit, processes)
+        options = WorkOptions(
+            handler, concurrency, grace_s, self._time_limit, processes, max_jobs_per_child
+        )
         await self._check_permissions()
         loops = AsyncWorkerLoops(self._clerk, self._claimer(), options)
         if background:

@@ -27,7 +27,7 @@ from ...hints import ProcessLocal
 from ..background import AsyncGroup, AsyncWakeups
 from ..base import AsyncClerkLike
 from ..common import deadline_after
-from ..runners.calls import Call, JobArgument, UnusableFunction, check_not_importing
+from ..runners.calls import Call, Failure, JobArgument, UnusableFunction, check_not_importing
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
 from ..runners.signals import can_handle_signals, stopping_on_signals
@@ -207,7 +207,9 @@ class AsyncWorkerLoops:
 
     def _new_runner(self) -> AsyncRunner:
         if self.options.processes:
-            return AsyncProcessRunner(self.options.handler, self._clerk.codec)
+            return AsyncProcessRunner(
+                self.options.handler, self._clerk.codec, self.options.max_jobs_per_child
+            )
         return AsyncInlineRunner(self.options.handler)
 
     def _add_runner(self, runner: AsyncRunner) -> None:
@@ -266,12 +268,30 @@ class AsyncWorkerLoops:
             if not self._dispatcher.on_returned(claim.key, time.monotonic()):
                 return False
         if not may_start:
-            self._end(claim, attempt.abort(is_overdue=False))
+            self._end(claim, attempt.abort(None))
             return True
-        self._end(claim, attempt.conclude(failure.details if failure else None))
-        if failure:
-            failure.log(f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}")
+        step = attempt.conclude(failure.details if failure else None)
+        if failure is None and step and step.error:  # for example, it has returned too late
+            failure = Failure.of(step.error)
+        try:  # log first, because a stopping worker may exit as soon as the job has ended
+            if failure:
+                self._log_failure(running, failure)
+        finally:
+            self._end(claim, step)
         return True
+
+    def _log_failure(self, running: _Running, failure: Failure) -> None:
+        claim, attempt, _ = running
+        if attempt.makes_dead_letter:
+            event = "has failed, and the job is now a dead letter"
+        elif attempt.failing_step:
+            event = "has failed"
+        elif failure.is_clean_exit:
+            return
+        else:
+            event = "had already ended, but its handler did not return"
+        subject = f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}"
+        failure.log(subject, f"in queue {self._claimer.tickets.queue_name!r} {event}")
 
     def _end(self, claim: ClaimedJob, step: Step | None) -> None:
         dispatcher = self._dispatcher
@@ -328,7 +348,7 @@ class AsyncWorkerLoops:
 
     async def _timer_loop(self) -> None:
         try:
-            while (seconds := self._tick()) is not None:
+            while (seconds := await self._tick()) is not None:
                 await self._for_timers.wait(seconds)
             self._end_request_loops()
             leaving = AsyncGroup()
@@ -342,7 +362,7 @@ class AsyncWorkerLoops:
                 self._end_request_loops()
                 await self._close_runners()
 
-    def _tick(self) -> float | None:
+    async def _tick(self) -> float | None:
         """Do what is due. Return the seconds until the next tick, or None to shut down."""
         dispatcher = self._dispatcher
         now = time.monotonic()
@@ -352,8 +372,11 @@ class AsyncWorkerLoops:
             if dispatcher.free > free:
                 self._for_claims.wake()
             has_grace_ended = now >= dispatcher.stop_at
-        for running in overdue:
-            self._abort(running, has_grace_ended=has_grace_ended)
+        if has_grace_ended:
+            for running in overdue:
+                self._give_back(running)
+        elif overdue:
+            await self._enforce_time_limit(overdue)
         with self._lock:
             may_exit = dispatcher.may_exit(now)
             tick_at = dispatcher.tick_at
@@ -365,20 +388,36 @@ class AsyncWorkerLoops:
             self._claimer.interrupt()
         return None if may_exit else tick_at - time.monotonic()
 
-    def _abort(self, running: _Running, *, has_grace_ended: bool) -> None:
+    def _give_back(self, running: _Running) -> None:
         claim, attempt, runner = running
         job_id = claim.ticket.id.decode()
-        if has_grace_ended:
-            logger.warning("job %r is still running, and goes back to the queue", job_id)
-        else:
-            limit = self.options.time_limit
-            logger.error("job %r has exceeded its time limit of %g s", job_id, limit)
-        step = attempt.abort(is_overdue=not has_grace_ended)
+        queue = self._claimer.tickets.queue_name
+        logger.warning("job %r is still running, and goes back to the queue %r", job_id, queue)
+        step = attempt.abort(None)
         runner.abort()
         self._end(claim, step)
+
+    async def _enforce_time_limit(self, overdue: list[_Running]) -> None:
+        failing = AsyncGroup()  # each child process may take a moment to report its stack
+        for running in overdue:
+            self._spawn(failing, partial(self._fail_overdue, running), "kvorum-worker")
+        await failing.join(math.inf)
         if self.is_running:
-            self._runners.remove(runner)
-            self._add_runner(self._new_runner())
+            for running in overdue:
+                self._runners.remove(running.runner)
+                self._add_runner(self._new_runner())
+
+    async def _fail_overdue(self, running: _Running) -> None:
+        claim, attempt, runner = running
+        stack = []
+        try:
+            stack = await runner.stack()
+        finally:
+            failure = Failure.overdue(self.options.time_limit, stack)
+            step = attempt.abort(failure.details)
+            runner.abort()
+            self._end(claim, step)
+        self._log_failure(running, failure)
 
     def _end_request_loops(self) -> None:
         self._is_shutting_down = True

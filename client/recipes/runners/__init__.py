@@ -8,5 +8,6 @@ A runner makes one call at a time, and can be aborted. There are two kinds:
 - process.py calls it in a child process. child_process.py starts and kills that process,
   child_main.py is its program, and channel.py has the messages between the two.
 
-signals.py turns SIGTERM and Ctrl-C into a graceful stop.
+child_logging.py and child_errors.py bring a child's log records and exceptions to the parent.
+stacks.py finds out where a call hangs. signals.py turns SIGTERM and Ctrl-C into a graceful stop.
 """

@@ -1,9 +1,10 @@
 """What a runner is asked to do, and what it reports."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from datetime import datetime
+from traceback import format_list
 from typing import NamedTuple, Self
 
 from ....kv.commands.transaction import Compare
@@ -11,6 +12,7 @@ from ...errors import UsageError
 from ..common import describe_error
 from ..queue.claims import ClaimedJob, ClaimTime
 from ..queue.keys import Ticket, describe_failure
+from .stacks import Frame
 
 logger = logging.getLogger("kvorum")
 
@@ -72,18 +74,39 @@ class Failure(NamedTuple):
 
     summary: str
     details: str  # with the traceback
-    exception: BaseException | None = None  # if it was raised in this process
+    exception: BaseException | None = None
+    is_clean_exit: bool = False  # the function has exited with code 0
 
     @classmethod
     def of(cls, error: BaseException | str) -> Self:
         exception = None if isinstance(error, str) else error
-        return cls(describe_error(error), describe_failure(error), exception)
+        is_clean_exit = isinstance(error, SystemExit) and error.code in (None, 0)
+        return cls(describe_error(error), describe_failure(error), exception, is_clean_exit)
 
-    def log(self, subject: str) -> None:
-        if self.exception is None:
-            logger.error("%s has failed: %s", subject, self.details)
-        else:
-            logger.error("%s has failed", subject, exc_info=self.exception)
+    @classmethod
+    def overdue(cls, time_limit: float, stack: Sequence[Frame] = ()) -> Self:
+        """Describe a call that has exceeded its time limit, and where it was if that is known."""
+        reason = f"it exceeded its time limit of {time_limit:g} s"
+        if not stack:
+            return cls.of(reason)
+        summary = f"{reason} in {' > '.join(map(str, stack))}"
+        lines = format_list([(frame.file, frame.line, frame.function, None) for frame in stack])
+        details = "".join(["Stack (most recent call last):\n", *lines, reason])
+        return cls(describe_error(summary), describe_failure(details))
+
+    def log(self, attempt: str, event: str) -> None:
+        """Log an error that begins with `attempt` and `event`.
+
+        Error trackers group records without an exception by their template. The template therefore
+        has the event and the reason, but not `attempt`, which differs every time.
+        """
+        template = "%s " + event.replace("%", "%%")
+        if self.exception is not None:
+            logger.error(template, attempt, exc_info=self.exception)
+            return
+        stack, newline, reason = self.details.rpartition("\n")
+        template += ": " + reason.replace("%", "%%") + "%s"
+        logger.error(template, attempt, newline + stack)
 
 
 def check_not_importing(method: str) -> None:

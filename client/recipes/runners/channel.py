@@ -8,9 +8,10 @@
     Answer      ──────────>
                 <──────────    Returned    and then the next Start
 
-The child may also send a `logging.LogRecord` at any time. It exits when the channel is shut down.
+The child may also send `Logged` at any time. It exits when the channel is shut down.
 """
 
+import logging
 import pickle
 import socket
 import struct
@@ -20,6 +21,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from .calls import Failure, JobArgument, RunArgument
+from .child_errors import ErrorCopy
 
 _LENGTH = struct.Struct("!Q")
 
@@ -57,6 +59,14 @@ class Returned(NamedTuple):
     """The outcome of a `Setup` or a `Start`."""
 
     failure: Failure | None
+    error: ErrorCopy | None = None  # stands for the failure's exception
+
+
+class Logged(NamedTuple):
+    """A log record of the child."""
+
+    record: logging.LogRecord
+    error: ErrorCopy | None  # stands for the record's `exc_info`
 
 
 class Channel:

@@ -2,11 +2,14 @@
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
 
-from ....actors.clerk.forks import current_process
-from .channel import Channel
+from ....actors.clerk.forks import after_fork, current_process
+from .channel import Channel, Logged
+from .child_errors import ErrorCopy, plain
 
-_SCALARS = str, bytes, int, float, bool, type(None)
+_CALL_HANDLERS = logging.Logger.callHandlers
 
 
 class ForwardingHandler(logging.Handler):
@@ -34,20 +37,35 @@ class ForwardingHandler(logging.Handler):
             return
         try:
             logging.Formatter().format(record)  # stores the message and the traceback as text
-            # structlog passes a dict as the message, and its formatter needs that dict.
-            message = record.msg if isinstance(record.msg, dict) else record.message
-            fields = vars(record) | {"msg": message, "args": None, "exc_info": None}
-            self._channel.send(logging.makeLogRecord({k: _plain(v) for k, v in fields.items()}))
+            fields = vars(record) | {"msg": None, "args": None, "exc_info": None}
+            copy = logging.makeLogRecord({name: plain(value) for name, value in fields.items()})
+            copy.msg, copy.args = _message_of(record)
+            _, error, _ = record.exc_info or (None, None, None)
+            self._channel.send(Logged(copy, None if error is None else ErrorCopy.of(error)))
         except Exception:  # noqa: BLE001 - logging never raises
             self.handleError(record)
 
 
-def _plain(value: object) -> object:
-    """Return a value that the parent can certainly unpickle."""
-    if type(value) in _SCALARS:
-        return value
-    if isinstance(value, dict):
-        return {str(key): _plain(item) for key, item in value.items()}
-    if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
-    return str(value)
+def remove_logging_hooks() -> None:
+    """Hide records from this process's error tracker, because the parent's tracker gets them.
+
+    Sentry does not add a handler, but wraps `Logger.callHandlers`. A process that the function
+    forks gets that wrapper back, because its records do not reach the parent.
+    """
+    set_hook = partial(setattr, logging.Logger, "callHandlers")
+    if logging.Logger.callHandlers is not _CALL_HANDLERS:
+        after_fork(partial(set_hook, logging.Logger.callHandlers))
+        set_hook(_CALL_HANDLERS)
+
+
+def _message_of(record: logging.LogRecord) -> tuple[object, tuple[object, ...] | None]:
+    """Return the `msg` and `args` that the parent gets."""
+    if isinstance(record.msg, dict):  # from structlog, whose formatter needs that dict
+        return plain(record.msg), None
+    # Error trackers group records by their template, so keep it if it gives the same text.
+    if type(record.msg) is str and record.args:
+        arguments = tuple(map(plain, record.args))
+        with suppress(TypeError, ValueError):
+            if record.msg % arguments == record.message:
+                return record.msg, arguments
+    return plain(record.message), None

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import io
+import os
 import pickle
 import signal
 import socket
@@ -20,12 +21,14 @@ from ..scheduler._sync.runs import Run
 from ..scheduler.runs import AsyncRun
 from .calls import Failure, JobArgument, RunArgument, is_importing
 from .channel import Channel, Returned, Setup, Start
-from .child_logging import ForwardingHandler
+from .child_errors import ErrorCopy
+from .child_logging import ForwardingHandler, remove_logging_hooks
 from .proxies import AsyncParentAttempt, Parent, ParentAttempt, ParentLease
 from .signals import STOP_SIGNALS, ignore_stop_signals
+from .stacks import report_on_signal
 
 
-def main(descriptor: int) -> None:
+def main(descriptor: int, stack_descriptor: int) -> None:
     """Serve the parent at the other end of a socket, until it shuts that down."""
     # systemd sends SIGTERM to all processes of a service, but the job is owed its grace period.
     ignore_stop_signals()
@@ -37,6 +40,7 @@ def main(descriptor: int) -> None:
     connection.set_inheritable(False)
     after_fork(connection.close)
     channel = Channel(connection)
+    os.set_inheritable(stack_descriptor, False)  # noqa: FBT003 - it takes no keywords
 
     setup = channel.receive()
     if setup is None:
@@ -44,18 +48,20 @@ def main(descriptor: int) -> None:
     try:
         program = _Program(channel, setup)
     except BaseException as error:  # noqa: BLE001 - reported by the parent
-        channel.send(Returned(_describe(error)))
+        channel.send(_describe(error))
         return
+    report_on_signal(stack_descriptor, lambda: program.coroutine)
     channel.send(Returned(None))
     with closing(program):
         while start := channel.receive():
-            channel.send(Returned(program.call(start)))
+            channel.send(program.call(start))
 
 
 class _Program:
     """The application's function."""
 
     def __init__(self, channel: Channel, setup: Setup) -> None:
+        self.coroutine: object = None  # of the latest call, if the function is async
         self._channel = channel
         self._process = current_process()
         # All calls share one event loop, so that the module's async clients stay usable.
@@ -67,27 +73,29 @@ class _Program:
         self._function, self._codec = _Loader(setup).load()
         is_importing.set(False)
         log_handler.install()  # again, because the import may have configured logging
+        remove_logging_hooks()
         self._is_async = setup.is_async and _is_coroutine_function(self._function)
 
-    def call(self, start: Start) -> Failure | None:
+    def call(self, start: Start) -> Returned:
         parent = Parent(self._channel)
-        failure = None
+        returned = Returned(None)
         try:
             arguments = [] if start.argument is None else [self._build(start.argument, parent)]
             result = self._function(*arguments)
             if inspect.isawaitable(result):
-                self._event_loop.run(_await(result))
+                coroutine = self.coroutine = _await(result)
+                self._event_loop.run(coroutine)
         except BaseException as error:
             if not self._process.is_current:  # a process that the function has forked is exiting
                 raise
-            failure = _describe(error)
+            returned = _describe(error)
         if not self._process.is_current:
             sys.exit()
         parent.end_call()
         if parent.is_interrupted:
-            details = failure.details if failure else ""
+            details = returned.failure.details if returned.failure else ""
             sys.exit(f"kvorum: an exception has interrupted a method of the job\n{details}")
-        return failure
+        return returned
 
     def close(self) -> None:
         self._event_loop.close()
@@ -121,9 +129,8 @@ def _is_coroutine_function(function: Callable[..., object]) -> bool:
     return any(map(inspect.iscoroutinefunction, candidates))
 
 
-def _describe(error: BaseException) -> Failure:
-    # The exception itself is left out, because it may not be picklable.
-    return Failure.of(error)._replace(exception=None)
+def _describe(error: BaseException) -> Returned:
+    return Returned(Failure.of(error)._replace(exception=None), ErrorCopy.of(error))
 
 
 async def _await(awaitable: Awaitable[object]) -> None:

@@ -20,7 +20,9 @@ from ....actors.clerk.forks import current_process
 from ....actors.clerk.threads import daemon, park_if_forked
 from ....platforms import descendants
 from . import guardian
-from .channel import Channel
+from .channel import Channel, Logged, Returned
+from .child_errors import ErrorRebuilder
+from .stacks import STACK_SIGNAL
 
 EXIT_S = 2.0
 """How long an exiting child may take for its exit handlers, before it is killed."""
@@ -28,9 +30,9 @@ EXIT_S = 2.0
 _PROGRAM = f"""
 import signal, sys
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # until `main` ignores it
-sys.path[:] = sys.argv[2:]
+sys.path[:] = sys.argv[3:]
 from {__package__}.child_main import main
-main(int(sys.argv[1]))
+main(int(sys.argv[1]), int(sys.argv[2]))
 """
 
 
@@ -60,12 +62,18 @@ class ChildProcess:
         self._deliver = deliver
         self._parent = current_process()
         self._reaping = threading.Lock()  # a process ID may be reused once it has been reaped
+        self._errors = ErrorRebuilder()
         own_end, child_end = socket.socketpair()
-        with child_end, ExitStack() as on_error:
+        with child_end, ExitStack() as on_error, ExitStack() as once_started:
             on_error.callback(own_end.close)
+            self._stack_socket, child_stack_end = socket.socketpair()
+            on_error.callback(self._stack_socket.close)
+            once_started.callback(child_stack_end.close)
+            self._stack_socket.settimeout(0)
             self._guardian = on_error.enter_context(_start_guardian())
             on_error.callback(self._guardian.kill)
-            self._child = _start_child(child_end.fileno(), group=self._guardian.pid)
+            descriptors = [child_end.fileno(), child_stack_end.fileno()]
+            self._child = _start_child(descriptors, group=self._guardian.pid)
             on_error.pop_all()
         self.channel = Channel(own_end)
         daemon(self._read_messages, "kvorum-child").start()
@@ -74,6 +82,18 @@ class ChildProcess:
     def is_reaped(self) -> bool:
         """Whether the child has exited, and the rest of its group has been killed."""
         return self._guardian.returncode is not None
+
+    def request_stack(self) -> None:
+        """Make the child report its stack; see stacks.py."""
+        with suppress(OSError):
+            self._child.send_signal(STACK_SIGNAL)
+
+    def read_stack(self) -> bytes:
+        """Return the next part of that report, without waiting for it."""
+        try:
+            return self._stack_socket.recv(65_536)
+        except OSError:
+            return b""
 
     def kill(self) -> None:
         """Kill the process group, and those of the child's descendants that have left it."""
@@ -93,13 +113,22 @@ class ChildProcess:
         try:
             while (message := self.channel.receive()) is not None:
                 park_if_forked()
-                if isinstance(message, logging.LogRecord):
-                    _log(message)
-                else:
-                    self._deliver(message)
+                self._on_message(message)
         finally:
             self.is_alive = False
             self._deliver(self._reap())
+
+    def _on_message(self, message: object) -> None:
+        if isinstance(message, Logged):
+            if message.error:
+                error = self._errors.rebuild(message.error)
+                message.record.exc_info = type(error), error, error.__traceback__
+            _log(message.record)
+        elif isinstance(message, Returned) and message.failure and message.error:
+            error = self._errors.rebuild(message.error)
+            self._deliver(Returned(message.failure._replace(exception=error)))
+        else:
+            self._deliver(message)
 
     def _reap(self) -> Exited:
         with suppress(subprocess.TimeoutExpired):
@@ -108,6 +137,7 @@ class ChildProcess:
         with self._reaping:
             self._guardian.wait()
         self.channel.close()
+        self._stack_socket.close()
         return Exited(self._child.wait())
 
 
@@ -116,12 +146,12 @@ def _start_guardian() -> "subprocess.Popen[bytes]":
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0)  # noqa: S603
 
 
-def _start_child(descriptor: int, group: int) -> "subprocess.Popen[bytes]":
+def _start_child(descriptors: list[int], group: int) -> "subprocess.Popen[bytes]":
     flags = ["-O"] * sys.flags.optimize + [f"-Xutf8={sys.flags.utf8_mode}"]
     flags += [f"-W{option}" for option in sys.warnoptions]
-    command = [sys.executable, *flags, "-c", _PROGRAM, str(descriptor), *map(str, sys.path)]
+    command = [sys.executable, *flags, "-c", _PROGRAM, *map(str, descriptors), *map(str, sys.path)]
     return subprocess.Popen(  # noqa: S603 - our own program
-        command, stdin=subprocess.DEVNULL, pass_fds=[descriptor], process_group=group
+        command, stdin=subprocess.DEVNULL, pass_fds=descriptors, process_group=group
     )
 
 

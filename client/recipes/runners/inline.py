@@ -11,6 +11,7 @@ from functools import partial
 
 from ....actors.clerk.forks import current_process
 from .calls import Call, Failure
+from .stacks import Frame, coroutine_stack, thread_stack
 
 CANCELLED = "its task was cancelled"
 
@@ -25,6 +26,7 @@ class AsyncInlineRunner:
         self._is_coroutine = inspect.iscoroutinefunction(function)
         self._process = current_process()
         self._task: asyncio.Task[Failure | None] | None = None
+        self._thread: threading.Thread | None = None  # of the latest blocking call
 
     async def prepare(self) -> None:
         """Do nothing, because this runner is always ready."""
@@ -40,6 +42,12 @@ class AsyncInlineRunner:
                 raise
             return Failure.of(CANCELLED)
 
+    async def stack(self) -> list[Frame]:
+        """Return where the current call is, or nothing if that is unknown."""
+        if self._thread and self._thread.ident and self._thread.is_alive():
+            return thread_stack(self._thread.ident)
+        return coroutine_stack(self._task.get_coro()) if self._task else []
+
     def abort(self) -> None:
         if self._task:
             self._task.cancel()
@@ -52,7 +60,8 @@ class AsyncInlineRunner:
             if self._is_coroutine:
                 result = self._function(*call.arguments)
             else:
-                result = await _call_on_thread(partial(self._function, *call.arguments))
+                self._thread, future = _call_on_thread(partial(self._function, *call.arguments))
+                result = await asyncio.wrap_future(future)
             if inspect.isawaitable(result):
                 await result
         except asyncio.CancelledError:
@@ -74,12 +83,14 @@ class InlineRunner:
         self._process = current_process()
         self._lock = threading.Lock()  # `abort` comes from another thread
         self._task: asyncio.Task[object] | None = None
+        self._thread_id = 0
         self._is_aborted = False
 
     def prepare(self) -> None:
         """Do nothing, because this runner is always ready."""
 
     def run(self, call: Call) -> Failure | None:
+        self._thread_id = threading.get_ident()
         try:
             result = self._function(*call.arguments)
             if result is not None and inspect.isawaitable(result):
@@ -91,6 +102,12 @@ class InlineRunner:
                 raise
             return Failure.of(error)
         return None
+
+    def stack(self) -> list[Frame]:
+        """Return where the current call is, or nothing if that is unknown."""
+        with self._lock:
+            coroutine = self._task.get_coro() if self._task else None
+        return coroutine_stack(coroutine) or thread_stack(self._thread_id)
 
     def abort(self) -> None:
         with self._lock:
@@ -110,7 +127,7 @@ class InlineRunner:
         await awaitable
 
 
-async def _call_on_thread(function: Callable[[], object]) -> object:
+def _call_on_thread(function: Callable[[], object]) -> tuple[threading.Thread, Future[object]]:
     """Like `asyncio.to_thread`, but a call that hangs blocks neither a pool nor the exit."""
     future = Future[object]()
 
@@ -123,5 +140,6 @@ async def _call_on_thread(function: Callable[[], object]) -> object:
             except BaseException as error:  # noqa: BLE001 - raised in the task
                 future.set_exception(error)
 
-    threading.Thread(target=copy_context().run, args=(run,), daemon=True).start()
-    return await asyncio.wrap_future(future)
+    thread = threading.Thread(target=copy_context().run, args=(run,), daemon=True)
+    thread.start()
+    return thread, future

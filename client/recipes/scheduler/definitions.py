@@ -100,8 +100,9 @@ class BaseScheduler(ProcessLocal, Generic[R]):
                 processes died or lost their leases. None never gives up.
             overlap: Start a firing even while an earlier one is running.
             coalesce: Run missed firings as one. If False, each of them runs, oldest first.
-            time_limit: An attempt is lost when it has run this long. A child process is then
-                killed, and a coroutine is cancelled. A thread continues, but its fence fails.
+            time_limit: A firing fails when its attempt has run this long, and is not retried. A
+                child process is then killed, and a coroutine is cancelled. A thread continues, but
+                its fence fails.
             processes: Run each attempt in a child process, which imports the function's module.
                 The function may then hold the GIL or crash.
 

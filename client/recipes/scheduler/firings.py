@@ -15,6 +15,7 @@ from msgspec import Struct, field, json
 from msgspec.structs import replace
 
 from ....kv.clerk.op import Duration, Item
+from ....kv.clerk.op.values import to_seconds
 from .schedules import CLOCK_ERROR_MS, Schedule, to_datetime
 
 Outcome = Literal["running", "succeeded", "failed", "lost"]
@@ -31,10 +32,10 @@ class Attempt(Struct, frozen=True):
         is_manual: Whether the firing comes from `Scheduler.trigger`.
         holder: The process that claimed the attempt, as `host:pid`.
         started_at: When it was claimed.
-        outcome: "running", "succeeded", "failed" if the function raised an exception, or "lost" if
-            the holder died, lost its lease or exceeded the time limit.
+        outcome: "running", "succeeded", "failed" if the function raised an exception or exceeded
+            its time limit, or "lost" if the holder died or lost its lease.
         finished_at: When the outcome was recorded.
-        error: The exception of a failed attempt.
+        error: Why the attempt has failed.
     """
 
     number: int
@@ -92,6 +93,11 @@ class Definition(NamedTuple):
     takes_run: bool
     schedule: Schedule
     options: Options
+
+    @property
+    def time_limit_s(self) -> float:
+        limit = self.options.time_limit
+        return math.inf if limit is None else to_seconds(limit, "time_limit")
 
 
 class Firing(NamedTuple):

@@ -22,6 +22,7 @@ from ..common import deadline_after, seconds_until
 from ..runners.calls import Call, Failure, RunArgument, UnusableFunction
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
+from ..runners.stacks import STACK_WAIT_S
 from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
 from .keys import JobStore
@@ -145,9 +146,13 @@ class AsyncJobRunner(BaseRunner):
         attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
         draft.attempts.append(attempt)
         key = self._store.claim_key(job.name, claim)
-        limit = job.options.time_limit
-        deadline = deadline_after(None if limit is None else to_seconds(limit, "time_limit"))
-        lease = await self._clerk.lease(self._ttl, time_limit=limit)
+        deadline = deadline_after(job.time_limit_s)
+        # The claim must outlast the time limit until the failure has been recorded. Otherwise the
+        # attempt would count as lost, and be repeated.
+        claim_s = job.time_limit_s + STACK_WAIT_S + to_seconds(self._ttl, "ttl")
+        lease = await self._clerk.lease(
+            self._ttl, time_limit=claim_s if claim_s < math.inf else None
+        )
         is_started = False
         try:
             steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
@@ -182,18 +187,24 @@ class AsyncJobRunner(BaseRunner):
         AsyncGroup().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
         try:
             await self._wait_for(outcome, deadline)
-            if not outcome.done():
-                reason = "time limit" if deadline <= self._abort_at else "grace period"
-                logger.error("%r has exceeded its %s, so the attempt is lost", run, reason)
+            if outcome.done():
+                failure = outcome.result()
+                # A function that blocks this process can return before its time limit is noticed.
+                if failure is None and time.monotonic() >= deadline:
+                    failure = Failure.overdue(job.time_limit_s)
+                await self._report(run, claim, failure)
+                return
+            if deadline <= self._abort_at:
+                failure = Failure.overdue(job.time_limit_s, await runner.stack())
+                runner.abort()
+                await self._report(run, claim, failure)
+                lease.forget()
+            else:
+                logger.error("%r has exceeded its grace period, so the attempt is lost", run)
                 runner.abort()
                 await abandon(lease)
-                # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
-                await self._wait_for(outcome, math.inf)
-            elif failure := outcome.result():
-                failure.log(repr(run))
-                await self._finish(run, claim, failure.summary)
-            else:
-                await self._finish(run, claim, "")
+            # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
+            await self._wait_for(outcome, math.inf)
         finally:
             lease.forget()
             if self.process.is_current:
@@ -223,6 +234,12 @@ class AsyncJobRunner(BaseRunner):
                 await wakeups.wait(seconds)
         finally:
             self._supervisors.remove(wakeups)
+
+    async def _report(self, run: AsyncRun, claim: str, failure: Failure | None) -> None:
+        if failure:
+            attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
+            failure.log(attempt, f"of scheduled job {run.name!r} has failed")
+        await self._finish(run, claim, failure.summary if failure else "")
 
     async def _finish(self, run: AsyncRun, claim: str, failure: str) -> None:
         """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""

@@ -25,6 +25,7 @@ def _short_pauses(monkeypatch):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.scheduler.{prefix}runs.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}worker.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}attempt.RETRY_S", 0)
     monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.BATCH_S", 0.005)
     monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.RETRY_S", 0)
 

@@ -394,7 +394,7 @@ def test_a_cancelled_or_overdue_coroutine_fails_its_attempt(cluster, clerk):
     with queue.work(handle, background=True):
         until(lambda: len(ended) == 4)
     errors = ["its task was cancelled", "it exceeded its time limit of 0.5 s"]
-    assert [letter.error for letter in queue.dead_letters()] == 2 * errors
+    assert [letter.error.splitlines()[-1] for letter in queue.dead_letters()] == 2 * errors
 
 
 def test_the_block_of_an_overdue_coroutine_does_not_requeue_its_job(cluster, clerk):

@@ -85,6 +85,27 @@ def test_a_crash_fails_only_its_own_job(clerk):
     assert "in obey" in raised.error and raised.error.endswith("ZeroDivisionError")
 
 
+@pytest.mark.slow
+def test_a_child_is_replaced_after_its_share_of_jobs(clerk):
+    queue = clerk.queue("leaks", max_attempts=1)
+    queue.put_many(["raise", "pid leaks/1", "pid leaks/2", "pid leaks/3"])
+    with pytest.raises(ValueError, match="processes=True"):
+        queue.work(handlers.obey, max_jobs_per_child=2)
+    with queue.work(handlers.obey, processes=True, max_jobs_per_child=2, background=True):
+        until(lambda: queue.counts() == (0, 0, 0, 1))
+        first, second, third = (int(clerk.get(f"leaks/{n}").split()[0]) for n in (1, 2, 3))
+        assert first != second == third and not command_line(first)
+
+
+@pytest.mark.slow
+def test_a_child_that_exits_after_completing_its_job_logs_no_failure(clerk, caplog):
+    queue = clerk.queue("exits")
+    queue.put_many(["sys", "os"])
+    with queue.work(handlers.complete_and_exit, processes=True, background=True):
+        until(lambda: not any(queue.counts()))
+    assert not caplog.messages
+
+
 def test_an_interrupted_question_does_not_mix_up_the_outcomes_of_later_jobs(clerk):
     queue = clerk.queue("interrupted", max_attempts=1)
     queue.put_many(["interrupt", "fine", "raise", "fine"])
@@ -124,7 +145,9 @@ def test_the_time_limit_kills_a_child_and_its_processes(clerk, tmp_path):
     with queue.work(handlers.obey, processes=True, background=True):
         until(lambda: queue.counts() == (0, 0, 0, 1))
         wait_until_gone(tmp_path / "pids")
-    assert [each.error for each in queue.dead_letters()] == ["it exceeded its time limit of 2 s"]
+    (letter,) = queue.dead_letters()
+    assert "in hold_the_gil" in letter.error
+    assert letter.error.endswith("\nit exceeded its time limit of 2 s")
 
 
 def test_the_end_of_the_grace_period_kills_a_child_and_returns_its_job(clerk, tmp_path):
@@ -148,7 +171,7 @@ def test_children_do_not_outlive_a_killed_parent(clerk, run, tmp_path):
 def test_a_scheduled_child_that_crashes_or_hangs_ends_its_attempt(clerk, tmp_path):
     scheduler = clerk.scheduler("faulty")
     scheduler.cron(NEVER, processes=True)(handlers.crash)
-    limited = scheduler.cron(NEVER, name="hang", processes=True, time_limit=5, at_most_once=True)
+    limited = scheduler.cron(NEVER, name="hang", processes=True, time_limit=5)
     limited(partial(handlers.hang, tmp_path / "pids"))
     with scheduler:
         scheduler.trigger("hang")
@@ -158,7 +181,8 @@ def test_a_scheduled_child_that_crashes_or_hangs_ends_its_attempt(clerk, tmp_pat
         wait_until_gone(tmp_path / "pids")
     (crashed,) = scheduler.history("crash")
     assert (crashed.outcome, crashed.error) == ("failed", "its process exited with code 7")
-    assert [each.outcome for each in scheduler.history("hang")] == ["lost"]
+    (hung,) = scheduler.history("hang")
+    assert hung.outcome == "failed" and "time limit of 5 s in hang (handlers.py" in hung.error
 
 
 def test_a_function_that_cannot_be_sent_is_refused_before_any_claim(clerk):

@@ -55,21 +55,25 @@ def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
     assert (successor.scheduled_at == first.scheduled_at) == (name == "again")
 
 
-def test_hung_run_is_retried_after_its_time_limit_and_delays_the_stop(clerk):
+def test_hung_run_fails_once_at_its_time_limit_and_delays_the_stop(clerk):
     release = threading.Event()
+    runs = list[Run]()
     with clerk.scheduler("hung") as scheduler:
 
         @scheduler.cron("@yearly", time_limit=0.5)
         def defined_late(run):
-            if run.attempt == 1:
-                release.wait()
+            runs.append(run)
+            release.wait(WAIT_S)
 
         until(scheduler.jobs)
         scheduler.trigger("defined_late")
-        until(lambda: "succeeded" in [each.outcome for each in scheduler.history("defined_late")])
+        until(lambda: runs and runs[0].is_lost)
+        is_fenced = not clerk.txn([runs[0].fence]).succeeded
         is_stopped = scheduler.stop(timeout=0.1)
         release.set()
-    assert not is_stopped and scheduler.history("defined_late")[0].outcome == "lost"
+    (attempt,) = scheduler.history("defined_late")
+    assert is_fenced and not is_stopped and attempt.outcome == "failed"
+    assert attempt.error.startswith("it exceeded its time limit of 0.5 s in defined_late (")
 
 
 def test_both_schedulers_run_both_kinds_of_function(cluster, clerk):

@@ -6,6 +6,7 @@ import logging
 import pickle
 import sys
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -16,26 +17,39 @@ from ..calls import Call, Failure, UnusableFunction
 from ..channel import Answer, Question, Returned, Setup, Start
 from ..child_process import EXIT_S, ChildProcess, Exited
 from ..inline import InlineRunner
+from ..stacks import STACK_WAIT_S, Frame, is_complete, parse_report
+
+STACK_POLL_S = 0.01
 
 
 class ProcessRunner:
     """Sends calls to a child process, and answers its questions.
 
     One caller at a time may use `prepare` and `run`. Anyone may call `abort` and `close`, after
-    which the runner starts no further child.
+    which the runner starts no further child. After `calls_per_child` calls, `prepare` has to
+    replace the child.
     """
 
-    def __init__(self, function: Callable[..., object], codec: Codec[Any] = BYTES) -> None:
+    def __init__(
+        self,
+        function: Callable[..., object],
+        codec: Codec[Any] = BYTES,
+        calls_per_child: int | None = None,
+    ) -> None:
         self._function = function
         self._codec = codec
+        self._calls_per_child = calls_per_child
         self._lock = threading.Lock()  # so that no child starts while the runner is being closed
         self._is_closed = False
         self._child: _Child | None = None
 
     @property
     def is_ready(self) -> bool:
-        """Whether the runner has a live child."""
-        return self._child is not None and self._child.is_loaded and self._child.process.is_alive
+        """Whether the runner has a live child that may take another call."""
+        child = self._child
+        if child is None or child.calls == self._calls_per_child:
+            return False
+        return child.is_loaded and child.process.is_alive
 
     def prepare(self) -> None:
         """Start a child, and wait until it has loaded the function.
@@ -44,6 +58,8 @@ class ProcessRunner:
             UnusableFunction: The function cannot be pickled, or the child cannot load it.
             OSError: The process could not be started.
         """
+        if self._child and self._child.process.is_alive:
+            self._child.stop()
         setup = self._setup()
         with self._lock:
             if self._is_closed:
@@ -56,7 +72,20 @@ class ProcessRunner:
     def run(self, call: Call) -> Failure | None:
         assert self._child is not None
         start = Start(call.describe() if call.arguments else None)
-        return self._child.request(start, call.target)
+        return self._child.call(start, call.target)
+
+    def stack(self) -> list[Frame]:
+        """Return where the current call is, or nothing if that is unknown. `abort` must follow."""
+        if self._child is None or not self._child.is_loaded:
+            return []
+        process = self._child.process
+        process.request_stack()
+        deadline = time.monotonic() + STACK_WAIT_S
+        report = b""
+        while process.is_alive and not is_complete(report) and time.monotonic() < deadline:
+            time.sleep(STACK_POLL_S)
+            report += process.read_stack()
+        return parse_report(report)
 
     def abort(self) -> None:
         """Kill the child, and the processes that it has started."""
@@ -90,16 +119,21 @@ class _Child:
 
     def __init__(self) -> None:
         self.is_loaded = False
+        self.calls = 0
         self._messages = Mailbox()
         self._exit = Wakeups()
         self.process = ChildProcess(self._on_message)
 
     def load(self, setup: Setup) -> Failure | None:
-        failure = self.request(setup, target=None)
+        failure = self._request(setup, target=None)
         self.is_loaded = failure is None
         return failure
 
-    def request(self, request: Setup | Start, target: object) -> Failure | None:
+    def call(self, start: Start, target: object) -> Failure | None:
+        self.calls += 1
+        return self._request(start, target)
+
+    def _request(self, request: Setup | Start, target: object) -> Failure | None:
         channel = self.process.channel
         try:
             channel.send(request)
@@ -110,7 +144,9 @@ class _Child:
         except BaseException:  # after a cancellation, nobody would answer the child
             self.process.kill()
             raise
-        return message.failure if isinstance(message, Returned) else Failure.of(str(message))
+        if isinstance(message, Returned):
+            return message.failure
+        return Failure.of(str(message))._replace(is_clean_exit=message == Exited(0))
 
     def stop(self) -> None:
         self.process.channel.shut_down()
@@ -127,7 +163,7 @@ class _Child:
     def _on_message(self, message: object) -> None:
         self._messages.put(message)
         if isinstance(message, Exited):
-            self._exit.wake()
+            self._exit.wake(2)  # both `prepare` and `close` may be waiting
 
 
 def _answer(question: Question, target: object) -> Answer:
