@@ -31,9 +31,9 @@ storage:  # history and disk space
   quota_bytes: 0                # raise a NOSPACE alarm when the data exceeds this size; 0: no quota
 
 regions:  # only for sharded spaces; see docs/guides/applications/scaling.md
-  region_bytes_max: auto       # one or two regions per node; or the size at which a region splits
+  region_bytes_max: auto       # split above this size; auto: one or two per node, of up to 5 GiB
   store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
-  balance: true                # move peers and leaders to even out the nodes
+  balance: true                # spread peers over zones, and even out data, leaders and load
 
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/guides/operations/security.md
   bytes_per_space: 0    # total size of a space's current keys and values

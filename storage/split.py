@@ -3,7 +3,7 @@
 Each node copies the keys that its own replica has flushed to disk, so a split sends no data over
 the network. Keys that change meanwhile are copied again once they are flushed. At the end, the old
 region is sealed (closed to writes), and only its last flush remains to be copied. The pause in
-writes is therefore short, however large the region is. kv/placement/catch_up.py makes sure that
+writes is therefore short, however large the region is. kv/placement/copy_rounds.py makes sure that
 the copy gets that far.
 
 After a crash, an unfinished copy is discarded and starts again.

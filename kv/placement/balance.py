@@ -65,7 +65,7 @@ class LeaderGroup(NamedTuple):
     counts: Mapping[int, int]
     regions: Sequence[Placed]
 
-    def only_leaderships(self) -> list[int]:
+    def sole_leaderships(self) -> list[int]:
         """Return the regions whose leader's node leads no other."""
         return [region.id for region in self.regions if self.counts.get(region.leader) == 1]
 
@@ -92,12 +92,12 @@ def best_store(stores: Iterable[StoreLoad], others: Sequence[Location]) -> Store
 
 
 def peer_move(
-    stores: Mapping[int, StoreLoad], regions: Sequence[Placed], pinned: Container[int]
+    stores: Mapping[int, StoreLoad], regions: Sequence[Placed], keeps_leader: Container[int]
 ) -> Move | None:
     """Return the replica move that improves the placement most, or None if none does.
 
-    Every replica of `regions` must be on one of `stores`. The leaders of the `pinned` regions are
-    not moved merely to even out sizes, which could undo a `move_for_leadership`.
+    Every replica of `regions` must be on one of `stores`. For the regions in `keeps_leader`, the
+    leader is not moved merely to even out sizes, which could undo a `move_for_leadership`.
     """
     best: tuple[tuple[int, ...], Move] | None = None
     for region in regions:
@@ -112,8 +112,8 @@ def peer_move(
             if target is None:
                 continue
             after = crowding([*others, target.location])
-            is_pinned = region.id in pinned and source.node == region.leader
-            is_worthwhile = _evens_out(region, source, target) and not is_pinned
+            must_stay = region.id in keeps_leader and source.node == region.leader
+            is_worthwhile = _evens_out(region, source, target) and not must_stay
             if after > before or (after == before and not is_worthwhile):
                 continue
             benefit = (

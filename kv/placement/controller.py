@@ -462,7 +462,7 @@ class _Decision:
         if target := self._take_store(record, others, occupied):
             return MovePeer(region, generation, failed.node if failed else 0, target)
         if failed is None or self._stores_with_space(record, {*others, *occupied}):
-            return None  # a store that is only busy can take the replica later
+            return None  # a store can take the replica once its other changes have finished
         return self._unblock_move(record, failed)
 
     def _unblock_move(self, record: RegionRecord, failed: RegionPeer) -> Command | None:
@@ -644,7 +644,7 @@ class _Decision:
         if not self._settings.balance or any(self._changes.values()):
             return False  # a change in progress may be about to give that node work
         if self._leader_counts(self.busy.values()).get(record.preferred_leader) != 1:
-            return False  # that node can take one of the leader's busy regions as it is
+            return False  # its leader has other busy regions, so a transfer comes first
         return record.id in self.busy and len(self.busy) < len(self._stores)
 
     def _pairs_to_merge(self) -> list[tuple[RegionRecord, RegionRecord]]:
@@ -793,15 +793,15 @@ class _Decision:
     def _peer_move(
         self, regions: list[balance.Placed], groups: list[balance.LeaderGroup]
     ) -> balance.Move | None:
-        # A store that is busy or has many peers takes no more, like one whose disk is full.
+        # A store with a change in progress, or with many peers, is treated like a full one.
         stores = {
             node: store._replace(free_bytes=0)
             if self._changes[node] or store.peers >= SPLIT_PEERS_MAX
             else store
             for node, store in self._stores.items()
         }
-        pinned = {region for group in groups for region in group.only_leaderships()}
-        move = balance.peer_move(stores, regions, pinned)
+        keeps_leader = {region for group in groups for region in group.sole_leaderships()}
+        move = balance.peer_move(stores, regions, keeps_leader)
         if move or not all(map(self._is_settled, self._serving)):
             return move  # once all have settled, a transfer may be enough to give a node work
         busy, others = groups
@@ -809,5 +809,5 @@ class _Decision:
         heavy = [r for r in busy.regions if 2 * self._load(self._records[r.id]) > self._load_max]
         move = balance.move_for_leadership(stores, busy._replace(regions=heavy))
         # A node's only busy region would not be transferred afterwards.
-        spare = [r for r in regions if r.id not in pinned]
+        spare = [r for r in regions if r.id not in keeps_leader]
         return move or balance.move_for_leadership(stores, others._replace(regions=spare))

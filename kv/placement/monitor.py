@@ -248,7 +248,7 @@ class ClusterReports:
         after = (before - {command.source}) | {command.target}
         if self._cluster.crowding(after) < self._cluster.crowding(before):
             return "spreads its replicas over more zones or hosts"
-        return "spreads the data more evenly"
+        return "spreads the data or the leaders more evenly"
 
     def _describe_advance(
         self, command: AdvanceRegion, record: RegionRecord

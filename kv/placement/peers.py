@@ -54,7 +54,7 @@ from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
 from ..state.machine import StateMachine
 from ..state.sharded.region_catalog import align_clocks, initial_state, planned_shifts
-from .catch_up import CatchUp
+from .copy_rounds import CopyRounds
 from .reports import PeerMeter
 from .settings import PlacementSettings
 
@@ -109,7 +109,7 @@ class _LocalPeer:
     desired: DesiredPeers | None = None  # as last sent to Raft
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
     split: Split = Split.NONE
-    catch_up: CatchUp | None = None  # while it is COPYING
+    copy_rounds: CopyRounds | None = None  # while it is COPYING
     is_cramped: bool = False  # at the last report, the rest of a copy did not fit on the disk
     was_drained: bool = False
 
@@ -210,15 +210,15 @@ class LocalPeers:
         self, report: PeerReport, catalog: RegionCatalog, record: RegionRecord, free_bytes: int
     ) -> PeerReport:
         local = self._peers[report.peer]
-        catch_up = local.catch_up
-        percent = catch_up.percent if catch_up else 0
+        copy_rounds = local.copy_rounds
+        percent = copy_rounds.percent if copy_rounds else 0
         # Only a store knows the size on disk, which for small keys is many times the reported one.
         disk_bytes = sum(each.state.data_bytes for each in self._parents_to_copy(catalog, record))
         local.is_cramped = free_bytes < disk_bytes * (100 - percent) // 100
         is_second = record in catalog.partners(record)[1:]
         flags = report.flags | CRAMPED * local.is_cramped | PREPARED * is_second
-        if catch_up:
-            flags |= PREPARED * catch_up.is_prepared | GAINING * catch_up.is_gaining
+        if copy_rounds:
+            flags |= PREPARED * copy_rounds.is_prepared | GAINING * copy_rounds.is_gaining
         # A deposed leader's entry may close a region after its split was abandoned.
         flags |= DRAINED * _close_or_reopen(self._regions[record.id], record)
         copied = self._copied_percent(catalog, record)
@@ -228,7 +228,7 @@ class LocalPeers:
         if record.state is not RegionState.SPLITTING:
             return None
         first = self._peers.get(self._own_peer(catalog.partners(record)[0]))
-        return first.catch_up.percent if first and first.catch_up else 0
+        return first.copy_rounds.percent if first and first.copy_rounds else 0
 
     def quarantine(self, region: int, reason: str) -> None:
         """Permanently stop this node's damaged replica of `region`. Other regions keep running."""
@@ -261,8 +261,8 @@ class LocalPeers:
         """Handle the StateWriter's report on a copy, unless that has been replaced or finished."""
         if region := self._regions.get(progress.region):
             local = self._peers[region.replica.server_id]
-            if local.catch_up and progress.children == tuple(child.peer for child in local.copy):
-                local.catch_up.on_progress(progress)
+            if local.copy_rounds and progress.children == tuple(child.peer for child in local.copy):
+                local.copy_rounds.on_progress(progress)
 
     def _reconcile(self, catalog: RegionCatalog, peer: int, local: _LocalPeer) -> None:
         local.region = local.region or _region_of(catalog, peer)
@@ -320,10 +320,10 @@ class LocalPeers:
         has_same_children = any(child.region in record.children for child in local.copy)
         if not (local.split is Split.HANDED_OVER and has_same_children):
             self._copy(catalog, record, local, parents, is_final=is_final)
-        if local.catch_up:
-            was_prepared = local.catch_up.is_prepared
-            local.catch_up.turn(self._now_ms)
-            self.is_report_due |= local.catch_up.is_prepared and not was_prepared
+        if local.copy_rounds:
+            was_prepared = local.copy_rounds.is_prepared
+            local.copy_rounds.turn(self._now_ms)
+            self.is_report_due |= local.copy_rounds.is_prepared and not was_prepared
         if is_final or record.state is RegionState.ACTIVE:
             del self._splitting[peer]
             self.is_report_due = True
@@ -370,7 +370,9 @@ class LocalPeers:
             return
         local.copy = tuple(children)
         local.split = (Split.HANDED_OVER if is_final else Split.COPYING) if children else Split.NONE
-        local.catch_up = CatchUp(parents, self._now_ms) if local.split is Split.COPYING else None
+        local.copy_rounds = (
+            CopyRounds(parents, self._now_ms) if local.split is Split.COPYING else None
+        )
         self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy, sources))
         for region, peer, *_ in children if is_final else ():
             peers = tuple(parent.replica.server_id for parent in parents)

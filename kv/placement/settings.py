@@ -12,7 +12,7 @@ class PlacementSettings(NamedTuple):
     region_load_max: int = LOAD_MAX_DEFAULT  # operations per second; 0 disables splitting by load
     store_timeout_ms: int = 600_000  # the peers of a store that is silent this long are replaced
     balance: bool = True
-    merge_idle_ms: int = 120_000  # small neighbors merge after this long; 0 disables that
+    merge_idle_ms: int = 120_000  # how long a reason to merge must last; 0 disables merges
     report_ms: int = 1_000  # all other intervals are multiples of this one
     operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
     peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too

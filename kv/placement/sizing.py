@@ -57,7 +57,8 @@ class SpaceShape(NamedTuple):
         """The size above which a region splits.
 
         While there are fewer regions than nodes, it is one node's share of the space, which at
-        least one region must exceed. Afterwards it is two shares, which even growth never reaches.
+        least one region must exceed. Afterwards it is two shares, which no region reaches as long
+        as all of them grow at the same rate.
         """
         if self.size is None:
             return self.bounds.highest

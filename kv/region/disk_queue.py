@@ -67,12 +67,12 @@ class DiskQueue:
     """Reads extents into memory, a few at a time, and gives each account an equal share.
 
     Attributes:
-        cache: The page cache while reads must check it, and otherwise None.
+        cache_if_cold: The page cache while reads must check it, and otherwise None.
         waited_ms: For how long, in total, at least one read has been waiting.
     """
 
     def __init__(self, cache: PageCache | None, timers: Timers) -> None:
-        self.cache: PageCache | None = None
+        self.cache_if_cold: PageCache | None = None
         self.waited_ms = 0
         self._cache = cache
         self._timers = timers
@@ -87,10 +87,10 @@ class DiskQueue:
         """Decide whether reads must check the page cache."""
         ignores_hints = not self._has_completed and self._timers.now_ms < self._retry_at_ms
         is_useful = self._cache is not None and self._cache.is_cold and not ignores_hints
-        self.cache = self._cache if is_useful else None
+        self.cache_if_cold = self._cache if is_useful else None
 
     def fetch(self, account: bytes, extents: Sequence[range], on_done: Callable[[], None]) -> None:
-        """Read at least one extent, and call `on_done` in a later turn."""
+        """Read all `extents`, which must not be empty, and call `on_done` in a later turn."""
         if not self._in_flight:
             self._polled_ms = self._timers.now_ms
         fetch = _Fetch(len(extents), on_done)

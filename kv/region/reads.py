@@ -66,7 +66,7 @@ class LongRead(NamedTuple):
     view: ReadView
     operation: Operation
     fetches: int = 0  # since it last made progress
-    may_restart: bool = False  # it began on a cold node, and is no restart itself
+    may_restart: bool = False  # it began on a cold node, and has not been restarted yet
 
 
 class Reads:
@@ -126,7 +126,7 @@ class Reads:
         if view is None:
             self._refuse(client, request.request_id, ErrorCode.UNAUTHENTICATED)
             return 0
-        cache = self._host.disk_queue.cache
+        cache = self._host.disk_queue.cache_if_cold
         if cache and fetches < FETCHES_MAX and (missing := _missing_pages(cache, view, request)):
             self._serve_after_reading(client, request, missing, fetches + 1)
             return OPERATION_STEPS * len(request.operations) + len(missing)
@@ -157,7 +157,9 @@ class Reads:
                 if type(value) is GeneratorType:  # such a command is alone in its request
                     if operation[OPCODE] == TRANSACTION:
                         value = _with_revision(view.revision, value)
-                    may_restart = bool(self._host.disk_queue.cache) and fetches < FETCHES_MAX
+                    may_restart = (
+                        bool(self._host.disk_queue.cache_if_cold) and fetches < FETCHES_MAX
+                    )
                     read = LongRead(request, value, view, operation, fetches, may_restart)
                     return self._continue(client, read)
                 if type(value) is not bytes:
@@ -183,7 +185,7 @@ class Reads:
         if view.machine is not self._replica.machine:  # a snapshot has replaced the state
             self._refuse(client, request_id, ErrorCode.OVERLOADED)
             return 0
-        cache = self._host.disk_queue.cache
+        cache = self._host.disk_queue.cache_if_cold
         view.avoid_disk(cache.without_waiting if cache and read.fetches < FETCHES_MAX else None)
         steps = 1
         try:
@@ -209,7 +211,7 @@ class Reads:
             read = read._replace(fetches=read.fetches + 1)
         account = self._host.account_of(client)
         request_id = read.request.request_id
-        size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # it holds a partial page
+        size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # with its rows so far
         job = Job(Lane.LONG_READ, account, client, request_id, self._continue, read, size)
         if not self._scheduler.has_capacity(job, PAUSED_MAX, PAUSED_PER_CLIENT_MAX):
             self._refuse(client, request_id, ErrorCode.OVERLOADED)

@@ -333,7 +333,7 @@ class Server:
         self._flush_policy.tick(now_s)
         self.placement.tick(now_s)
         self._is_sharded = self.placement.is_needed
-        if self._page_cache and (self._page_cache.is_cold or self.disk_queue.cache):
+        if self._page_cache and (self._page_cache.is_cold or self.disk_queue.cache_if_cold):
             self.disk_queue.update()
             for region in list(self.regions.values()):
                 try:

@@ -197,13 +197,13 @@ def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
     node.server.tick(0)
     node.now_ms += WAIT_MS_MAX
 
-    assert node.server.disk_queue.cache is None
+    assert node.server.disk_queue.cache_if_cold is None
     assert node.values() == (VALUES[KEYS[0]],)
 
     node.now_ms += RETRY_MS  # the disk may only have been slow
     node.turn()
     node.server.tick(0)
-    assert node.server.disk_queue.cache is node.cache
+    assert node.server.disk_queue.cache_if_cold is node.cache
 
 
 def test_a_large_fetch_does_not_hold_up_another_account():

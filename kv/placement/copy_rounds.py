@@ -30,7 +30,7 @@ STALLED_MS = 10_000
 """How long a copy may stand still before it stops slowing the writers and delaying the seal."""
 
 
-class CatchUp:
+class CopyRounds:
     """Follows the StateWriter's copy of `parents`, flushes them, and limits their writers.
 
     Attributes:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.placement.catch_up import LAST_ROUND_BYTES, STALLED_MS, CatchUp
+from kvorum.kv.placement.copy_rounds import LAST_ROUND_BYTES, STALLED_MS, CopyRounds
 from kvorum.messages.local import CopyProgress
 
 MIB = 2**20
@@ -33,18 +33,18 @@ def test_writers_that_use_their_whole_limit_leave_little_for_the_seal(step_bytes
     size = 2_048 * MIB
     parent: Any = Parent()
     parent.uncopied = size
-    catch_up = CatchUp([parent], 0)
+    copy_rounds = CopyRounds([parent], 0)
     now_ms = copied = 0
 
-    while not catch_up.is_prepared:
+    while not copy_rounds.is_prepared:
         assert copied < 1.4 * size
         now_ms += STEP_MS
         step = min(step_bytes, parent.uncopied)
         parent.uncopied -= step
         copied += step
         percent = min(100, 100 * copied // size)
-        catch_up.on_progress(CopyProgress(1, (), percent, parent.uncopied > 0, 1, step))
-        catch_up.turn(now_ms)
+        copy_rounds.on_progress(CopyProgress(1, (), percent, parent.uncopied > 0, 1, step))
+        copy_rounds.turn(now_ms)
         parent.state.memtable_bytes += parent.limits[-1] * STEP_MS // 1000
 
     assert parent.uncopied + parent.state.memtable_bytes < 2 * LAST_ROUND_BYTES
@@ -53,11 +53,11 @@ def test_writers_that_use_their_whole_limit_leave_little_for_the_seal(step_bytes
 
 def test_a_copy_that_stands_still_holds_back_neither_the_writers_nor_the_seal():
     parent: Any = Parent()
-    catch_up = CatchUp([parent], 0)
-    catch_up.on_progress(CopyProgress(1, (), 40, is_behind=True, step_keys=1))
-    catch_up.turn(STALLED_MS - 1)
-    assert (catch_up.is_gaining, len(parent.limits)) == (True, 1)
+    copy_rounds = CopyRounds([parent], 0)
+    copy_rounds.on_progress(CopyProgress(1, (), 40, is_behind=True, step_keys=1))
+    copy_rounds.turn(STALLED_MS - 1)
+    assert (copy_rounds.is_gaining, len(parent.limits)) == (True, 1)
 
-    catch_up.turn(STALLED_MS)
+    copy_rounds.turn(STALLED_MS)
 
-    assert (catch_up.is_gaining, len(parent.limits)) == (False, 1)
+    assert (copy_rounds.is_gaining, len(parent.limits)) == (False, 1)
