@@ -55,6 +55,9 @@ SLOWNESS = {
 INITIAL_MEMBER = MemberAddress("", "", "")
 """A placeholder address for an initial member whose real address is only in config.yaml."""
 
+RESTORE_COUNTER_LEVEL = 3
+"""From this feature level on, every node's etcd gateway adds the last restore to its term."""
+
 SESSIONS_LISTED = 100
 
 QUEUED_MAX = 128
@@ -347,6 +350,7 @@ class AdminService:
             ("quota_bytes", self._host.limits.quota_bytes),
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
+            *self._restore_counters(),
             ("can_defragment", 1),
             *([("zoned_members", len(zones))] if zones else ()),
             ("auth_enabled", int(machine.auth.is_enabled)),
@@ -356,6 +360,16 @@ class AdminService:
             *self._placement.exposure_counters(),
             *(self._region_counters() if self._placement.is_needed else ()),
         )
+
+    def _restore_counters(self) -> CounterList:
+        machine = self._system.machine
+        record = machine.catalog.backups
+        # Clients that came back during a restore would make it fail by writing. A forced restore,
+        # which has no fingerprint, tolerates that.
+        is_restoring = record.restore_fingerprint and not record.is_restore_finished
+        if is_restoring or machine.feature_level < RESTORE_COUNTER_LEVEL:
+            return ()
+        return (("restore_revision", record.restore_revision),)
 
     def _region_counters(self) -> CounterList:
         sharded = (each.replica for each in self._regions.values() if each.id != SYSTEM_REGION)

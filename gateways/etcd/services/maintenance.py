@@ -120,7 +120,7 @@ class MaintenanceService:
             dbSizeQuota=quota,
             leader=status.leader,
             raftIndex=status.commit_index,
-            raftTerm=status.term,
+            raftTerm=self._view.reported_term(status),
             raftAppliedIndex=status.applied_index,
             errors=errors,
             isLearner=("learner", status.node) in status.members,

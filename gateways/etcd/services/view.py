@@ -7,6 +7,7 @@ from itertools import count
 
 from ....client import Encryption, ListedMember, Status
 from ....client.admin.monitor import ClusterMonitor
+from ....client.admin.revisions import SHORT_CLOCK
 from ....config import NodeAddress
 from ..calls import CallFailed, Context
 from ..composite import encode_header
@@ -60,12 +61,13 @@ class ClusterView:
         self.client_url = client_url
         self.own = own
         self._on_leader_lost: set[Callable[[CallFailed], None]] = set()
-        self._monitor = ClusterMonitor("", tuple(nodes), None, encryption)
+        self._monitor = ClusterMonitor("", tuple(nodes), None, encryption, with_counters=True)
         self._monitor.poller.interval_s = POLL_INTERVAL_S
         self._status = self._monitor.status()
         self._updated = asyncio.Event()  # pulsed after each update
         self._cluster_id = 0
         self._term = 0
+        self._restore_revision = 0  # the highest that any node has reported
         self._leader = 0
         self._header_fields = b""  # serialized, without the revision
         self._leaderless_updates = 0
@@ -107,6 +109,14 @@ class ClusterView:
         read fails sooner.
         """
         return LONG_READ_TIMEOUT_S if self._leader else None
+
+    def reported_term(self, status: Status) -> int:
+        """Return a node's term for etcd clients, which keeps growing across a restore.
+
+        A restored cluster may keep its ID, but Raft starts again at term 1. Patroni would take
+        every member for a stale one, so the revision of the last restore is added.
+        """
+        return status.term + self._restore_revision
 
     def header(self, revision: int) -> ResponseHeader:
         """Return the header for a response at this revision."""
@@ -211,11 +221,15 @@ class ClusterView:
 
     async def _update(self, only: list[str] | None = None) -> None:
         self._turn(only)
+        for node in self._status.nodes:
+            if node.report:
+                revision = SHORT_CLOCK.revision_at(node.report.counters.get("restore_revision", 0))
+                self._restore_revision = max(self._restore_revision, revision)
         statuses = self.statuses()
         latest = max(statuses.values(), key=lambda status: status.term, default=None)
         if latest is not None:
             self._cluster_id = int(latest.cluster_id[:CLUSTER_ID_DIGITS] or "0", 16)
-            self._term = max(self._term, latest.term)
+            self._term = max(self._term, self.reported_term(latest))
         self._leader = current_leader(statuses, self.own)
         self._header_fields = self.header(0).SerializeToString()
         self._leaderless_updates = 0 if self._leader else self._leaderless_updates + 1
