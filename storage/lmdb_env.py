@@ -145,9 +145,20 @@ class Disk:
         allocated = (self.path / "data.mdb").stat().st_blocks * BLOCK_BYTES
         return max(0, allocated - self.usage().used_bytes)
 
+    def begin_read(self) -> "lmdb.Transaction[bytes]":
+        """Begin a read transaction. A frozen file system blocks only the calling thread.
+
+        LMDB registers a reader by writing to its mapped lock file, and py-lmdb holds the GIL
+        meanwhile. After `fsfreeze`, that would stop every thread, so none could report the hung
+        disk. An empty write changes nothing, but waits for the file system without the GIL.
+        """
+        with suppress(OSError), (self.path / "data.mdb").open("r+b", buffering=0) as file:
+            file.write(b"")
+        return self.environment.begin()
+
     def usage(self) -> Usage:
         """Return the size of the pages that hold data, and of all pages."""
-        with self.environment.begin() as txn:
+        with self.begin_read() as txn:
             stats = [txn.stat(), *(txn.stat(database) for database in self._databases)]
         pages = META_PAGES + sum(
             stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"] for stat in stats

@@ -109,7 +109,7 @@ class SnapshotReader:
         self._block_bytes = block_bytes
         self._disk = state.disk
         self._file_bytes = state.disk.usage().file_bytes
-        self._txn = state.disk.environment.begin()
+        self._txn = state.disk.begin_read()
         saved = read_header(self._txn)
         self.snapshot = saved.snapshot
         self.is_finished = False

@@ -240,7 +240,7 @@ class StateStore:
     @contextmanager
     def read_flushed(self) -> Iterator[Databases]:
         """Open a view of the state on disk, without the memtables, for a background thread."""
-        with self.disk.environment.begin() as txn:
+        with self.disk.begin_read() as txn:
             yield self._open_databases(txn, read_slot(txn), PageCache())
         self.disk.unmap_pages_if_due()
 
@@ -258,7 +258,7 @@ class StateStore:
             Damaged: The database's header is damaged.
         """
         checked_before = verifier.checked_bytes
-        with self.disk.environment.begin() as txn:
+        with self.disk.begin_read() as txn:
             slot = read_slot(txn) if checked_before else read_header(txn).slot
             verifier.step(databases_of(txn, self.slots[slot]), size)
         has_mapped_much = verifier.checked_bytes // UNMAP_BYTES > checked_before // UNMAP_BYTES
