@@ -32,8 +32,8 @@ LASTING_PERIODS = 3
 HEALTHY_PING_PERIODS = 4
 """How rarely a node pings while it has a leader, has seen no delay, and is as fit as the others."""
 
-WRITE_PAUSES = 4
-"""A write passes between threads, so on a starved node it takes up to this many pauses anyway."""
+HANDOVER_PAUSES = 4
+"""A write or a ping passes between threads, so a starved node adds up to this many pauses to it."""
 
 FAILED_TERMS = 3
 """After this many terms without an entry, the fastest voters are presumed to withhold their votes.
@@ -92,6 +92,7 @@ class Pace:
         self._now = 0
         self._writes = Samples()
         self._pauses = Samples()
+        self._all_pauses = Samples()  # including those that are negligible on their own
         self._last_write = 0
         self._neighbors: dict[int, Neighbor] = {}  # by node
         self._is_slow = False  # some measurement is not negligible
@@ -124,7 +125,9 @@ class Pace:
 
     def on_pause(self, ticks: int) -> None:
         """Record that the node woke up this much later than it meant to."""
-        self._record(self._pauses, ticks)
+        if ticks > 0:
+            self._all_pauses.add(ticks)
+            self._record(self._pauses, ticks)
 
     def on_ping(self, ping: Ping, now: int) -> list[Ping]:
         """Record a member's figures, and return the reply if it asks for one."""
@@ -162,13 +165,16 @@ class Pace:
 
         A delay is reported as 0 unless it alone would endanger an election at configured timeouts.
         """
-        pause = self._pauses.lasting
+        pause = self._all_pauses.lasting
         write = self._writes.lasting
         # A pause also lengthens writes and round trips, but it is reported only as a slow CPU.
-        disk = write if write > WRITE_PAUSES * pause else 0
+        disk = write if write > HANDOVER_PAUSES * pause else 0
         network = 0
         for neighbor in self._neighbors.values():
-            network = max(network, neighbor.round_trips.lasting - neighbor.pause - pause)
+            round_trip = neighbor.round_trips.lasting
+            pauses = pause + neighbor.pause
+            if round_trip > HANDOVER_PAUSES * pauses:
+                network = max(network, round_trip - pauses)
         threshold = self._system.config.election_ticks_min // MARGIN
 
         def reported_ms(ticks: int) -> int:
@@ -191,6 +197,7 @@ class Pace:
         measurements += [each.round_trips for each in neighbors]
         for samples in measurements:
             samples.next_period()
+        self._all_pauses.next_period()
         if not self._writes:
             self._last_write = 0
         self._is_slow = any(measurements) or any(each.write or each.pause for each in neighbors)

@@ -210,6 +210,17 @@ def test_a_starved_node_does_not_blame_its_disk():
     assert cluster.slowness(1).keys() & {"slow_cpu_ms", "slow_disk_ms"} == {"slow_cpu_ms"}
 
 
+@pytest.mark.parametrize(("pause", "link", "causes"), [(4, 3, set()), (10, 11, {"slow_cpu_ms"})])
+def test_delays_of_a_few_pauses_are_not_blamed_on_the_disk_or_the_network(pause, link, causes):
+    """On overloaded processors, every thread that handles a write or a message has to wait."""
+    cluster = Cluster(0)
+    slow_down(cluster, write=2 * pause, link=link, pause=pause)
+
+    cluster.serve(10 * SECOND)
+
+    assert cluster.slowness(1).keys() == causes
+
+
 def test_timeouts_return_to_the_configured_ones():
     cluster = Cluster(0)
     slow_down(cluster, write=100, link=15, pause=20)
