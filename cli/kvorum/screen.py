@@ -21,6 +21,7 @@ from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import survival
+from ...config import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
 from ...messages.errors import ErrorCode
@@ -218,9 +219,14 @@ def config_differences(view: ClusterStatus) -> Iterator[str]:
 
 
 def lags(view: ClusterStatus) -> Iterator[str]:
-    """Yield a warning for each member that has not yet applied all committed entries."""
+    """Yield a warning for each member that is far behind, or has no leader to catch up from.
+
+    A small lag is normal, because entries are in flight and the nodes respond at different times.
+    """
     for node in view.members:
-        if lag := view.lag(node):
+        lag = view.lag(node)
+        has_leader = node.report and node.report.status.leader
+        if lag and (lag > LAG_MAX or not has_leader):
             yield f"{node.name} is {lag:,} {'entry' if lag == 1 else 'entries'} behind"
 
 

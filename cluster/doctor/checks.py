@@ -118,12 +118,16 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
         return finding(
             FAILED,
             f"no response, but port {node.busy_ports[0]} is in use",
-            f"Restart the node if it hangs or has another {KEY_FILE}. Otherwise free the port.",
+            "Check whether the node's file system is frozen. If not, restart the node if it hangs"
+            f" or has another {KEY_FILE}, or else free the port.",
         )
     if survey.is_new or (node.is_local and not (node.has_data or node.is_member)):
         detail = "not started yet, and its ports are free" if node.is_local else "not running yet"
         return finding(OK if node.is_local else SKIPPED, detail)
-    fix = "Start the node. If it is running, check the firewall and the cluster's public key."
+    fix = (
+        "Start the node. If it is running, check whether its disk is hung or its file system is"
+        " frozen, and then the firewall and the cluster's public key."
+    )
     where = node.endpoint if node.address.host else "an unknown address"
     return finding(FAILED, f"no response at {where}", fix)
 

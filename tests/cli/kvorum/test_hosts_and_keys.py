@@ -149,7 +149,7 @@ def test_machine_without_a_supervisor_sees_all_members_and_rebuilds_its_node(san
     reported = capsys.readouterr().out
     assert "leader node2, term 2   2 of 3 nodes up" in reported
     assert "is a member but is not configured" in reported
-    assert "node1 is 1 entry behind" in reported
+    assert "behind" not in reported
 
     with (data / "node3/member").open("w") as member:
         fcntl.flock(member, fcntl.LOCK_EX)  # as the node does while it runs
