@@ -56,7 +56,9 @@ groups:
           action: "`kvorum status` and the node's log give the reason."
 
       - alert: KvorumEtcdGatewayUnstable
-        expr: changes(kvorum_etcd_gateway_outages_total[15m]) >= 3
+        expr: >-
+          changes(kvorum_etcd_gateway_outages_total[15m])
+          - resets(kvorum_etcd_gateway_outages_total[15m]) >= 3
         labels: {severity: warning}
         annotations:
           summary: "The etcd gateway of {{ $labels.instance }} keeps crashing or hanging."

@@ -92,6 +92,8 @@ tests:
       - {series: 'kvorum_etcd_gateway_up{instance="restarted"}', values: 1x9 0 1x30}
       - {series: 'kvorum_etcd_gateway_outages_total{instance="restarted"}', values: 0x9 1x30}
       - {series: 'kvorum_etcd_gateway_outages_total{instance="unstable"}', values: 0+1x3 3x30}
+      # Restarting the node resets the counter.
+      - {series: 'kvorum_etcd_gateway_outages_total{instance="reset"}', values: 0 1 0 1 0x30}
       - {series: 'kvorum_etcd_certificate_stale{instance="stale"}', values: 1x15 0x20}
       - {series: 'kvorum_etcd_certificate_stale{instance="renewing"}', values: 0x9 1 0x30}
       # 13 days until it is renewed, and 15 days.
