@@ -117,6 +117,8 @@ def _describe(expected: inspect.Type) -> str:
             return " or ".join(map(_describe, expected.types))
         case inspect.NoneType():
             return "null"
+        case inspect.VarTupleType(item_type=inspect.StrType()):
+            return "a list of strings"
         case inspect.DictType():
             return "a mapping from node names to ports"
     return "a path"

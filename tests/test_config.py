@@ -56,6 +56,7 @@ ERRORS = {
     'cluster: "a\\n"': ": cluster is 'a\\n': it must be 1 to 63 letters",
     "logging: {level: loud}": ": logging.level is 'loud': it must be one of debug, error, info,",
     "data_directory: 3": ": data_directory is 3: it must be a path",
+    "etcd: {cipher_suites: A}": ": etcd.cipher_suites is 'A': it must be a list of strings",
     "etcd: {cert: 3}": ": etcd.cert is 3: it must be a path or null",
     "etcd: {node_ports: [1]}": ": etcd.node_ports is [1]: it must be a mapping from node names",
     "security: {public_key: abc}": ": security.public_key is 'abc': it must be the 64 hex digits",
