@@ -14,7 +14,10 @@ FULL_DISK_INTERVAL_S = 1.0
 """The time between flushes on a full disk. Deletions free space only once they are flushed."""
 
 UNFLUSHED_BYTES_MAX = 134_217_728
-"""Writes wait for a flush when the memtables exceed both this and twice `FlushLimits.bytes_max`."""
+"""Writes wait for a flush when the memtables exceed both this and twice `FlushLimits.bytes_max`.
+
+On a node whose data is not all in memory, they wait at half of that.
+"""
 
 DISK_SHARERS = 4
 """A region is flushed early if the free disk space is below this multiple of its unflushed data.
@@ -37,6 +40,7 @@ class FlushPolicy:
     def __init__(self, disk: DiskStatus, limits: FlushLimits, now_s: float) -> None:
         self.is_measured = False  # reset in each turn, in which hundreds of regions may ask
         self._memtable_bytes = 0
+        self._is_cold = False
         self._disk = disk
         self._limits = limits
         self._started_s = now_s
@@ -52,8 +56,11 @@ class FlushPolicy:
             self.is_measured = True
             self._memtable_bytes = 0
             for region in self._unflushed.values():
-                self._memtable_bytes += region.replica.machine.keyspaces.memtable_bytes
-        total = self._memtable_bytes
+                # A cold node has no memory to spare, and its flushes are slow. It also counts the
+                # pages that they will copy, which can be several times the size of the memtables.
+                counted = region.state if self._is_cold else region.replica.machine.keyspaces
+                self._memtable_bytes += counted.memtable_bytes
+        total = 2 * self._memtable_bytes if self._is_cold else self._memtable_bytes
         return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
 
     def on_turn(self, region: Region) -> None:
@@ -73,8 +80,9 @@ class FlushPolicy:
         self._flushed_at_s.pop(region, None)
         self._unflushed.pop(region, None)
 
-    def tick(self, now_s: float) -> None:
+    def tick(self, now_s: float, *, is_cold: bool) -> None:
         """Update the disk status and start the flushes that are due."""
+        self._is_cold = is_cold
         was_full = self._disk.full_states
         regions = [r for r in self._unflushed.values() if _may_need_flush(r) or r.id in was_full]
         self._unflushed = {region.id: region for region in regions}

@@ -330,7 +330,7 @@ class Server:
 
     def tick(self, now_s: float) -> None:
         """Check the free disk space and start the flushes that are due."""
-        self._flush_policy.tick(now_s)
+        self._flush_policy.tick(now_s, is_cold=self.disk_queue.cache_if_cold is not None)
         self.placement.tick(now_s)
         self._is_sharded = self.placement.is_needed
         if self._page_cache and (self._page_cache.is_cold or self.disk_queue.cache_if_cold):

@@ -206,6 +206,20 @@ def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
     assert node.server.disk_queue.cache_if_cold is node.cache
 
 
+def test_writers_wait_for_the_pages_that_a_cold_flush_will_copy(node, monkeypatch):
+    monkeypatch.setattr("kvorum.kv.server.flush.UNFLUSHED_BYTES_MAX", 4_000_000)
+    policy = node.server._flush_policy
+    policy._limits = FLUSH_LIMITS._replace(bytes_max=2_000_000)
+    fill(node.state.keyspaces[0], {key + b"x": b"" for key in KEYS[::3]})
+    assert not policy.is_behind()
+
+    node.evict()
+    node.server.tick(0)
+    node.turn()
+
+    assert policy.is_behind()
+
+
 def test_a_large_fetch_does_not_hold_up_another_account():
     timers, done = Timers(), list[str]()
     queue = DiskQueue(Mock(), timers)
