@@ -24,8 +24,12 @@ from .loop import Actor, Handler, send_local
 
 TICK_MS = 100
 
-BUSY_CPU_SHARE = 0.1
-"""The node counts as busy while its other threads use more than this share of a core."""
+BUSY_CPU_SHARE, LOAD_WINDOW_S = 0.06, 1.0
+"""The node counts as busy while its other threads use more than this share of a core.
+
+That is twice what an idle node uses, so it includes a follower that only confirms reads. The
+window spans the gaps between their requests.
+"""
 
 STARTUP_S = 1.0
 """A node counts as busy for this long after it starts.
@@ -34,7 +38,7 @@ It uses little CPU while it waits for an election, but a full-speed scan would d
 the replay of the log, and other nodes that are starting on the same host.
 """
 
-BUSY_VERIFY_SHARE = 0.05
+BUSY_VERIFY_SHARE = 0.1
 """The share of the time that a busy node spends checking its stored data for corruption.
 
 That includes the time spent waiting for the disk, so the share also holds for cold data.
@@ -138,9 +142,11 @@ class StateWriterActor(Actor):
 
     def _measure_load(self, now: float) -> None:
         cpu_s = _cpu_s_of_other_threads()
-        has_load = cpu_s - self._other_cpu_s > BUSY_CPU_SHARE * (now - self._measured_at)
-        self._is_busy = has_load or now < self._startup_ends_at
-        self._measured_at, self._other_cpu_s = now, cpu_s
+        elapsed_s = now - self._measured_at
+        has_load = cpu_s - self._other_cpu_s > BUSY_CPU_SHARE * max(elapsed_s, LOAD_WINDOW_S)
+        if has_load or elapsed_s >= LOAD_WINDOW_S:
+            self._is_busy = has_load or now < self._startup_ends_at
+            self._measured_at, self._other_cpu_s = now, cpu_s
 
     def _on_kvserver(self, frames: list[bytes]) -> None:
         self._kvserver = frames[0]
