@@ -14,6 +14,7 @@ from ...client.admin.monitor import ClusterMonitor
 from ...client.admin.recovery import needs_recovery, surviving_ancestor, survivors
 from ...client.admin.region_admin import REGION_TIMEOUT_S
 from ...client.admin.region_info import PeerInfo, RegionInfo
+from ...client.target import TIMEOUT_S
 from ...cluster.local.handle import OperationError, Selector
 from ...cluster.recovery.region import describe_fencing, describe_loss, log_ends
 from ...cluster.status.members import GRACE_S
@@ -387,7 +388,7 @@ def _check_can_host(regions: RegionMap, node: int) -> None:
 
 
 def _check_has_room(clerk: Clerk, regions: RegionMap, info: RegionInfo, node: int) -> None:
-    counters = clerk.admin.counters(regions.members.endpoint(node), timeout=GRACE_S)
+    counters = clerk.admin.counters(regions.members.endpoint(node), timeout=TIMEOUT_S)
     needed = info.size + counters.get("disk_reserve_bytes", 0)
     free = counters.get("disk_free_bytes", needed)
     if free < needed:
