@@ -96,7 +96,10 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         assert run("restore", new, tmp_path) == 0
 
 
-def test_an_interrupted_restore_resumes_unless_another_client_wrote(make_cluster, tmp_path, capsys):
+def test_an_interrupted_restore_resumes_unless_another_client_wrote(
+    make_cluster, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr("kvorum.backup.sharded.BLOCKS_IN_FLIGHT", 1)  # to stop after a known block
     old, new = make_cluster(1), make_cluster(1)
 
     def interrupt(keys: int) -> None:

@@ -98,7 +98,7 @@ def _member(options: Options, directory: Path, settings: dict[str, object]) -> I
     keys = ("name", "id", "host", "client_port", "peer_port")
     document = settings | {
         "data_directory": ".",
-        "nodes": [dict(zip(keys, node, strict=True)) for node in nodes],
+        "nodes": [dict(zip(keys, node[: len(keys)], strict=True)) for node in nodes],
         "web": {"access": "none"},
         "host": {"listen_peer_port": _address(options.listen_peer_urls)[1]},
     }
