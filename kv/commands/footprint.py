@@ -44,6 +44,12 @@ def footprint_of(commands: Iterable[Command], sharding: Sharding | None = None) 
     return Footprint(union(ranges[Kind.READ]), union(ranges[Kind.WRITE]))
 
 
+def footprint_of_read(command: Command, sharding: Sharding) -> Footprint:
+    """Like `footprint_of`, for a read that one region serves without a two-phase commit."""
+    takes_cut = type(command) is Transaction and is_barrier(command.then)
+    return footprint_of([command], sharding)._replace(is_barrier=takes_cut)
+
+
 def footprint_of_part(part: Transaction, sharding: Sharding | None = None) -> Footprint:
     """Like `footprint_of`, for a region's part of a transaction."""
     footprint = footprint_of([part._replace(otherwise=())], sharding)

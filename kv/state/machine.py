@@ -39,7 +39,7 @@ from ..audit.trail import AuditTrail
 from ..auth import Authorizer
 from ..commands import FEATURE_LEVEL, decode, revision_of
 from ..commands.command import NAME_BYTES_MAX, Rejected, Sliced, complete, execute
-from ..commands.footprint import footprint_of
+from ..commands.footprint import footprint_of_read
 from ..commands.spans import region_error
 from ..commands.two_phase import GetFinished
 from ..commands.watch import Changes
@@ -247,7 +247,7 @@ class StateMachine:
         if code := region_error(operation, self.shard):
             return code
         if self.transactions.locks and not is_stale:
-            footprint = footprint_of([decode(operation)], self.shard.sharding)
+            footprint = footprint_of_read(decode(operation), self.shard.sharding)
             return ErrorCode.LOCKED if self.transactions.is_locked(footprint) else None
         if not self.is_sealed or type(command := decode(operation)) is GetFinished:
             return None
