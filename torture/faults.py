@@ -18,6 +18,7 @@ from ..backup.file import BackupError
 from ..client import KvorumError, set_outage
 from ..cluster.admin.rotation import advance_unchecked, has_key
 from ..cluster.local.data_directory import is_same_file
+from ..cluster.local.logs import LogTail, log_path
 from .audit import Audit
 from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client
@@ -154,15 +155,25 @@ async def wipe(nemesis: Nemesis) -> str:
 
 
 async def damage(nemesis: Nemesis) -> str:
-    """Corrupt the values in a state file or truncate it, and wait until it has been replaced."""
+    """Corrupt the values in a state file or truncate it, and wait until it has been repaired."""
     testbed, name = nemesis.testbed, await nemesis.pick_node()
     await _set_outage(testbed, name, active=True)
     await testbed.kill(name)
     directory = testbed.directory / name
     regions = sorted(directory.glob("regions/*/data.mdb"))
     path = directory / "state" / "data.mdb"
+    installed = r"snapshot installed index=\d+"
     if regions and nemesis.rng.random() < 0.5:
         path = nemesis.rng.choice(regions)
+        region, _, _ = path.parent.name.partition("-")
+        installed += f" region={region}"
+    log = LogTail(log_path(testbed.directory, name), lines=0)
+
+    def is_repaired(damaged: os.stat_result) -> bool:
+        # A snapshot may overwrite the damaged rows before the node has read any of them.
+        is_overwritten = any(re.search(f"{installed}$", line) for line in log.new_lines())
+        return is_overwritten or not is_same_file(path, damaged)
+
     with path.open("r+b", buffering=0) as file, testbed.tolerate_exits(name):
         data, values = re.subn(VALUE_PATTERN, b"damaged!", file.read())
         if values and nemesis.rng.random() < 0.7:
@@ -174,8 +185,7 @@ async def damage(nemesis: Nemesis) -> str:
         testbed.start(name)
         await _set_outage(testbed, name, active=False)
         damaged = os.fstat(file.fileno())
-        is_replaced = partial(asyncio.to_thread, lambda: not is_same_file(path, damaged))
-        await until(is_replaced, f"the repair of {path}")
+        await until(partial(asyncio.to_thread, is_repaired, damaged), f"the repair of {path}")
         await testbed.recover()
     return f"{action} {path.relative_to(testbed.directory)}"
 
