@@ -17,6 +17,7 @@ import lmdb
 
 from ..messages.meta import ALL_DATABASES
 from ..messages.peer import Snapshot
+from ..platforms import trim_heap
 from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
 from .mvcc.database import RawRow
@@ -228,6 +229,8 @@ class StateStore:
             self._reuse_freed_pages()
         self._preallocate()
         self.disk.unmap_pages()
+        if frozen.is_cold:
+            trim_heap()  # the page cache needs the memory that earlier memtables have left unused
 
     def frozen_keys(self, database: int) -> Iterable[bytes]:
         """Return the keys in `database` that the next memtable flush will write or delete.

@@ -19,6 +19,13 @@ UNFLUSHED_BYTES_MAX = 134_217_728
 On a node whose data is not all in memory, they wait at half of that.
 """
 
+REGION_BYTES_MAX = 16_777_216
+"""A sharded region is flushed at this size, or at a quarter of `FlushLimits.bytes_max` if higher.
+
+LMDB keeps the buffers of a file's largest transaction until the file is closed. If each region
+could use the node's whole budget in turn, the node would keep that much memory for each of them.
+"""
+
 DISK_SHARERS = 4
 """A region is flushed early if the free disk space is below this multiple of its unflushed data.
 
@@ -98,9 +105,16 @@ class FlushPolicy:
             is_old = now_s - self._flushed_at_s.get(region.id, self._started_s) >= age_s_max
             is_disk_tight = has_space and not region.state.has_space(DISK_SHARERS)
             has_garbage = region.state.has_garbage and region.id not in self._failed
-            if is_old or is_disk_tight or region is largest or has_garbage:
+            is_large = region is largest or self._exceeds_its_share(region)
+            if is_old or is_disk_tight or is_large or has_garbage:
                 self._flushed_at_s[region.id] = now_s
                 region.flushes.start()
+
+    def _exceeds_its_share(self, region: Region) -> bool:
+        if region.id == SYSTEM_REGION or region.id in self._failed:
+            return False
+        share = max(REGION_BYTES_MAX, self._limits.bytes_max // 4)
+        return region.machine.keyspaces.memtable_bytes >= share
 
     def _largest_if_over_budget(self) -> Region | None:
         # A failed flush is retried only by age, or it would be retried on every tick.

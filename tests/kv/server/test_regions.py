@@ -67,7 +67,17 @@ from kvorum.messages.regions import (
 )
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.split import finish
-from tests.kv.conftest import FOLLOWER, LIMITS, NODE_INFO, Node, get, open_session, put, values_of
+from tests.kv.conftest import (
+    FOLLOWER,
+    LIMITS,
+    NODE_INFO,
+    Node,
+    fill,
+    get,
+    open_session,
+    put,
+    values_of,
+)
 
 KEY, SPACE, PEER = Key(b"k"), Name(b"s"), peer_id(1, 1)
 RECORD = RegionRecord(
@@ -264,6 +274,20 @@ def test_a_region_that_holds_the_whole_budget_does_not_block_the_others(server):
 def test_the_largest_region_is_flushed_when_all_together_exceed_the_limit(server):
     for region, size in ((0, 400), (7, 600)):
         server.on_raft(Committed(region, 1 + bool(region), (Entry(3, NOOP, bytes(size)),)))
+
+    server.tick(0)
+
+    assert server.turn(0).to_state_writer == [FlushState(7)]
+
+
+def test_a_sharded_region_is_flushed_before_it_uses_the_whole_budget(server, monkeypatch):
+    monkeypatch.setattr("kvorum.kv.server.flush.REGION_BYTES_MAX", 2_000)
+    server._flush_policy._limits = FlushLimits(8_000, 100, 5.0)
+    for region in server.regions.values():
+        fill(region.machine.keyspaces[0], {b"k": bytes(2_000)})
+        index = region.machine.applied_index + 1
+        server.on_raft(Committed(region.id, index, (Entry(3, NOOP, b""),)))
+    server.turn(0)
 
     server.tick(0)
 
