@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from kvorum.actors.disk_reads import DiskReadMeter
 from kvorum.client.recipes.monitoring.metrics import GAUGES as JOB_GAUGES
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
@@ -70,6 +71,7 @@ def exported(tmp_path):
     status, counts = status_and_counters(node, raft)
     counts |= dict(measure(tmp_path, 1_766_000_000)) | {"behind_2": 7, "repairs": 0}
     counts["disk_hung"] = 0
+    counts |= dict(DiskReadMeter().counters())
     counts["etcd_gateway_outages"] = 0
     counts |= dict(GatewayHealth(GatewayState.SERVING, certificate_expiry_s=1).counters())
     counts["backup_time_s"] = 1_700_000_000
