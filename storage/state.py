@@ -72,8 +72,16 @@ class LmdbDatabase:
             return iter(())
         return takewhile(partial(gt, (end,)), cursor.iternext())  # no Python call per row
 
-    def put_many(self, rows: Iterable[RawRow]) -> None:
-        consumed, added = self._txn.cursor(self._database).putmulti(rows)
+    def put_many(self, rows: Iterable[RawRow], *, are_ascending: bool = False) -> None:
+        cursor = self._txn.cursor(self._database)
+        is_append = False
+        if are_ascending:
+            # An append fills each page. Otherwise LMDB leaves room for one more row in every page,
+            # which is a third of it if the rows have 1 kB.
+            rows = list(rows)
+            first_key, _ = rows[0]
+            is_append = cursor.last() and cursor.key() < first_key
+        consumed, added = cursor.putmulti(rows, append=is_append)
         assert consumed == added, "LMDB skipped a row"
 
     def delete_many(self, keys: Iterable[bytes]) -> list[bytes]:

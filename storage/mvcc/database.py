@@ -51,8 +51,12 @@ class Database(Protocol):
         `reads_all` says that the caller needs all of them, so they may be read ahead.
         """
 
-    def put_many(self, rows: Iterable[RawRow], /) -> None:
-        """Insert or replace rows. Only a write transaction supports this."""
+    def put_many(self, rows: Iterable[RawRow], /, *, are_ascending: bool = False) -> None:
+        """Insert or replace rows. Only a write transaction supports this.
+
+        `are_ascending` promises at least one row, and distinct keys in ascending order. If they
+        follow all stored keys, they can then be packed more tightly.
+        """
 
     def delete_many(self, keys: Iterable[bytes], /) -> list[bytes]:
         """Delete these keys, and return the values of those that existed.
@@ -79,7 +83,7 @@ class DictDatabase:
     def between(self, start: bytes, end: bytes, *, reads_all: bool = False) -> Iterator[RawRow]:  # noqa: ARG002
         return iter(sorted([(key, self.rows[key]) for key in self.rows if start <= key < end]))
 
-    def put_many(self, rows: Iterable[RawRow]) -> None:
+    def put_many(self, rows: Iterable[RawRow], *, are_ascending: bool = False) -> None:  # noqa: ARG002
         self.rows.update(rows)
 
     def delete_many(self, keys: Iterable[bytes]) -> list[bytes]:
@@ -121,9 +125,11 @@ class LongKeys:
         rows = list(islice(self.between(start, end), limit))
         return list(map(_KEY, rows)), list(map(_VALUE, rows))
 
-    def put_many(self, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+    def put_many(
+        self, keys: Sequence[bytes], values: Sequence[bytes], *, are_ascending: bool = False
+    ) -> None:
         if _are_short(keys):
-            self._database.put_many(zip(keys, values, strict=True))
+            self._database.put_many(zip(keys, values, strict=True), are_ascending=are_ascending)
             return
         rows: dict[bytes, bytes] = {}
         for key, value in zip(keys, values, strict=True):

@@ -275,7 +275,9 @@ class Table:
             segment = self._segment_of(keys[first])
             last = bisect_left(keys, segment.end, first)
             old_values = list(filter(None, map(replaced.get, keys[first:last])))
-            segments.append(segment.plus(values[first:last]).plus(old_values, -1))
+            if old_values:
+                segment = segment.plus(old_values, -1)
+            segments.append(segment.plus(values[first:last]))
             first = last
         self._database.put_many(keys, values)
         self._store_all(segments)
@@ -292,7 +294,7 @@ class Table:
         last = self._segment_of(keys[0])
         if last.end != self._end:
             raise CorruptRecord(f"the new LMDB record {keys[0][:80]!r} sorts before stored records")
-        self._database.put_many(keys, values)
+        self._database.put_many(keys, values, are_ascending=True)
         if self._fits(extended := last.plus(values)):
             self._store_all([extended])
         elif last.rows:

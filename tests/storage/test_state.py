@@ -121,6 +121,12 @@ def test_the_flush_size_includes_rewritten_pages(state):
     assert 1_000 / 4 <= pages < 1_000 / 2, "three or so of these keys fit into a page"
 
 
+def test_new_versions_fill_their_pages(state):
+    fill(state, 1, {b"%d" % number: bytes(1_000) for number in range(3_000)})
+
+    assert state.data_bytes < 3_000 * 1_600
+
+
 def test_the_flush_size_counts_an_appended_value_once(state):
     fill(state, 1, {b"log": bytes(100_000)})
     for revision in (2, 3):
