@@ -7,7 +7,7 @@ the order of the backups does not depend on any clock.
 import fcntl
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -41,10 +41,12 @@ class BackupDirectory:
         self._output: BinaryIO | None = None
 
     @contextmanager
-    def add(self) -> Iterator[BinaryIO]:
+    def add(
+        self, verify: Callable[[BackupReader], None] = BackupReader.verify
+    ) -> Iterator[BinaryIO]:
         """Yield a temporary file to which to write a new backup.
 
-        When the `with` block ends, the file is synced, verified and renamed to its final name.
+        When the `with` block ends, the file is synced, checked with `verify` and given its name.
 
         Raises:
             BackupError: Another backup is in progress, or the file is corrupt when read back.
@@ -59,7 +61,9 @@ class BackupDirectory:
                 yield output
                 output.flush()
                 sync(output.fileno())
-                _verify(self._partial)
+                with self._partial.open("rb") as written:
+                    drop_cached_pages(written.fileno())
+                    verify(BackupReader(written))
                 sequence = max((number for number, _ in self._listing()), default=0) + 1
                 name = f"{self._prefix}-{sequence:06}-{_timestamp(self._header)}.kvorum"
                 self.file = self._partial.replace(self._path / name)
@@ -135,10 +139,3 @@ class BackupDirectory:
 
 def _timestamp(header: BackupHeader) -> str:
     return f"{datetime.fromisoformat(header.created_at):%Y%m%dT%H%M%SZ}"
-
-
-def _verify(path: Path) -> None:
-    with path.open("rb") as file:
-        drop_cached_pages(file.fileno())
-        for _ in BackupReader(file).blocks():
-            pass

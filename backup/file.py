@@ -8,7 +8,7 @@ with a digest of all preceding bytes. A truncated file has no summary, and a fil
 reordered blocks does not match the digest.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from hashlib import blake2b
 from struct import Struct
@@ -207,6 +207,27 @@ class BackupReader:
         self.fingerprint = frame.crc
         self._blocks_offset = file.tell()
         self.block_count, self.summary = self._skip_to_summary()
+        self._offsets: dict[bytes, list[int]] | None = None  # of each space's blocks
+
+    def verify(self, on_progress: Callable[[int], object] = lambda _: None) -> None:
+        """Read the whole file, and call `on_progress` with the number of keys in each block."""
+        offsets: dict[bytes, list[int]] = {}
+        offset = self._blocks_offset
+        for block in self.blocks():
+            offsets.setdefault(block.space, []).append(offset)
+            offset = self._file.tell()
+            on_progress(len(block.items))
+        self._offsets = offsets
+
+    def blocks_of(self, spaces: Iterable[bytes]) -> Iterator[BackupBlock]:
+        """Yield the blocks of some spaces, and skip the rest. The file is verified once, first."""
+        if self._offsets is None:
+            self.verify()
+        assert self._offsets is not None
+        offsets = [offset for space in spaces for offset in self._offsets.get(space, ())]
+        for offset in sorted(offsets):
+            self._file.seek(offset)
+            yield self._decode_block(self._read_frame())
 
     def blocks(self) -> Iterator[BackupBlock]:
         """Yield the blocks. Exhausting the iterator verifies the whole file."""
@@ -216,10 +237,13 @@ class BackupReader:
             frame = self._read_frame()
             digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
             digest.update(frame.payload)
-            space, options, items = _decode(self._decompress(frame))
-            yield BackupBlock(space, options, tuple(Entry(*item) for item in items))
+            yield self._decode_block(frame)
         if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
             raise self._corrupt("blocks are missing, duplicated or out of order")
+
+    def _decode_block(self, frame: _Frame) -> BackupBlock:
+        space, options, items = _decode(self._decompress(frame))
+        return BackupBlock(space, options, tuple(Entry(*item) for item in items))
 
     def _skip_to_summary(self) -> tuple[int, BackupSummary]:
         count = 0

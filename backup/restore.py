@@ -78,14 +78,14 @@ class Restore:
         if is_repeated:
             self._base = from_long_clock(record.restore_revision, self._current_revision())
         self.is_finished = bool(self._base and record.is_restore_finished)
-        self._has_users = any(space.name == USERS for space in backup.summary.spaces)
+        has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
             space.name: ShardedRestore(clerk, backup, space)
             for space in backup.summary.spaces
             if space.sharding
         }
         self._not_empty = NOT_EMPTY + (_REGION_HINT if self._sharded else "")
-        is_deferred = self._has_users or backup.summary.expiring or self._sharded
+        is_deferred = has_users or backup.summary.expiring or self._sharded
         self._has_second_pass = bool(is_deferred) and not force
         self.block_count = backup.block_count
         if self._has_second_pass or self._sharded:
@@ -166,8 +166,8 @@ class Restore:
         """
         return [
             op.in_space(USERS, op.create(key, value))
-            for block in (self._backup.blocks() if self._has_users else ())
-            for key, value, *_ in (block.items if block.space == USERS else ())
+            for block in self._backup.blocks_of([USERS])
+            for key, value, *_ in block.items
             if key == AUTH_ENABLED
         ]
 
@@ -191,7 +191,8 @@ class Restore:
                 raise BackupError(self._not_empty)
 
     def _unsharded_blocks(self) -> Iterator[BackupBlock]:
-        return (block for block in self._backup.blocks() if block.space not in self._sharded)
+        names = {space.name for space in self._backup.summary.spaces}
+        return self._backup.blocks_of(names.difference(self._sharded))
 
     def _numbered_blocks(self) -> Iterator[BackupBlock]:
         """Yield the batches of keys that the first pass of the restore writes.

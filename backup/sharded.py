@@ -45,7 +45,7 @@ class ShardedRestore:
 
     def blocks(self) -> Iterator[BackupBlock]:
         """Yield the backup file's blocks (batches of keys) for the space being restored."""
-        return (each for each in self._backup.blocks() if each.space == self.name and each.items)
+        return (block for block in self._backup.blocks_of([self.name]) if block.items)
 
     def find_restored_blocks(self) -> bool:
         """Add the backup blocks whose keys are already in the cluster to `blocks_done`.

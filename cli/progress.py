@@ -59,9 +59,12 @@ def status_bar(description: str) -> Iterator[Callable[[str, int, int], None]]:
 class KeyCounter:
     """A progress bar that counts keys. Use it as a context manager."""
 
-    def __init__(self, total: int | None = None, *, hidden: bool = False) -> None:
+    def __init__(
+        self, total: int | None = None, description: str = "", *, hidden: bool = False
+    ) -> None:
+        label = [TextColumn(description)] if description else []
         columns = BarColumn(), TextColumn("{task.completed:,} keys"), TimeRemainingColumn()
-        self._progress = _progress(*columns, hidden=hidden)
+        self._progress = _progress(*label, *columns, hidden=hidden)
         self._task = self._progress.add_task("", total=total)
 
     def __enter__(self) -> Self:

@@ -190,10 +190,9 @@ def restore(
         keep_node_running(selector, connection, any_member=True),
         Clerk(target) as clerk,
     ):
-        for _ in reader.blocks():
-            pass  # verify first, so that a corrupt backup changes nothing
+        _verify(reader)  # first, so that a corrupt backup changes nothing
         if region:
-            with KeyCounter(reader.summary.keys) as bar:
+            with KeyCounter(reader.summary.keys, "Restoring") as bar:
                 keys = restore_region(clerk, reader, region, bar.advance)
             report(f"restored {keys:,} missing keys of region {region}", done=True, keys=keys)
             return
@@ -210,7 +209,7 @@ def restore(
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
         if job.sharded_blocks_done and not job.is_finished:
             warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-        with KeyCounter(reader.summary.keys) as bar:
+        with KeyCounter(reader.summary.keys, "Restoring") as bar:
             job.run(bar.advance)
     _report("restored", reader.header, reader.summary, started)
 
@@ -251,22 +250,25 @@ def inspect(file: Path) -> None:
 def verify(file: Path) -> None:
     """Read a whole backup and check its integrity."""
     started = time.monotonic()
-    with _open_backup(file) as reader, KeyCounter(reader.summary.keys) as bar:
-        for block in reader.blocks():
-            bar.advance(len(block.items))
+    with _open_backup(file) as reader:
+        _verify(reader)
     _report("verified", reader.header, reader.summary, started)
 
 
+def _verify(reader: BackupReader) -> None:
+    with KeyCounter(reader.summary.keys, "Verifying") as bar:
+        reader.verify(bar.advance)
+
+
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:
-    with KeyCounter() as bar:
-        bar.count_in_background(job.count)
-        try:
-            with output as file:
-                return job.write(file, bar.advance)
-        except KvorumError:  # some are OSErrors too, but the file is not at fault
-            raise
-        except OSError as error:  # includes a closed pipe, which other commands ignore
-            raise OperationError(f"cannot write {path}: {error.strerror}") from None
+    try:
+        with output as file, KeyCounter(description="Backing up") as bar:
+            bar.count_in_background(job.count)
+            return job.write(file, bar.advance)
+    except KvorumError:  # some are OSErrors too, but the file is not at fault
+        raise
+    except OSError as error:  # includes a closed pipe, which other commands ignore
+        raise OperationError(f"cannot write {path}: {error.strerror}") from None
 
 
 def _record(job: Backup, clerk: Clerk) -> None:
@@ -292,7 +294,7 @@ def _add_backup(
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
         with _before_sigterm(directory.discard):
-            summary = _write(job, directory.add(), path)
+            summary = _write(job, directory.add(_verify), path)
         _record(job, clerk)
     try:
         deleted, skipped = directory.prune(keep) if keep else ([], [])

@@ -50,6 +50,20 @@ def test_round_trip(written):
     assert (backup.summary.keys, backup.summary.leased, backup.summary.expiring) == (3, 1, 1)
 
 
+def test_a_verified_backup_reads_only_the_blocks_of_the_wanted_spaces(written):
+    file = io.BytesIO(written)
+    backup = BackupReader(file)
+    progress: list[int] = []
+    backup.verify(progress.append)
+
+    assert progress == [2, 0, 1]
+    assert list(backup.blocks_of([b"one", b"missing", b""])) == BLOCKS
+    file.getbuffer()[file.tell() - 1] ^= 1  # the last block
+    assert list(backup.blocks_of([b""])) == BLOCKS[:1]
+    with pytest.raises(BackupError):
+        list(backup.blocks_of([b"one"]))
+
+
 def test_every_flipped_bit_is_detected(written):
     for offset in range(len(written)):
         corrupt = bytearray(written)
