@@ -4,6 +4,7 @@ The logic is in storage/state_writer.py and storage/defragmentation.py.
 """
 
 import time
+from collections.abc import Sequence
 
 from ..messages import local_codec
 from ..messages.local import Defragment, Defragmented, FromStateWriter, StateSwitched, ToStateWriter
@@ -62,7 +63,7 @@ class StateWriterActor(Actor):
         super().__init__(TICK_MS)
         self._writer = writer
         self._defragmenter = defragmenter
-        self._requests: list[ToStateWriter] = []  # they wait while the KVServer replaces a file
+        self._requests: list[ToStateWriter] = []  # they wait while the KVServer switches files
         self._log_writer = local_dealer(context, INPROC_LOGWRITER, STATE_WRITER)
         self._watchdog = watchdog
         self._socket = local_router(context, INPROC_STATEWRITER)
@@ -79,7 +80,7 @@ class StateWriterActor(Actor):
         return {self._socket: self._on_kvserver, self._log_writer: self._on_log_writer}
 
     def tick(self) -> None:
-        """Do the periodic upkeep of Raft snapshots, and look for files to defragment.
+        """Do the periodic upkeep of Raft snapshots, and look for files to defragment or reopen.
 
         This closes snapshots that are no longer being read, and retries installations that a full
         disk has delayed.
@@ -89,6 +90,7 @@ class StateWriterActor(Actor):
         with self._watchdog:
             self._respond(self._writer.tick())
             self._defragmenter.tick()
+            self._respond(self._defragmenter.limit_buffers())
         self._has_ticked = True
 
     def is_idle(self) -> bool:
@@ -174,7 +176,7 @@ class StateWriterActor(Actor):
     def _on_log_writer(self, frames: list[bytes]) -> None:
         self._respond(local_codec.decode(frames[-1]))
 
-    def _respond(self, responses: list[FromStateWriter]) -> None:
+    def _respond(self, responses: Sequence[FromStateWriter]) -> None:
         self._unsent += responses
         if self._unsent and self._kvserver:
             send_local(self._socket, [self._kvserver, local_codec.encode(self._unsent)])

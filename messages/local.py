@@ -13,7 +13,7 @@ Every message that concerns one region has the region's ID as its first field.
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
                              ChunkStaged, StagingFailed, StateInstalled, StateChunk,
                              StateCreated, CopyProgress, StateDeleted, StateDamaged,
-                             StateCopied, Defragmented
+                             StateCopied, ReopenState, Defragmented
     StateWriter -> LogWriter Defragment
     LogWriter -> StateWriter Defragmented
 
@@ -312,8 +312,14 @@ class StateCopied(NamedTuple):
     region: int
 
 
+class ReopenState(NamedTuple):
+    """Reopen a state's file to free memory. The StateWriter waits for `StateSwitched`."""
+
+    region: int
+
+
 class StateSwitched(NamedTuple):
-    """The KVServer has replaced a state's file with its copy, or no longer uses that state."""
+    """The KVServer has replaced or reopened a state's file, or no longer uses that state."""
 
     region: int
 
@@ -484,6 +490,7 @@ FromStateWriter = (
     | StateDeleted
     | StateDamaged
     | StateCopied
+    | ReopenState
     | Defragmented
 )
 ToRaft = (

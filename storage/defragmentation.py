@@ -2,6 +2,9 @@
 
 LMDB reuses free pages, but never shrinks a file. This module decides when to copy which file.
 `Disk` in lmdb_env.py has the steps that make the replacement safe.
+
+LMDB does not give memory back either, until a file is closed. This module therefore also decides
+when to reopen the file of a sharded region.
 """
 
 from collections import deque
@@ -9,7 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import BinaryIO, NamedTuple
 
-from ..messages.local import Defragmented, StateCopied
+from ..messages.local import Defragmented, ReopenState, StateCopied
+from ..messages.peer import SYSTEM_REGION
 from ..platforms import trim_heap
 from .errors import CopyFailed, OutOfSpace
 from .lmdb_env import Disk, ReadFailed, Usage, free_bytes
@@ -27,6 +31,13 @@ USED_BYTES_MAX = 134_217_728
 
 REGROWN_DELAY_S = 86_400.0
 """How long a file must be mostly free, if it has grown back although its data has not shrunk."""
+
+BUFFER_BYTES_MAX = 134_217_728
+"""The most memory that LMDB may hold for a node's sharded regions together.
+
+Regions that take writes at the same time share the memtables' budget, and stay below this. Those
+that take bulk writes one after another, as in a restore, would each keep the whole budget.
+"""
 
 GOLDEN_RATIO = 1.618034
 """The fractional parts of its first multiples are far apart, however many there are."""
@@ -198,7 +209,7 @@ class StateDefragmenter:
     """Defragments a node's states, one at a time, on the StateWriter's thread.
 
     The KVServer keeps serving from a file while it is copied. After `StateCopied`, the KVServer
-    switches to the copy, and responds with `StateSwitched`.
+    switches to the copy, and responds with `StateSwitched`. It does the same for `ReopenState`.
 
     Attributes:
         unreturned_bytes: The total for all states; see `FileDefragmenter`. Any thread may read it.
@@ -213,13 +224,14 @@ class StateDefragmenter:
             self._file_of(state, is_new=False)
         self._queue: deque[int] = deque()  # the regions to copy
         self._switching: FileDefragmenter | None = None
+        self._is_reopening = False
         self._response: Defragmented | None = None  # to the request in progress
         self._check_at = 0.0
 
     @property
     def is_switching(self) -> bool:
-        """Whether the KVServer is replacing a file, so that the StateWriter must not use any."""
-        return self._switching is not None
+        """Whether the KVServer is switching files, so that the StateWriter must not use any."""
+        return self._switching is not None or self._is_reopening
 
     @property
     def has_work(self) -> bool:
@@ -238,6 +250,18 @@ class StateDefragmenter:
             if self._files[state].is_due() and not self._writer.is_sending_snapshot(region):
                 self._queue.append(region)
         self.unreturned_bytes = sum(file.unreturned_bytes for file in self._files.values())
+
+    def limit_buffers(self) -> list[ReopenState]:
+        """Ask to reopen the region with the most page buffers, if all together have too many."""
+        buffer_bytes = {
+            region: state.buffer_bytes
+            for region, state in self._writer.intact_states().items()
+            if region != SYSTEM_REGION and not self._writer.is_sending_snapshot(region)
+        }
+        if sum(buffer_bytes.values()) <= BUFFER_BYTES_MAX:
+            return []
+        self._is_reopening = True
+        return [ReopenState(max(buffer_bytes, key=buffer_bytes.__getitem__))]
 
     def request_all(self) -> None:
         """Copy every state, whatever its size. The last `step` returns `Defragmented`."""
@@ -266,10 +290,12 @@ class StateDefragmenter:
         return StateCopied(region)
 
     def on_switched(self) -> None:
-        """Finish the copy that the KVServer has handled."""
-        assert self._switching is not None
-        self._switching.finish()
+        """Continue after the KVServer has handled `StateCopied` or `ReopenState`."""
+        assert self.is_switching
+        if self._switching is not None:
+            self._switching.finish()
         self._switching = None
+        self._is_reopening = False
 
     def _file_of(self, state: StateStore, *, is_new: bool = True) -> FileDefragmenter:
         if state not in self._files:

@@ -99,7 +99,7 @@ class Disk:
         self._reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
         self._unmap_at = 0.0
-        self._addresses = mapped_addresses(self.path / "data.mdb")  # until `switch_to_copy`
+        self._addresses = mapped_addresses(self.path / "data.mdb")  # until it is reopened
         self._page_bytes = environment.stat()["psize"]
         self._lmdb_syncs_meta_page = environment.flags()["metasync"]
         self._databases: tuple[lmdb._Database, ...] = ()  # the named databases, counted as in use
@@ -191,19 +191,35 @@ class Disk:
         Raises:
             DiskFailed: The file cannot be replaced or opened.
         """
-        info = self.environment.info()
-        self._addresses = range(0)
-        self.environment.close()
-        try:
+        with self._closed("replace"):
             # The lock file has the old file's transaction ID. LMDB would keep using that if another
             # process, such as mdb_stat, had the environment open.
             (self.path / "lock.mdb").unlink(missing_ok=True)
             (self.path / COPY / "data.mdb").replace(self.path / "data.mdb")
             sync_directory(self.path)
+
+    def reopen(self) -> None:
+        """Close the file and open it as the new `environment`, which frees LMDB's page buffers.
+
+        All transactions and database handles become invalid.
+
+        Raises:
+            DiskFailed: The file cannot be opened.
+        """
+        with self._closed("reopen"):
+            pass
+
+    @contextmanager
+    def _closed(self, action: str) -> Iterator[None]:
+        info = self.environment.info()
+        self._addresses = range(0)
+        self.environment.close()
+        try:
+            yield
             self.environment = _open(self.path, info["max_readers"], info["map_size"])
         except (OSError, OutOfSpace, StorageUnusable) as error:
             self._failed = True
-            raise DiskFailed(f"cannot replace the file in {self.path}: {error}") from error
+            raise DiskFailed(f"cannot {action} the file in {self.path}: {error}") from error
         self._addresses = mapped_addresses(self.path / "data.mdb")
 
     def remove_copy(self) -> None:

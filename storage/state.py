@@ -3,7 +3,7 @@
 Two threads share a `StateStore` without a lock. The KVServer thread, which serves requests, owns
 it. The background StateWriter thread calls only `flush` and `verify`. These are safe because they
 use their own LMDB transactions, and read no memtable that can still change. The StateWriter waits
-while the KVServer calls `switch_to_copy`.
+while the KVServer calls `switch_to_copy` or `reopen`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -102,6 +102,10 @@ class StateStore:
 
     Changes are buffered in memory (in memtables) until they are flushed. The data on disk is always
     a complete state as of one log index.
+
+    Attributes:
+        buffer_bytes: An estimate of the memory that LMDB holds for this file. It keeps the page
+            buffers of the largest flush until the file is closed.
     """
 
     layout = LAYOUT
@@ -118,6 +122,7 @@ class StateStore:
         self._is_system = numbers is ALL_DATABASES  # only that state holds back disk space
         self._frozen: Frozen | None = None
         self.has_garbage = False  # the last flush left compacted versions for the next to delete
+        self.buffer_bytes = 0
         self._page_bytes = environment.stat()["psize"]
         self._cache: PageCache | None = None
         self._switch_to(environment.begin())
@@ -215,6 +220,7 @@ class StateStore:
         frozen = self._frozen
         if frozen is None:
             return  # a snapshot was adopted meanwhile
+        self.buffer_bytes = max(self.buffer_bytes, frozen.size)
         with self.disk.transaction() as txn:
             saved = read_header(txn)
             if not is_superseded(frozen.snapshot, saved.snapshot, installed=saved.installed):
@@ -311,12 +317,22 @@ class StateStore:
 
         Every completed flush must have been released, and an installed snapshot adopted.
         """
-        saved = self._saved
         self._read.abort()
         self.disk.switch_to_copy()
+        self._on_reopened()
+
+    def reopen(self) -> None:
+        """Like `switch_to_copy`, but keep the file. This only frees `buffer_bytes` of memory."""
+        self._read.abort()
+        self.disk.reopen()
+        self._on_reopened()
+
+    def _on_reopened(self) -> None:
+        saved = self._saved
+        self.buffer_bytes = 0
         self._open_slots(list(self.slots[0]))
         self._switch_to(self.disk.environment.begin())
-        assert self._saved == saved, "the copy is not the state that the memtables are based on"
+        assert self._saved == saved, "the file is not the state that the memtables are based on"
         self.keyspaces.read_from(self._databases, self._frozen.changes if self._frozen else None)
         self._preallocate()
 

@@ -97,6 +97,9 @@ class DurableState(Protocol):
     def switch_to_copy(self) -> None:
         """Replace the state's file with the compact copy that has just been written."""
 
+    def reopen(self) -> None:
+        """Close and open the state's file, to free the memory that earlier flushes have used."""
+
 
 def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -> StateMachine:
     """Load the state machine from disk.

@@ -40,6 +40,7 @@ from ...messages.local import (
     Proposed,
     ReadChunk,
     ReadIndexResponse,
+    ReopenState,
     RoleChanged,
     Slowness,
     StageChunk,
@@ -296,8 +297,8 @@ class Server:
             self.placement.peers.on_copy_progress(message)
         elif isinstance(message, StateDamaged):
             self.placement.peers.quarantine(*message)
-        elif isinstance(message, StateCopied):
-            self._switch_to_copy(message.region)
+        elif isinstance(message, (StateCopied, ReopenState)):
+            self._switch_file(message)
         elif isinstance(message, Defragmented):
             self._defragment.on_defragmented(message)
         elif region := self.regions.get(message[0]):  # every message starts with its region
@@ -307,13 +308,16 @@ class Server:
             except self._damage_errors as error:
                 self._on_damage(region, error)
 
-    def _switch_to_copy(self, region_id: int) -> None:
-        if region := self.regions.get(region_id):
+    def _switch_file(self, message: StateCopied | ReopenState) -> None:
+        if region := self.regions.get(message.region):
             try:
-                region.state.switch_to_copy()
+                if isinstance(message, StateCopied):
+                    region.state.switch_to_copy()
+                else:
+                    region.state.reopen()
             except self._damage_errors as error:
                 self._on_damage(region, error)
-        self._outbox.to_state_writer.append(StateSwitched(region_id))
+        self._outbox.to_state_writer.append(StateSwitched(message.region))
 
     def _on_state_result(self, region: Region, message: Any) -> None:  # noqa: ANN401
         if isinstance(message, FlushFailed):

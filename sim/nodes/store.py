@@ -202,7 +202,11 @@ class SimulatedStore:
         self.keyspaces = Keyspaces(self._visible.database, self._disk.layout)
 
     def switch_to_copy(self) -> None:
-        """Reopen the durable state. A simulated disk has no free pages for a copy to omit."""
+        """Only reopen the state. A simulated disk has no free pages for a copy to omit."""
+        self.reopen()
+
+    def reopen(self) -> None:
+        """Open the durable state again, and keep the memtables."""
         frozen = self._frozen.changes if self._frozen else None
         self.keyspaces.read_from(self._visible.database, frozen)
 

@@ -14,9 +14,10 @@ from kvorum.net.sockets import INPROC_STATEWRITER, local_dealer
 
 def test_damage_that_is_found_before_the_kvserver_has_started_is_reported():
     damage = [StateDamaged(4, "a row is missing")]
+    defragmenter = Mock(is_switching=False, limit_buffers=list)
     with zmq.Context() as context:
         actor = StateWriterActor(
-            context, Mock(tick=lambda: damage), Mock(is_switching=False), DiskWatchdog(STATE_HUNG_S)
+            context, Mock(tick=lambda: damage), defragmenter, DiskWatchdog(STATE_HUNG_S)
         )
         (router, handle), _ = actor.sockets().items()
         actor.tick()

@@ -87,6 +87,7 @@ MESSAGES = [
     local.Defragment(),
     local.Defragmented("no room"),
     local.StateCopied(7),
+    local.ReopenState(7),
     local.StateSwitched(7),
     local.StartPeer(7, 9, SNAPSHOT, campaigns=True),
     local.StopPeer(7, 9, deletes_log=True),

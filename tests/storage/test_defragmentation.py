@@ -10,8 +10,9 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.actors import disk_watchdog
-from kvorum.messages.local import Defragmented, InstallState, StageChunk, StateCopied
+from kvorum.messages.local import Defragmented, InstallState, ReopenState, StageChunk, StateCopied
 from kvorum.messages.peer import HardState
+from kvorum.platforms import allocated_bytes
 from kvorum.storage import defragmentation, lmdb_env
 from kvorum.storage.defragmentation import (
     FREE_BYTES_MIN,
@@ -211,6 +212,32 @@ def test_an_automatic_copy_waits_until_a_snapshot_has_been_sent(node):
 
     assert defragmenter.step() == StateCopied(7)
     defragmenter.on_switched()
+
+
+@pytest.mark.skipif(not allocated_bytes(), reason="the C library does not report its heap's size")
+def test_a_region_is_reopened_to_free_the_buffers_of_its_flushes(node, monkeypatch):
+    monkeypatch.setattr(defragmentation, "BUFFER_BYTES_MAX", 4 * MB)
+    state = node.states[7]
+    defragmenter = defragmenter_of(node)
+    fill(state, 8, {b"a": b"flushed"})
+    assert defragmenter.limit_buffers() == []
+    fill(state, 9, {b"%d" % number: bytes(1_000) for number in range(5_000)})
+    put(state, 10, {b"b": b"unflushed"})
+    expected = pairs(state)
+    node.read(7)
+    assert defragmenter.limit_buffers() == [], "reopening would interrupt the snapshot"
+    node.writer.close_readers()
+    heap_bytes = allocated_bytes()
+
+    assert defragmenter.limit_buffers() == [ReopenState(7)]
+    assert defragmenter.is_switching
+    state.reopen()
+    defragmenter.on_switched()
+
+    assert heap_bytes - allocated_bytes() > 5 * MB
+    assert pairs(state) == expected
+    assert not defragmenter.is_switching
+    assert defragmenter.limit_buffers() == []
 
 
 @pytest.mark.parametrize(
