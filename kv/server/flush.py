@@ -22,8 +22,8 @@ On a node whose data is not all in memory, they wait at half of that.
 REGION_BYTES_MAX = 16_777_216
 """A sharded region is flushed at this size, or at a quarter of `FlushLimits.bytes_max` if higher.
 
-LMDB keeps the buffers of a file's largest transaction until the file is closed. If each region
-could use the node's whole budget in turn, the node would keep that much memory for each of them.
+LMDB keeps the page buffers of a file's largest flush. Small flushes let a node's regions stay
+within `BUFFER_BYTES_MAX` in storage/defragmentation.py, without reopening their files all the time.
 """
 
 DISK_SHARERS = 4
