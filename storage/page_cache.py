@@ -1,7 +1,6 @@
 """Lets a thread read cold data without waiting for one page after another (decision 0102)."""
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from typing import Protocol, TypeVar
 
 from ..messages.history import NotInMemory
@@ -76,29 +75,38 @@ class PageCache:
         self._checks_left = min(self._checks_left + count * CHECKS_PER_MISS, CHECKS_MAX)
 
     def require_keys(self, finder: PageFinder, keys: Sequence[bytes]) -> None:
-        """Like `require`, for the pages of these keys. It may check only a sample of them."""
-        if self._checks_left or finder.for_keys(keys[::SAMPLE_INTERVAL]):
-            self._checks_left = max(0, self._checks_left - len(keys))
-            self.require(partial(finder.for_keys, keys))
+        """Like `require_range`, for the pages of these keys. It may check only a sample of them."""
+        if not self._checks_left and not finder.for_keys(keys[::SAMPLE_INTERVAL]).extents:
+            return
+        self._checks_left = max(0, self._checks_left - len(keys))
+        for _ in range(LEVELS_MAX):
+            missing, keys = finder.for_keys(keys)
+            if missing:
+                self._read(missing)
+            if not keys:
+                return
 
-    def require(self, find_missing: Callable[[], list[range]]) -> None:
+    def require_range(self, finder: PageFinder, start: bytes, end: bytes) -> None:
         """Read the missing pages in parallel, or raise `NotInMemory` if waiting is not allowed."""
         for _ in range(LEVELS_MAX):
-            missing = find_missing()
+            missing = finder.for_range(start, end)
             if not missing:
                 return
-            self.misses += len(missing)
-            extents = _as_disk_reads(missing)
-            self.on_disk_reads(len(extents))
-            if len(missing) - len(extents) >= ADJACENT_PAGES_MIN:
-                _read_ahead(extents[-1].stop)
-            if not self.may_wait:
-                raise NotInMemory(*extents)
-            self.waits += 1
-            for extent in extents:
-                start_reading(extent)
-            for extent in extents:
-                wait_for_reading(extent)
+            self._read(missing)
+
+    def _read(self, missing: list[range]) -> None:
+        self.misses += len(missing)
+        extents = _as_disk_reads(missing)
+        self.on_disk_reads(len(extents))
+        if len(missing) - len(extents) >= ADJACENT_PAGES_MIN:
+            _read_ahead(extents[-1].stop)
+        if not self.may_wait:
+            raise NotInMemory(*extents)
+        self.waits += 1
+        for extent in extents:
+            start_reading(extent)
+        for extent in extents:
+            wait_for_reading(extent)
 
 
 class ColdDatabase:
@@ -127,7 +135,7 @@ class ColdDatabase:
 
     def between(self, start: bytes, end: bytes, *, reads_all: bool = False) -> Iterator[RawRow]:
         if reads_all:
-            self._cache.require(partial(self._finder.for_range, start, end))
+            self._cache.require_range(self._finder, start, end)
         else:
             self._require_key(start)
         return self._database.between(start, end)

@@ -8,8 +8,9 @@ The answers are only hints. Results always come from LMDB, so a wrong hint can o
 
 import struct
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from ..messages.history import NotInMemory
 from ..platforms import is_in_memory, read_memory
@@ -38,6 +39,13 @@ SEARCHES_BEFORE_DECODING = 16
 """Decoding all keys of a page costs as much as this many searches, and makes further ones cheap."""
 
 _NO_TREE = Tree(0, 0, 0)
+
+
+class Missing(NamedTuple):
+    """The result of a search."""
+
+    extents: list[range]  # the addresses of the pages that are not in memory
+    unfinished_keys: Sequence[bytes] = ()  # those that may need further pages, below these
 
 
 class _Page:
@@ -98,22 +106,26 @@ class PageFinder:
         self._upper_pages: dict[int, _Page] = {}  # those above the lowest level of branches
         self._leaves: dict[bytes, int] = {}  # by key
 
-    def for_keys(self, keys: Sequence[bytes]) -> list[range]:
+    def for_keys(self, keys: Sequence[bytes]) -> Missing:
         """Return what is missing to read these keys and their values."""
-        return self._search(partial(self._for_keys, keys))
+        return self._search(partial(self._for_keys, keys), keys)
 
     def for_range(self, start: bytes, end: bytes) -> list[range]:
         """Return what is missing to list the keys in `[start, end)`, which must be few."""
-        return self._search(lambda tree: self._below_range(start, end, tree.root, tree.depth))
 
-    def _search(self, find: Callable[[Tree], Iterable[range]]) -> list[range]:
+        def find(tree: Tree) -> Missing:
+            return Missing(list(self._below_range(start, end, tree.root, tree.depth)))
+
+        return self._search(find).extents
+
+    def _search(self, find: Callable[[Tree], Missing], keys: Sequence[bytes] = ()) -> Missing:
         try:
             tree = self._tree = self._tree or self._find_tree()
-            return list(find(tree)) if 0 < tree.depth <= DEPTH_MAX else []
+            return find(tree) if 0 < tree.depth <= DEPTH_MAX else Missing([])
         except NotInMemory as error:
-            return list(error.args)
+            return Missing(list(error.args), keys)
         except (struct.error, IndexError):
-            return []  # damage is for the lookup itself to report
+            return Missing([])  # damage is for the lookup itself to report
 
     def _find_tree(self) -> Tree:
         metas = [Meta(*META.unpack_from(self._read(number))) for number in range(META_PAGES)]
@@ -130,8 +142,9 @@ class PageFinder:
             number = page.child(index)
         return _NO_TREE
 
-    def _for_keys(self, keys: Sequence[bytes], tree: Tree) -> set[range]:
+    def _for_keys(self, keys: Sequence[bytes], tree: Tree) -> Missing:
         missing: set[range] = set()
+        unfinished_keys = []
         branches: dict[int, _Page] = {}
         by_leaf: dict[int, list[bytes]] = {}
         for key in keys:
@@ -139,15 +152,18 @@ class PageFinder:
                 leaf = self._leaves.get(key) or self._find_leaf(key, tree, branches)
             except NotInMemory as error:
                 missing.update(error.args)
+                unfinished_keys.append(key)
             else:
                 by_leaf.setdefault(leaf, []).append(key)
         for leaf, its_keys in by_leaf.items():
             extent = self._extent(leaf, self._page_bytes)
             if not is_in_memory(extent):
                 missing.add(extent)
+                if tree.overflow_pages:
+                    unfinished_keys += its_keys
             elif tree.overflow_pages:
                 missing.update(self._large_values(its_keys, _Page(read_memory(extent))))
-        return missing
+        return Missing(list(missing), unfinished_keys)
 
     def _find_leaf(self, key: bytes, tree: Tree, branches: dict[int, _Page]) -> int:
         """Return the number of a key's leaf. `branches` keeps the pages just above the leaves."""

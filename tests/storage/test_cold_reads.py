@@ -24,6 +24,7 @@ from kvorum.messages.peer import Membership, Snapshot
 from kvorum.platforms import is_in_memory, major_faults
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.page_cache import CHECKS_MAX, PageCache
+from kvorum.storage.saved import database_name
 from kvorum.storage.state import StateStore
 from tests.cluster.harness.cluster import pause, until
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill, unwrapped
@@ -132,6 +133,16 @@ def test_a_cold_get_reads_only_its_own_pages_and_a_warm_one_overtakes_it(node):
     assert [client for client, _ in node.turn()] == [b"warm"]
     assert node.values() == (VALUES[KEYS[2_000]],)
     assert 2 <= node.cached_pages() - pages <= 4  # two leaves, and perhaps their branch pages
+
+
+def test_a_search_is_repeated_only_for_the_keys_that_may_need_further_pages(node):
+    node.evict()
+    node.send(get(KEYS[0]))
+    node.values()
+    finder = node.state.disk.page_finder(database_name(0, 0))
+    warm, cold = b"k" + KEYS[0], b"k" + KEYS[2_000]
+
+    assert finder.for_keys([warm, cold]).unfinished_keys == [cold]
 
 
 @pytest.mark.parametrize("name", ["many keys", "scan"])
