@@ -198,6 +198,9 @@ class _Decision:
         self._held = {record.id for record in self._records.values() if self._is_held(record)}
         self._load_max = settings.region_load_max or LOAD_MAX_DEFAULT
         self._serving = [record for record in self._records.values() if record.state in SERVING]
+        # A node that is down may be about to be replaced. Splits and moves that only even out the
+        # sizes wait, because they would hold up the repairs for as long as they copy.
+        self._may_need_repairs = any(map(self._has_silent_peer, self._serving))
         self._earlier_busy = controller.busy
         self.busy = {record.id: record for record in self._serving if self._is_busy(record)}
         self._shapes = {space: self._shape_of(space) for space in cluster.catalog.spaces}
@@ -254,6 +257,11 @@ class _Decision:
     def _must_leave(self, peer: RegionPeer) -> bool:
         is_dead = self._silent_ms.get(peer.store, -1) >= self._settings.store_timeout_ms
         return is_dead or self._is_gone(peer) or peer.node in self._cluster.draining
+
+    def _has_silent_peer(self, record: RegionRecord) -> bool:
+        """Return whether a region has a peer on a store that is down, and a leader to repair it."""
+        is_any_down = any(peer.store in self._silent_ms for peer in record.peers)
+        return is_any_down and self._leaders[record.id] is not None
 
     def _is_settled(self, record: RegionRecord) -> bool:
         """Return whether a region is healthy, and no change is in progress."""
@@ -332,7 +340,7 @@ class _Decision:
         serving = [record.id for record in self._serving if record.space == space]
         has_reports = all(self._leaders[region] for region in serving)
         # A restore fills one region after another, so the first would look too large.
-        is_known = has_reports and not self._cluster.is_restoring
+        is_known = has_reports and not self._cluster.is_restoring and not self._may_need_repairs
         records = self._records.values()
         return SpaceShape(
             size=sum(self._sizes[region] for region in serving) if is_known else None,
@@ -779,6 +787,8 @@ class _Decision:
                 for region, _, target in transfers:
                     yield SetRegionLeader(region, self._records[region].generation, target)
                 return
+        if self._may_need_repairs:
+            return
         if move := self._peer_move(regions, groups):
             region, source, target = move
             yield MovePeer(region, self._records[region].generation, source, target)

@@ -183,3 +183,18 @@ def test_a_region_of_unknown_size_does_not_make_the_others_look_too_large():
     space.size = GIB
 
     assert SplitRegion not in space.come_to_rest()
+
+
+def test_the_replacement_of_a_dead_node_starts_with_nothing_but_repairs():
+    space = Space(4)
+    space.size = 4 * GIB
+    space.come_to_rest()
+    space.down.add(1)
+    space.run()
+
+    space.servers.append(5)  # `kvorum member replace` adds the new node first
+    assert space.run() == []
+
+    space.draining.add(1)
+    assert SplitRegion not in space.come_to_rest()
+    assert space.peer_counts().keys() == {2, 3, 4, 5}
