@@ -67,6 +67,14 @@ def lint(*command: object) -> None:
     assert (done.returncode, done.stderr) == (0, ""), done.stdout
 
 
+def has_compose_version_1() -> bool:
+    """Debian 12 installs that version, which cannot read the current file format."""
+    if not shutil.which("docker-compose"):
+        return False
+    version = subprocess.check_output(["docker-compose", "version", "--short"], text=True)
+    return version.startswith("1.")
+
+
 @pytest.mark.slow
 def test_dockerfile_passes_hadolint():
     lint("hadolint", DEPLOY / "Dockerfile")
@@ -74,6 +82,8 @@ def test_dockerfile_passes_hadolint():
 
 @pytest.mark.slow
 def test_compose_file_is_valid():
+    if has_compose_version_1():
+        pytest.skip("needs version 2 or newer of docker-compose")
     lint("docker-compose", "--file", DEPLOY / "compose.yaml", "--profile", "admin", "config")
 
 
