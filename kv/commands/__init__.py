@@ -110,6 +110,14 @@ def is_write(operation: Operation) -> bool:
     return COMMANDS[operation[OPCODE]].kind is Kind.WRITE
 
 
+def is_internal(operation: Operation) -> bool:
+    """Return whether a validated write is, or contains, a command that only nodes may propose."""
+    for each in operations_in(operation):
+        if COMMANDS[each[OPCODE]].is_internal(decode(each)):
+            return True
+    return False
+
+
 def is_read_only(command: Command) -> bool:
     """Return whether a command is a read, or a transaction that has only reads in all branches."""
     if type(command) is Transaction:

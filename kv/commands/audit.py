@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from ...messages.errors import ErrorCode
 from .command import Name, Rejected, Txn, Value, View
-from .spec import Cost, Kind, Scope, declare
+from .spec import Cost, Kind, Scope, always, declare
 
 
 @declare(
@@ -36,7 +36,14 @@ class RecordRegionRestore(NamedTuple):
         return bool(txn.sharded_spaces(self.name))
 
 
-@declare(64, Kind.WRITE, Scope.CLUSTER, needs_admin=True, audit=("cluster.recover", "node"))
+@declare(
+    64,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    needs_admin=True,
+    is_internal=always,
+    audit=("cluster.recover", "node"),
+)
 class RecordRecovery(NamedTuple):
     """Record that `kvorum recover` has built this cluster from the data of one node."""
 

@@ -7,7 +7,7 @@ from ...messages.errors import ErrorCode
 from ...messages.meta import BackupRecord
 from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
 from .internal import InternalTxn
-from .spec import Access, Cost, Kind, Scope, declare
+from .spec import Access, Cost, Kind, Scope, always, declare
 
 SKIP_MAX = 2**53
 """The most revisions or IDs that a recovery may skip on request."""
@@ -111,7 +111,7 @@ class RestoreLease(NamedTuple):
         return True
 
 
-@declare(91, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
+@declare(91, Kind.WRITE, Scope.CLUSTER, needs_admin=True, is_internal=always)
 class SkipIds(NamedTuple):
     """Skip the lease IDs, epochs and revisions of sharded spaces that lost writes may have used."""
 
@@ -124,7 +124,7 @@ class SkipIds(NamedTuple):
         return True
 
 
-@declare(92, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True)
+@declare(92, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True, is_internal=always)
 class ReissueLeases(NamedTuple):
     """Give every lease a new ID. A lost write may have ended it, and made another client owner."""
 

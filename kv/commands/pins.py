@@ -56,7 +56,15 @@ class PutPinned(NamedTuple):
         PutWithOptions(key, value, lease, 0, options, space).apply(txn, pin)
 
 
-@declare(82, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True, needs_admin=True)
+@declare(
+    82,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    needs_admin=True,
+    is_internal=always,
+)
 class DeletePinned(NamedTuple):
     """Delete a region's unlocked keys of an ended lease. Only its leader proposes this command.
 

@@ -21,7 +21,7 @@ from ...messages.regions import (
 )
 from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
 from .internal import InternalTxn
-from .spec import Cost, Kind, Scope, declare
+from .spec import Cost, Kind, Scope, always, declare
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -77,7 +77,9 @@ class ListRegions(NamedTuple):
         return tuple(spaces.values()), tuple(records), False
 
 
-@declare(34, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
+@declare(
+    34, Kind.WRITE, Scope.CLUSTER, needs_admin=True, is_internal=lambda split: split.generation != 0
+)
 class SplitRegion(NamedTuple):
     """Start splitting the region that contains `key` in the sharded space `name`.
 
@@ -108,7 +110,7 @@ class MergeRegions(NamedTuple):
             return catalog.request_merge(*self)
 
 
-@declare(67, Kind.WRITE, Scope.CLUSTER, needs_admin=True)
+@declare(67, Kind.WRITE, Scope.CLUSTER, needs_admin=True, is_internal=always)
 class StartMerge(NamedTuple):
     """Start copying two neighboring regions, which are on the same stores, to one child."""
 
@@ -129,7 +131,14 @@ class StartMerge(NamedTuple):
             )
 
 
-@declare(35, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(
+    35,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    is_internal=lambda move: move.generation != 0 or 0 in (move.source, move.target),
+)
 class MovePeer(NamedTuple):
     """Start moving a region's replica from node `source` to node `target`.
 
@@ -147,7 +156,7 @@ class MovePeer(NamedTuple):
             return catalog.move(*self)
 
 
-@declare(48, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(48, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class CancelMove(NamedTuple):
     """Keep a region's leaving replica on node `source`, and remove the one on `failed` instead."""
 
@@ -161,7 +170,14 @@ class CancelMove(NamedTuple):
             catalog.cancel_move(*self)
 
 
-@declare(36, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(
+    36,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    needs_admin=True,
+    is_internal=lambda choice: choice.generation != 0,
+)
 class SetRegionLeader(NamedTuple):
     """Choose the node that should lead a region."""
 
@@ -181,6 +197,7 @@ class SetRegionLeader(NamedTuple):
     Scope.CLUSTER,
     on_full_disk=True,
     needs_admin=True,
+    is_internal=lambda recovery: bool(recovery.is_copy or recovery.skip),
     audit=("region.recover", "region", "node", "is_empty"),
 )
 class RecoverRegion(NamedTuple):
@@ -216,7 +233,7 @@ class RecoverRegion(NamedTuple):
         return successor
 
 
-@declare(38, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(38, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class PlaceRegion(NamedTuple):
     """Assign the first region of a new sharded space to `nodes`, with one replica on each."""
 
@@ -229,7 +246,7 @@ class PlaceRegion(NamedTuple):
             catalog.place(*self)
 
 
-@declare(39, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(39, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class AdvanceRegion(NamedTuple):
     """Record in the catalog that a split, a merge or a deletion has reached `state`.
 
@@ -246,7 +263,7 @@ class AdvanceRegion(NamedTuple):
             catalog.advance(*self)
 
 
-@declare(40, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(40, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class DropPeer(NamedTuple):
     """Remove a region's replica from the cluster's metadata, so that its node deletes it."""
 
@@ -258,7 +275,7 @@ class DropPeer(NamedTuple):
             catalog.drop_peer(*self)
 
 
-@declare(41, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(41, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class DropRegion(NamedTuple):
     """Remove a sealed region from the catalog, so that nodes delete its replicas."""
 
@@ -269,7 +286,7 @@ class DropRegion(NamedTuple):
             catalog.drop_region(self.region)
 
 
-@declare(42, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(42, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class SetSpaceFull(NamedTuple):
     """Record whether a sharded space exceeds its quota."""
 
@@ -281,7 +298,7 @@ class SetSpaceFull(NamedTuple):
             catalog.set_full(self.name, is_full=bool(self.is_full))
 
 
-@declare(68, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(68, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class SetClosed(NamedTuple):
     """Make a region refuse or accept new transactions, as version `generation` of its record says.
 
@@ -298,7 +315,7 @@ class SetClosed(NamedTuple):
         txn.defer(lambda: txn.machine.transactions.set_closed(*self))
 
 
-@declare(43, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True)
+@declare(43, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, needs_admin=True, is_internal=always)
 class Seal(NamedTuple):
     """Seal a region, so that it executes no more writes, before it is replaced or dropped.
 

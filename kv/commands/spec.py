@@ -90,6 +90,7 @@ class Spec(NamedTuple):
     # Permissions and administration
     also_reads: bool = False  # a write that needs permission to read its keys, too
     needs_admin: bool = False  # it calls `Txn.admin`, so other users' attempts need not be logged
+    is_internal: Condition = never  # only nodes may propose it, so the client port refuses it
     changes_members: bool = False
     audit: tuple[str, ...] = ()  # the action and the fields to record, unless it returns False
 
@@ -123,6 +124,7 @@ class _Properties(TypedDict, total=False):
     runs_while_paused: bool
     also_reads: bool
     needs_admin: bool
+    is_internal: Condition
     changes_members: bool
     audit: tuple[str, ...]
     is_nestable: bool

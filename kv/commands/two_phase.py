@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, NewType
 
 from .command import Sliced
 from .internal import InternalTxn, InternalView
-from .spec import Cost, Kind, Scope, declare
+from .spec import Cost, Kind, Scope, always, declare
 from .transaction import Transaction
 
 RegionIds = NewType("RegionIds", tuple[int, ...])
@@ -92,6 +92,7 @@ class Finish(NamedTuple):
     Scope.CLUSTER,
     on_full_disk=True,
     needs_admin=True,
+    is_internal=always,
     is_nestable=False,
     is_two_phase=True,
 )

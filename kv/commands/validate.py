@@ -34,7 +34,7 @@ from .command import (
 from .leases import LeaseIds
 from .scan import PAGE_KEYS
 from .sequences import STAMP_BYTES, PutStamped, StampedEntries
-from .spec import Cost, Kind, opcodes_where
+from .spec import Cost, Kind, never, opcodes_where
 from .transaction import COUNT, RELATIONS, UNCHANGED, VALUE, Compare, Transaction
 from .two_phase import RegionIds
 
@@ -46,6 +46,7 @@ NESTING_MAX = 16
 
 _MEMBER_CHANGES = opcodes_where(lambda spec: spec.changes_members)
 _AUDITED = opcodes_where(lambda spec: spec.audit)
+_MAYBE_INTERNAL = opcodes_where(lambda spec: spec.is_internal is not never)
 _COSTLY = opcodes_where(lambda spec: spec.cost is not Cost.LIGHT) | {TRANSACTION}
 _WRITES = opcodes_where(lambda spec: spec.kind is Kind.WRITE)
 _READS = opcodes_where(lambda spec: spec.kind is not Kind.WRITE) | {TRANSACTION}
@@ -116,11 +117,12 @@ class Validator:
     Attributes:
         changes_members: Whether the last request that was validated contains a membership change.
         is_audited: Whether it contains an audited command, or accesses the users space.
+        may_be_internal: Whether it contains a command that `is_internal` has to check.
         feature_level: The feature level that it needs.
     """
 
     def __init__(self, limits: SizeLimits, *, reads: bool = False) -> None:
-        self.changes_members = self.is_audited = False
+        self.changes_members = self.is_audited = self.may_be_internal = False
         self.feature_level = 1
         self._above_level_1 = opcodes_where(lambda spec: spec.feature_level > 1)
         self._has_unknown_read = False
@@ -144,7 +146,8 @@ class Validator:
                 must be sent separately, such as range scans.
         """
         if not depth:
-            self.changes_members = self.is_audited = self._has_unknown_read = False
+            self.changes_members = self.is_audited = self.may_be_internal = False
+            self._has_unknown_read = False
             self._stamped_bytes = 0
             self.feature_level = 1
         allowed, is_costly = self._nestable if depth else self._allowed, False
@@ -163,6 +166,7 @@ class Validator:
                 return index
             if opcode in _MEMBER_CHANGES:
                 self.changes_members = True
+            self.may_be_internal |= opcode in _MAYBE_INTERNAL
             if opcode in _AUDITED or operation[SPACE] == USERS:
                 self.is_audited = True
             if opcode in self._above_level_1:

@@ -24,7 +24,7 @@ from ...messages.payload import SessionOpen, SessionWrite
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ..audit.auditor import Auditor
-from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, encode, specs_in
+from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, encode, is_internal, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
 from ..commands.two_phase import REVOCABLE, Prepare
@@ -322,9 +322,12 @@ class Admission:
             return unknown.index, ErrorCode.UNSUPPORTED
         if too_large is not None:
             return too_large, ErrorCode.TOO_LARGE
+        validator = self._write_validator
         level = replica.machine.feature_level
-        if level < self._write_validator.feature_level:
+        if validator.may_be_internal or validator.feature_level > level:
             for index, operation in enumerate(operations):
+                if is_internal(operation):
+                    return index, ErrorCode.PERMISSION_DENIED
                 if any(spec.feature_level > level for spec in specs_in(operation)):
                     return index, ErrorCode.UNSUPPORTED
         # A Prepare or a Decide is always the only operation of its request.
