@@ -475,11 +475,14 @@ def major_faults(*, this_thread: bool = False) -> int:
 
 
 def is_in_memory(addresses: range) -> bool:
-    """Return whether these mapped pages can be read without the disk. True if that is unknown."""
+    """Return whether these mapped pages can be read without the disk.
+
+    The result is False if that is unknown, because the addresses may not be mapped at all.
+    """
     size = len(addresses)
     pages = (ctypes.c_char * -(-size // mmap.PAGESIZE))()
     has_failed = _mincore()(addresses.start, size, pages)
-    return bool(has_failed) or 0 not in pages.raw
+    return not has_failed and 0 not in pages.raw
 
 
 def read_memory(addresses: range) -> bytes:

@@ -414,7 +414,10 @@ def expiry_after(view: View, ttl_ms: int) -> int:
 
 
 def approximate_size(value: Any) -> int:  # noqa: ANN401 - any operation or result
-    """Estimate the encoded size of an operation or a result, in bytes."""
+    """Estimate the encoded size of a validated operation or a result, in bytes.
+
+    It recognizes a page by its first row, so unvalidated fields could make it raise.
+    """
     if type(value) is bytes:
         return len(value)
     if not isinstance(value, tuple):

@@ -95,7 +95,8 @@ class Reads:
         """Queue a validated request of `size` bytes, or refuse it if the queue is full."""
         consistency, scheduler = request.consistency, self._scheduler
         is_renewal = consistency == RENEW
-        lane, run = (Lane.RENEWAL, self._renewals.serve) if is_renewal else (Lane.READ, self._serve)
+        lane = Lane.RENEWAL if is_renewal else Lane.READ
+        run = self._renewals.serve if is_renewal else partial(self._serve, size=size)
         account = self._host.account_of(client)
         job = Job(lane, account, client, request.request_id, run, request, REQUEST_BYTES + size)
         if consistency == STALE and self._replica.is_joining:
@@ -121,24 +122,24 @@ class Reads:
             for operation in job.subject.operations
         )
 
-    def _serve(self, client: bytes, request: ReadRequest, fetches: int = 0) -> int:
+    def _serve(self, client: bytes, request: ReadRequest, size: int = 0, fetches: int = 0) -> int:
         view = self._replica.read_view(self._host.user_of(client))
         if view is None:
             self._refuse(client, request.request_id, ErrorCode.UNAUTHENTICATED)
             return 0
         cache = self._host.disk_queue.cache_if_cold
         if cache and fetches < FETCHES_MAX and (missing := _missing_pages(cache, view, request)):
-            self._serve_after_reading(client, request, missing, fetches + 1)
+            self._serve_after_reading(client, request, size, missing, fetches + 1)
             return OPERATION_STEPS * len(request.operations) + len(missing)
         return self._execute(client, request, view, fetches)
 
     def _serve_after_reading(
-        self, client: bytes, request: ReadRequest, missing: Sequence[range], fetches: int
+        self, client: bytes, request: ReadRequest, size: int, missing: Sequence[range], fetches: int
     ) -> None:
-        size = REQUEST_BYTES + approximate_size(request.operations) + sum(map(len, missing))
+        held_bytes = REQUEST_BYTES + size + sum(map(len, missing))
         account = self._host.account_of(client)
-        serve = partial(self._serve, fetches=fetches)
-        job = Job(Lane.READ, account, client, request.request_id, serve, request, size)
+        serve = partial(self._serve, size=size, fetches=fetches)
+        job = Job(Lane.READ, account, client, request.request_id, serve, request, held_bytes)
         if self._scheduler.has_capacity(job, self._host.limits.reads_max, READY_PER_ACCOUNT_MAX):
             self._scheduler.add_after_reading(job, missing)
         else:
@@ -196,7 +197,7 @@ class Reads:
         except Rejected as rejected:
             if rejected.code == ErrorCode.COMPACTED and read.may_restart:
                 # Waiting for the disk must not fail a short scan in a space with little history.
-                return steps + self._serve(client, read.request, FETCHES_MAX)
+                return steps + self._serve(client, read.request, fetches=FETCHES_MAX)
             value = self._on_rejected(client, read.operation, rejected)
         else:
             self._pause(client, read._replace(fetches=0) if steps > 1 else read)

@@ -76,14 +76,17 @@ class ReadScheduler:
         self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
         self._context = self._batch_started_ms = 0
         self._indexed: deque[tuple[int, list[Job]]] = deque()  # with their read index
-        self._fetching: dict[int, Job] = {}  # waiting for the disk, by `id`
+        # The jobs that wait for the disk, by their lane and account, and then by `id`.
+        self._fetching: dict[tuple[Lane, bytes], dict[int, Job]] = {}
         self._ready = FairQueue[Job]()
 
     def has_capacity(self, job: Job, lane_max: int, account_max: int) -> bool:
         """Return whether a job's lane, and its account's jobs there, are below their limits."""
-        ready = self._ready.size and self._ready.size_of((job.lane, job.account))
-        fits = self._budget.allows((job.lane, job.account), job.size)
-        return fits and self.sizes[job.lane] < lane_max and ready < account_max
+        flow = job.lane, job.account
+        ready = self._ready.size and self._ready.size_of(flow)
+        fetching = len(self._fetching[flow]) if flow in self._fetching else 0
+        fits = self._budget.allows(flow, job.size)
+        return fits and self.sizes[job.lane] < lane_max and ready + fetching < account_max
 
     def add(self, job: Job) -> None:
         """Queue a job that may read a stale state."""
@@ -107,12 +110,15 @@ class ReadScheduler:
         self.size += 1
         self.sizes[job.lane] += 1
         self._budget.add((job.lane, job.account), job.size)
-        self._fetching[id(job)] = job
+        self._fetching.setdefault((job.lane, job.account), {})[id(job)] = job
         self._host.disk_queue.fetch(job.account, extents, partial(self._on_fetched, job))
 
     def _on_fetched(self, job: Job) -> None:
-        del self._fetching[id(job)]
-        self._ready.add((job.lane, job.account), job)
+        flow = job.lane, job.account
+        del self._fetching[flow][id(job)]
+        if not self._fetching[flow]:
+            del self._fetching[flow]
+        self._ready.add(flow, job)
         self._request_turn()
 
     def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
@@ -175,7 +181,8 @@ class ReadScheduler:
         """Return all jobs."""
         batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
         batched = [job for jobs in batches for job in jobs]
-        return [*batched, *self._fetching.values(), *self._ready.items()]
+        fetching = [job for jobs in self._fetching.values() for job in jobs.values()]
+        return [*batched, *fetching, *self._ready.items()]
 
     def _request_turn(self) -> None:
         self._host.wake(self._replica.id)

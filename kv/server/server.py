@@ -142,6 +142,7 @@ class Server:
         store = store or StoreSetup()
         self._damage_errors = store.damage_errors
         self._page_cache = store.page_cache
+        self._was_cold = False  # at the last tick
         self.disk_queue = DiskQueue(store.page_cache, self.timers)
         endpoints = dict(info.endpoints)
         host = Host(
@@ -337,7 +338,8 @@ class Server:
         self._flush_policy.tick(now_s, is_cold=self.disk_queue.cache_if_cold is not None)
         self.placement.tick(now_s)
         self._is_sharded = self.placement.is_needed
-        if self._page_cache and (self._page_cache.is_cold or self.disk_queue.cache_if_cold):
+        if self._page_cache and (self._page_cache.is_cold or self._was_cold):
+            self._was_cold = self._page_cache.is_cold
             self.disk_queue.update()
             for region in list(self.regions.values()):
                 try:
