@@ -12,6 +12,7 @@ from typing import Any
 import zmq
 
 from ..host.audit import AuditLog
+from ..host.failed_entry import FailedEntryFile
 from ..host.logging import EventLog
 from ..kv.audit.records import AuditRecord, Details
 from ..kv.region.host import LARGE_BYTES, LargeReply, ResponseBudget
@@ -19,9 +20,10 @@ from ..kv.server.server import Server
 from ..kv.timers import Timers
 from ..messages import local_codec
 from ..messages.access import digest_of, operator_secret
+from ..messages.client import ClientReply
 from ..messages.client_codec import encode, request_bytes_max
 from ..messages.hello import node_of
-from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged
+from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged, ToRaft
 from ..net.keys import ClusterKey, client_port_keys
 from ..net.sockets import (
     CLIENT_DOMAIN,
@@ -76,9 +78,10 @@ class KVServerActor(Actor):
         is_encrypted: Whether the client port uses CURVE.
         local: A Unix socket on which to serve clients as well.
         disk_reads: The owner of the server's page cache.
+        failed_entry: The marker to remove once its entry has been applied.
     """
 
-    def __init__(  # noqa: PLR0913 - the last three are optional
+    def __init__(  # noqa: PLR0913 - the last four are optional
         self,
         context: Context,
         server: Server,
@@ -91,11 +94,16 @@ class KVServerActor(Actor):
         is_encrypted: bool = False,
         local: Path | None = None,
         disk_reads: DiskReadMeter | None = None,
+        failed_entry: FailedEntryFile | None = None,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
         self._metrics = server.metrics
         self._disk_reads = disk_reads or DiskReadMeter()
+        self._failed_entry = failed_entry
+        # This turn's input, for the metrics. Local messages have the times before and after them.
+        self._local_input: list[tuple[int, int, list[Any]]] = []
+        self._client_frames = self._first_frame_at = 0
         self._log = log
         self._audit = audit
         self._stop_s_max = stop_s_max
@@ -145,7 +153,8 @@ class KVServerActor(Actor):
         Timers run before the message handlers, as `Placement.tick` requires after a pause.
         """
         server = self._server
-        self._disk_reads.tick(server.disk_queue.waited_ms)
+        with server.containment.around("metrics"):
+            self._disk_reads.tick(server.disk_queue.waited_ms)
         server.tick(time.monotonic())
         self._check_port()
         if server.disk.has_space != self._had_space:
@@ -208,32 +217,65 @@ class KVServerActor(Actor):
         self._notice_disconnection()
         self._large_responses.release_sent()
         now = time.monotonic_ns()
-        self._metrics.on_frames_decoded(now)
         to_raft, to_state_writer, replies = self._server.turn(now // 1_000_000)
         if self._server.audit.records:  # first, because a flushed entry is never applied again
             self._audit.write(self._server.audit.take())
-        router = self._listener.router
-        for client, reply in replies:
-            if isinstance(reply, LargeReply):
-                self._large_responses.send(
-                    router, client, encode(reply.reply), reply.reserved_bytes
-                )
-                continue
-            frame = encode(reply)
-            if len(frame) >= SMALL_BYTES:
-                self._large_responses.send_unreserved(router, client, frame)
-            else:
-                send(router, [client, frame])
+        if replies:
+            self._send_replies(replies)
         if to_raft:
-            for message in to_raft:
-                if type(message) is Propose:
-                    self._metrics.on_proposed(now, message.region)
-                    break
             send_local(self._raft, [local_codec.encode(to_raft)])
         if to_state_writer:
             send_local(self._state_writer, [local_codec.encode(to_state_writer)])
+        if self._failed_entry and self._failed_entry.entry:
+            self._forget_if_applied(self._failed_entry)
+        try:
+            self._measure_turn(now, to_raft)
+        except Exception as error:  # noqa: BLE001
+            self._server.containment.contain("metrics", error)
+        self._local_input = []
+        self._client_frames = 0
+
+    def _send_replies(self, replies: list[tuple[bytes, ClientReply | LargeReply]]) -> None:
+        router = self._listener.router
+        for client, reply in replies:
+            try:
+                frame = encode(reply.reply if isinstance(reply, LargeReply) else reply)
+            except Exception as error:  # noqa: BLE001
+                self._server.on_unencodable(client, reply, error)
+                continue
+            if isinstance(reply, LargeReply):
+                self._large_responses.send(router, client, frame, reply.reserved_bytes)
+            elif len(frame) >= SMALL_BYTES:
+                self._large_responses.send_unreserved(router, client, frame)
+            else:
+                send(router, [client, frame])
+
+    def _forget_if_applied(self, marker: FailedEntryFile) -> None:
+        assert marker.entry is not None
+        region = self._server.regions.get(marker.entry.region)
+        if region is None or region.machine.applied_index >= marker.entry.index:
+            marker.remove()
+
+    def _measure_turn(self, decoded_at: int, to_raft: list[ToRaft]) -> None:
+        """Update the metrics, once the turn's work is done and a bug here cannot interrupt it."""
+        metrics = self._metrics
+        for received_at, handled_at, messages in self._local_input:
+            metrics.on_local_message(received_at)
+            for message in messages:
+                if type(message) is Committed and message.region == metrics.timed_region:
+                    metrics.on_applied(received_at, handled_at)
+                elif type(message) in (ProposalRefused, RoleChanged):
+                    metrics.discard_batch(message.region)
+        if self._client_frames:
+            metrics.on_frames(self._client_frames, self._first_frame_at)
+        metrics.on_frames_decoded(decoded_at)
+        metrics.on_requests_queued(self._server.queued_writes)
+        for message in to_raft:
+            if type(message) is Propose:
+                metrics.on_proposed(decoded_at, message.region)
+                break
         self._disk_reads.end_turn()
-        self._metrics.on_turn_end(time.monotonic_ns())
+        metrics.on_turn_end(time.monotonic_ns())
 
     def wait_ms(self) -> int:
         """Return the time until the next timer, or less if the server has unfinished work."""
@@ -259,10 +301,13 @@ class KVServerActor(Actor):
         self._listener.close()
 
     def _on_client(self, frames: list[bytes]) -> None:
-        self._metrics.on_frame(time.monotonic_ns)
+        if not self._client_frames:
+            self._first_frame_at = time.monotonic_ns()
+        self._client_frames += 1
         client, frame = frames
         server, is_timed = self._server, len(frame) >= TIMED_FRAME_BYTES_MIN
-        writes, started_s = server.admitted_writes, time.thread_time() if is_timed else 0.0
+        writes = server.admitted_writes if is_timed else 0
+        started_s = time.thread_time() if is_timed else 0.0
         if not server.on_frame(client, frame):
             self._inbox.on_malformed(client, len(frame))
         if is_timed and server.admitted_writes == writes:
@@ -280,24 +325,19 @@ class KVServerActor(Actor):
 
     def _on_raft(self, frames: list[bytes]) -> None:
         received_at = time.monotonic_ns()
-        self._metrics.on_local_message(received_at)
-        has_applied = False
-        for message in local_codec.decode(frames[-1]):
-            if type(message) is Committed:
-                has_applied = has_applied or message.region == self._metrics.timed_region
-            elif type(message) is ProposalRefused:
-                self._metrics.discard_batch(message.region)
-            elif type(message) is RoleChanged:
-                self._metrics.discard_batch(message.region)
+        messages = local_codec.decode(frames[-1])
+        for message in messages:
+            if type(message) is RoleChanged:
                 self._log_role(message)
             self._server.on_raft(message)
-        if has_applied and self._metrics.is_timing_batch:
-            self._metrics.on_applied(received_at, time.monotonic_ns())
+        self._local_input.append((received_at, time.monotonic_ns(), messages))
 
     def _on_state_writer(self, frames: list[bytes]) -> None:
-        self._metrics.on_local_message(time.monotonic_ns())
-        for message in local_codec.decode(frames[-1]):
+        received_at = time.monotonic_ns()
+        messages = local_codec.decode(frames[-1])
+        for message in messages:
             self._server.on_state_writer(message)
+        self._local_input.append((received_at, time.monotonic_ns(), messages))
 
     def _log_role(self, message: RoleChanged) -> None:
         region, role, leader_id, term, reason = message

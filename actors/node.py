@@ -22,7 +22,9 @@ from ..config import (
     raft_config,
 )
 from ..host.audit import AuditLog
+from ..host.failed_entry import FailedEntry, FailedEntryFile
 from ..host.first_start import end_first_start
+from ..host.internal_errors import InternalErrorLog
 from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, is_outdated
 from ..host.resources import measure, sizes, tune_garbage_collector
@@ -72,7 +74,16 @@ from .disk_watchdog import LOG_HUNG_S, STATE_HUNG_S, DiskWatchdog
 from .kvserver import KVServerActor
 from .log_writer import LogWriterActor
 from .ports import new_bootstrap, open_peer_port
-from .process import CLEAN, CORRUPTION_ERRORS, FAILED, FINISHED, REFUSED, NodeProcess, Plan
+from .process import (
+    CLEAN,
+    CORRUPTION_ERRORS,
+    FAILED,
+    FATAL_ERRORS,
+    FINISHED,
+    REFUSED,
+    NodeProcess,
+    Plan,
+)
 from .raft import RaftActor
 from .repair import repair
 from .state_writer import StateWriterActor
@@ -175,6 +186,7 @@ class Node:
             directory.path, directory.member.state.incarnation, process.key
         )
         self._directory = directory
+        self._failed_entry = FailedEntryFile(directory.path)
         self._is_new_cluster = False
         self._transport: PeerTransport | None = None  # opened by the Raft thread
         self._disk_reads = DiskReadMeter()
@@ -405,6 +417,13 @@ class Node:
         """Follow the peer port, so that the key in the node's status is in effect on both ports."""
         return self._transport.key if self._transport else self._process.key
 
+    def _on_apply_failed(self, region: int, index: int, error: Exception) -> None:
+        if isinstance(error, (*CORRUPTION_ERRORS, *FATAL_ERRORS, MemoryError)):
+            return  # the entry is not to blame
+        entry = FailedEntry.of(region, index, error)
+        self._log.event("apply_failed", "error", region=region, index=index, reason=entry)
+        self._failed_entry.save(entry)
+
     def _kvserver(self) -> KVServerActor:
         config, address = self._config, self._address
         endpoints = {node.node_id: node.client for node in config.nodes}
@@ -459,6 +478,8 @@ class Node:
             {peer: region for region, peer, its in self._peers if not its},
             (*CORRUPTION_ERRORS, Damaged),
             page_cache=self._disk_reads.cache,
+            report_bug=InternalErrorLog(self._log).report,
+            on_apply_failed=self._on_apply_failed,
         )
         probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
         flush_at = FlushLimits(
@@ -486,4 +507,5 @@ class Node:
             is_encrypted=self._process.encryption.covers(address.client),
             local=served_socket(config, address),
             disk_reads=self._disk_reads,
+            failed_entry=self._failed_entry,
         )

@@ -42,6 +42,7 @@ from .errors import (
     DiskFull,
     ErrorCode,
     FutureRevision,
+    InternalError,
     InvalidRequest,
     KeyNotFound,
     KvorumError,

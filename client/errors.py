@@ -171,6 +171,13 @@ class WrongVersion(NotApplied):
     """The client and the servers, or some of the servers, have incompatible versions."""
 
 
+class InternalError(NotApplied):
+    """The request, or one that was sent together with it, hit a bug in a node.
+
+    The node keeps running and logs the traceback. Repeating the same request will probably fail.
+    """
+
+
 class ClerkClosed(NotApplied):
     """The clerk has been closed."""
 
@@ -220,6 +227,7 @@ EXCEPTIONS: dict[ErrorCode, type[NotApplied]] = {
     ErrorCode.PERMISSION_DENIED: PermissionDenied,
     ErrorCode.BAD_VERSION: WrongVersion,
     ErrorCode.UNSUPPORTED: WrongVersion,
+    ErrorCode.INTERNAL: InternalError,
     ErrorCode.CLOSED: ClerkClosed,
     ErrorCode.CROSS_SHARD: CrossShard,
     ErrorCode.CONFLICT: Conflict,

@@ -95,6 +95,16 @@ groups:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value }} entries behind."
           action: "Check whether it is down, or has a slow disk or network."
 
+      - alert: KvorumInternalErrors
+        # Not increase(), which would miss an error from before the first scrape.
+        expr: >-
+          kvorum_internal_errors_total > 0
+          unless kvorum_internal_errors_total == kvorum_internal_errors_total offset 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has hit a bug in the last hour, and keeps serving."
+          action: "Search its log for 'internal error', and report the traceback."
+
       - alert: KvorumDiskHung
         expr: kvorum_disk_hung == 1
         labels: {severity: critical}

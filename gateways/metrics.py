@@ -70,6 +70,11 @@ COUNTERS = (
         "Client connections closed for flooding the node or sending malformed requests.",
         "expelled_connections",
     ),
+    Definition(
+        "kvorum_internal_errors_total",
+        "Bugs that failed a request or a periodic task, without stopping the node.",
+        "internal_errors",
+    ),
     Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
         "kvorum_snapshot_received_bytes_total",
@@ -282,11 +287,11 @@ HISTOGRAMS = (
 )
 
 
-def exposition(status: Status, counters: Counters, accept: str) -> tuple[str, bytes]:
+def exposition(status: Status | None, counters: Counters, accept: str) -> tuple[str, bytes]:
     """Render a node's metrics, and return the content type and the body.
 
     Args:
-        status: The node's status.
+        status: The node's status, or None if a bug keeps it from reporting that.
         counters: The node's counters. Empty while it is bootstrapping.
         accept: The request's Accept header, which selects the exposition format.
     """
@@ -321,16 +326,18 @@ def _status_counters(status: Status, counters: Counters) -> Counters:
 class NodeMetrics(Collector):
     """A Prometheus collector for one reading of a node's status and counters."""
 
-    def __init__(self, status: Status, counters: Counters) -> None:
-        self._node = status.cluster, status.name, __version__
-        self._counters = {**_status_counters(status, counters), **counters}
+    def __init__(self, status: Status | None, counters: Counters) -> None:
+        self._status = status
+        derived = _status_counters(status, counters) if status else {}
+        self._counters = {**derived, **counters}
         if backup_time_s := counters.get("backup_time_s"):
             self._counters["backup_age_s"] = max(0, int(time.time()) - backup_time_s)
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric. A metric has no samples if the node did not report its counter."""
         info = GaugeMetricFamily(NODE.name, NODE.help, labels=_labels(NODE))
-        info.add_metric(self._node, 1)
+        if self._status:
+            info.add_metric((self._status.cluster, self._status.name, __version__), 1)
         yield info
         has_regions = "regions" in self._counters
         counters = COUNTERS + REGION_COUNTERS if has_regions else COUNTERS

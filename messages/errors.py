@@ -41,6 +41,7 @@ class ErrorCode(IntEnum):
     UNACKNOWLEDGED = 13, "the session has too many unacknowledged results"
     UNAUTHENTICATED = 23, "authentication is enabled; provide a user and a password or key"
     INVALID_CREDENTIALS = 24, "authentication failed: invalid user name or password"
+    INTERNAL = 62, "the request hit a bug in the node; please report it, with the node's log"
 
     # Returned by the state machine for one operation, together with a number: the exceeded limit,
     # the oldest available revision (COMPACTED), the current revision (FUTURE_REVISION), or 0.

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import chdir
 from importlib.util import find_spec
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
@@ -20,6 +21,7 @@ import zmq  # noqa: E402 - checked above
 from hypothesis import settings  # noqa: E402
 
 from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
+from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
@@ -82,6 +84,28 @@ def _forbid_default_ports() -> Iterator[None]:
         patch.setattr(zmq.Socket, "connect", guarded_connect)
         yield
     assert not attempts, "the test connected to a default port: use tests/ports.py"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def internal_errors(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """The file in which nodes record the bugs that they survive. Delete it after planting one."""
+    file = tmp_path_factory.mktemp("nodes") / "internal-errors.txt"
+    os.environ[COPY_VARIABLE] = str(file)
+    yield file
+    _check_no_internal_errors(file)
+
+
+@pytest.fixture(autouse=True)
+def _forbid_internal_errors(internal_errors: Path) -> Iterator[None]:
+    yield
+    _check_no_internal_errors(internal_errors)
+
+
+def _check_no_internal_errors(file: Path) -> None:
+    if file.exists():
+        tracebacks = file.read_text()
+        file.unlink()
+        pytest.fail(f"a node contained an exception:\n{tracebacks}")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 
 from ..client import Unavailable
 from ..config import PREFIX, TESTING
+from ..host.internal_errors import COPY_VARIABLE
 from ..platforms import raise_descriptor_limit
 from .audit import Audit
 from .clients import Client
@@ -47,6 +48,8 @@ def record_run(
         logs.open("a", encoding="utf-8") as log,
     ):
         directory, recorder, problem = Path(temporary).absolute(), Recorder(file), ""
+        internal_errors = directory / "internal-errors.txt"
+        os.environ[COPY_VARIABLE] = str(internal_errors)
         recorder.add(settings)
         log.truncate(0)
         logging.basicConfig(filename=logs)  # clients warn about each lost lease
@@ -58,6 +61,8 @@ def record_run(
         except Exception as error:  # noqa: BLE001 - the history so far may show the cause
             traceback.print_exc(file=log)
             problem = _describe(error)
+        if internal_errors.exists():
+            problem = f'a node hit a bug; search {logs.name} for "internal error"'
         recorder.add(End(recorder.now(), problem))
         for path in sorted(directory.glob("*.log")):
             with path.open(encoding="utf-8", errors="replace") as source:

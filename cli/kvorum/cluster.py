@@ -154,7 +154,9 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         regions = reader.read_steady(view)
     if wants_json():
         print_json(screen.status_object(view, regions))
-    elif any(node.state or node.report or node.incompatibility for node in view.nodes):
+    elif any(
+        node.state or node.report or node.incompatibility or node.problems for node in view.nodes
+    ):
         screen.console().print(
             screen.overview(view, regions), *screen.lags(view), sep="\n", highlight=False
         )

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
+from ...host.failed_entry import FailedEntry
 from ...host.members_file import KnownMembers, Nodes
 from ...host.processes import SERVING_STATES, ChildState
 from ...kv.clerk.login import Credentials
@@ -14,7 +15,7 @@ from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
 from ..target import parse_endpoints
-from .problems import DISK_HUNG, Problem, node_problems
+from .problems import DISK_HUNG, Problem, failed_entry_problem, node_problems
 from .status import (
     Leadership,
     NodeReport,
@@ -53,6 +54,7 @@ class NodeStatus:
     exit_reason: str = ""  # why it crashed or refused to start, while it is down for that reason
     incompatibility: str = ""  # names both versions if they keep its report from being read
     is_foreign: bool = False  # another cluster or node responded at its address
+    failed_entry: FailedEntry | None = None  # known only on the node's own host
 
     @property
     def name(self) -> str:
@@ -82,8 +84,11 @@ class NodeStatus:
 
     @property
     def problems(self) -> list[Problem]:
-        """What the node reports as wrong. Empty if it is down, or was not asked for counters."""
-        return node_problems(self.report.counters) if self.report else []
+        """What is known to be wrong. Most of that comes from the node's counters."""
+        problems = [failed_entry_problem(self.failed_entry)] if self.failed_entry else []
+        if self.report:
+            problems += node_problems(self.report.counters)
+        return problems
 
 
 class ClusterStatus(NamedTuple):

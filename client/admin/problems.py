@@ -1,4 +1,4 @@
-"""The problems that a running node reports in its counters.
+"""The problems that a node reports in its counters, or leaves behind when it stops.
 
 `kvorum status`, `kvorum doctor`, /readyz and the web page all get them from `node_problems`, so
 they agree on what is wrong.
@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from ...host.failed_entry import FailedEntry
 from ...host.gateway_health import EXPIRY_WARNING_S, GatewayState
 
 
@@ -34,6 +35,14 @@ DISK_FULL = Problem(
     detail="the disk is full, so the node rejects writes",
     fix="Delete other files, enlarge the disk, or delete keys.",
     readiness_check=None,  # clients must still reach the node, to read and to delete keys
+)
+
+INTERNAL_ERRORS = Problem(
+    check="internal errors",
+    detail="the node has had an internal error since it started, which is a bug in Kvorum",
+    fix='Search its log for "internal error", and report the traceback. The node keeps serving.',
+    readiness_check=None,  # the other nodes have the same bug
+    is_warning=True,
 )
 
 ETCD_READINESS = "etcd"
@@ -92,8 +101,24 @@ def node_problems(counters: Mapping[str, int]) -> list[Problem]:
         problems.append(DISK_FULL)
     if gateway := gateway_problem(counters):
         problems.append(gateway)
+    if counters.get("internal_errors"):
+        problems.append(INTERNAL_ERRORS)
     problems.extend(_certificate_warnings(counters))
     return problems
+
+
+def failed_entry_problem(entry: FailedEntry) -> Problem:
+    """Describe a node that stops whenever it applies a log entry."""
+    return Problem(
+        check="node",
+        detail=str(entry),
+        fix=(
+            "Restarting does not help. Report the traceback in the node's log, and install a"
+            " version that fixes this bug, which loses nothing. If you cannot wait, stop all nodes"
+            f" and run `kvorum recover NODE {entry.discard_option}`, which loses writes."
+        ),
+        readiness_check=None,
+    )
 
 
 def gateway_problem(counters: Mapping[str, int]) -> Problem | None:

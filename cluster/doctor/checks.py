@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
-from ...client.admin.problems import DISK_FULL, describe_expiry
+from ...client.admin.problems import DISK_FULL, describe_expiry, failed_entry_problem
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
@@ -64,7 +64,7 @@ class Finding(NamedTuple):
 def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     """Run all `kvorum doctor` checks on the facts that were collected about a cluster."""
     findings = [
-        *(_node(survey, node) for node in survey.nodes),
+        *(_node(survey, node) for node in survey.nodes if not node.failed_entry),
         _leader(survey),
         *_import(survey),
         *_regions(survey),
@@ -149,6 +149,10 @@ def _leader(survey: Survey) -> Finding:
         return finding(OK, f"{survey.leader.name} is the leader")
     if survey.is_new or not survey.can_connect:
         return finding(SKIPPED, "the cluster is not running yet" if survey.is_new else "unknown")
+    for node in survey.nodes:
+        if node.failed_entry:
+            fix = failed_entry_problem(node.failed_entry).fix
+            return finding(FAILED, "none, because a log entry stops the nodes", fix)
     return finding(
         FAILED,
         "no node that responded is the leader",

@@ -11,6 +11,7 @@ from pathlib import Path
 from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...config import Config, NodeAddress
+from ...host.failed_entry import FailedEntryFile
 from ...host.settings import reported_settings
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
@@ -97,6 +98,7 @@ def survey_local(cluster: ClusterHandle) -> Survey:
     for node in survey.nodes:
         if node.name in lookups:
             node.has_data = os.path.exists(cluster.data / node.name / "member")  # noqa: PTH110
+            node.failed_entry = FailedEntryFile(cluster.data / node.name).entry
             node.is_local = node.has_data or lookups[node.name]() is True
             node.connection = None if node.is_local else connections[node.name]()
         if node.is_local and not node.counters:

@@ -9,6 +9,7 @@ from ...client.admin.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatu
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
 from ...client.admin.status import NodeReport, poll_once
 from ...config import ConfigError, NodeAddress
+from ...host.failed_entry import FailedEntryFile
 from ...host.members_file import write_members_file
 from ...host.processes import ChildState
 from ...net.addresses import is_local
@@ -119,6 +120,13 @@ class LocalMonitor(ClusterMonitor):
             if problem is not GATEWAY_STARTING:
                 break
         return problem.detail if problem else ""
+
+    def status(self, processes: Processes | None = None) -> ClusterStatus:
+        """Return the status, with the entries that this host's nodes could not apply."""
+        status = super().status(processes)
+        for node in status.nodes:
+            node.failed_entry = FailedEntryFile(self._cluster.data / node.name).entry
+        return status
 
     def save(self) -> None:
         """Cache the polled membership in members.json, so that later commands find all members."""

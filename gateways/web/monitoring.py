@@ -7,7 +7,7 @@ cannot supply either.
 import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, NotApplied, Status, Target
+from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import health_problem, readiness_problem, region_summary
@@ -27,36 +27,53 @@ class Monitoring:
     def __init__(self, target: Target) -> None:
         (self._endpoint,) = target.endpoints
         self._clerk = AsyncClerk(target)
+        self._internal_errors = 0
 
     async def handle(self, request: HttpRequest) -> HttpResponse | None:
         """Serve /metrics, /livez or /readyz. Return None for any other path."""
         if request.path not in {"/metrics", "/livez", "/readyz"}:
             return None
-        status, deadline = None, _now() + TIMEOUT_S
-        with suppress(NotApplied):
+        deadline = _now() + TIMEOUT_S
+        try:
             status = await self._clerk.admin.status(self._endpoint, timeout=TIMEOUT_S)
+        except InternalError as error:
+            if request.path == "/metrics":
+                return await self._metrics(None, request)
+            # All nodes have the same bug, so failing the probes would take them all out of service.
+            return _probe_response("", str(error))
+        except NotApplied:
+            return _probe_response(health_problem(None))
         if request.path == "/livez":
-            regions = await self._describe_regions(status, deadline) if status else ""
+            regions = await self._describe_regions(status, deadline)
             return _probe_response(health_problem(status), regions)
-        if status is None:
-            return _probe_response(health_problem(status))
         if request.path == "/readyz":
             excluded = request.query.get("exclude", "").split(",")
             return _probe_response(await self._readiness_problem(status, excluded))
-        counters: dict[str, int] = {}
-        with suppress(NotApplied):
-            counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
-        return HttpResponse(200, *exposition(status, counters, request.headers.get("accept", "")))
+        return await self._metrics(status, request)
 
     def close(self) -> None:
         """Close the connection to the node."""
         self._clerk.close()
 
+    async def _metrics(self, status: Status | None, request: HttpRequest) -> HttpResponse:
+        counters: dict[str, int] = {}
+        with suppress(NotApplied):
+            counters = await self._read_counters()
+        return HttpResponse(200, *exposition(status, counters, request.headers.get("accept", "")))
+
+    async def _read_counters(self) -> dict[str, int]:
+        try:
+            counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
+        except InternalError:  # a bug in the counters must not hide itself from the alert
+            counters = {"internal_errors": self._internal_errors + 1}
+        self._internal_errors = counters.get("internal_errors", 0)
+        return counters
+
     async def _readiness_problem(self, status: Status, excluded: list[str]) -> str:
         if status.reason:  # a node that is bootstrapping or being repaired has no counters
             return status.reason
         try:
-            counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
+            counters = await self._read_counters()
         except NotApplied:
             return readiness_problem(status, {}) or health_problem(None)
         return readiness_problem(status, counters, excluded)

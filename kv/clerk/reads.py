@@ -203,6 +203,14 @@ class ReadQueue:
         self.pending -= len(completed)
         return completed
 
+    def fail(self, request_id: int, code: ErrorCode) -> list[Completion]:
+        """Fail the reads of a request, if it is in flight."""
+        if request_id not in self._sent:
+            return []
+        completed = self._expire_calls(self._remove(request_id).calls, NEVER, code)
+        self.pending -= len(completed)
+        return completed
+
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         return self.expire(NEVER, code)
 

@@ -148,6 +148,7 @@ class RegionSession:
         self._completed: list[Completion] = []  # until the current method returns
         self._selector = ServerSelector(endpoints, random, now)
         self._handshake = Handshake()
+        self._handshake_ids = range(0)  # of the requests of the latest handshake
         self._writer = Writer(region, random, now)
         self.writes = self._writer.queue
         self.reads = ReadQueue(CALLS_MAX, region)
@@ -290,7 +291,9 @@ class RegionSession:
         requests: list[ClientRequest] = []
         if not handshake.is_sent or (self._is_at_follower and self._needs_leader):
             self._is_at_follower = False  # the Welcome will name the leader
+            first_id = self._request_id + 1
             requests += self._start_handshake()
+            self._handshake_ids = range(first_id, self._request_id + 1)
         if not handshake.is_logging_in:
             if self.writes.pending:
                 requests += self._writer.requests(selector.endpoint, self._next_id, now)
@@ -449,7 +452,7 @@ class RegionSession:
         if is_write:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:
-            is_latest = self.reads.resend(reply.number) or self.watches.reopen(reply.number)
+            is_latest = self._on_request_refused(reply)
         is_acknowledgement = is_write and not self.has_work
         if not is_current or not (is_latest or is_acknowledgement):
             return
@@ -465,6 +468,17 @@ class RegionSession:
         else:
             self._shared.observer.on_retry(endpoint, "overloaded")
             self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
+
+    def _on_request_refused(self, reply: ErrorResponse) -> bool:
+        """Handle the refusal of anything but a write. Return whether it will be sent again."""
+        if reply.code != ErrorCode.INTERNAL:
+            return self.reads.resend(reply.number) or self.watches.reopen(reply.number)
+        self._completed += self.reads.fail(reply.number, ErrorCode.INTERNAL)
+        self._completed += self.watches.fail(reply.number, ErrorCode.INTERNAL)
+        if reply.number in self._handshake_ids:  # all calls depend on the handshake
+            self._completed += self.fail_all(ErrorCode.INTERNAL)
+            self._handshake.repeat()
+        return False
 
     def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
         """Handle an error that affects all pending requests, and return whether it was one.

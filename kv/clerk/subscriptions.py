@@ -164,6 +164,15 @@ class Subscriptions:
         closes, self.closes = self.closes, []
         return closes
 
+    def fail(self, watch_id: int, code: ErrorCode) -> list[Completion]:
+        """End a watch with an error, if it is open."""
+        subscription = self._open.get(watch_id)
+        if subscription is None:
+            return []
+        completed: list[Completion] = [(subscription.call.token, Failed(code))]
+        self.cancel(subscription.call)
+        return completed
+
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         completed: list[Completion] = [(call.token, Failed(code)) for call in self._by_call]
         for call in list(self._by_call):

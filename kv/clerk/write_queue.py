@@ -80,6 +80,7 @@ class RefusalOutcome(NamedTuple):
 
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
+    calls: Sequence[QueuedWrite] = ()  # the unfinished writes of the request, if that is known
 
 
 class WriteQueue:
@@ -248,14 +249,16 @@ class WriteQueue:
         # unanswered attempt. The outcome then stays unknown: another attempt may have executed.
         refused = next((sent for sent in matches if sent.may_be_refused), None)
         is_latest = refused is not None and refused.is_latest
+        calls = []
         if refused is not None:
             refused.may_be_refused = False
+            calls = refused.calls[sequence - refused.first_sequence :]
         if not is_certain or len(matches) != 1:
-            return RefusalOutcome([], is_latest)
+            return RefusalOutcome([], is_latest, calls)
         self._transmissions = deque(sent for sent in self._transmissions if sent is not matches[0])
         for call in matches[0].calls:
             call.unresolved_sends -= 1
-        return RefusalOutcome(matches[0].calls, is_latest)
+        return RefusalOutcome(matches[0].calls, is_latest, calls)
 
     def find(self, sequence: int) -> QueuedWrite | None:
         """Return the sent write with this sequence number, or None if it is not in the queue."""

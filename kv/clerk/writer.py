@@ -52,8 +52,9 @@ PERMANENT = {
     ErrorCode.WRONG_REGION,
     ErrorCode.CROSS_SHARD,
     ErrorCode.LEASE_NOT_PINNED,
+    ErrorCode.INTERNAL,
 }
-"""Errors for a single write that a retry would only repeat."""
+"""Errors that a retry would only repeat. All but INTERNAL are about a single write."""
 
 NOT_EXECUTED = {
     *PERMANENT,
@@ -195,6 +196,9 @@ class Writer:
             if reply.code == ErrorCode.SESSION_EXPIRED:
                 self._open_before_ms = None  # the deadline from the last Welcome has passed
                 return False
+            if reply.code == ErrorCode.INTERNAL:
+                self.fail_all(ErrorCode.INTERNAL)
+                return False
             return True
         if reply.session != self.queue.session:
             return False
@@ -234,6 +238,8 @@ class Writer:
                 call for call in refused or refusal.cleared if not call.unresolved_sends
             ]
             self.completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
+        elif reply.code == ErrorCode.INTERNAL:
+            self.completed += self.queue.abandon(refusal.calls, ErrorCode.INTERNAL)
         elif reply.code in PERMANENT:
             call = self.queue.find(reply.number)
             self.completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))

@@ -124,7 +124,7 @@ class SkipIds(NamedTuple):
         return True
 
 
-@declare(92, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True, is_internal=always)
+@declare(92, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True)
 class ReissueLeases(NamedTuple):
     """Give every lease a new ID. A lost write may have ended it, and made another client owner."""
 

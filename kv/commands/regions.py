@@ -5,6 +5,7 @@ only records a decision in the catalog. Each node then applies that decision to 
 
 `generation` is the expected version of the region's catalog record. The command fails with
 REGION_BUSY if the record has a different version. Operators pass 0, which skips this check.
+The client port refuses the commands and the arguments that are declared with `is_internal`.
 """
 
 from typing import Any, NamedTuple

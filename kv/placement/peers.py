@@ -47,6 +47,7 @@ from ...messages.regions import (
 )
 from ..commands import encode
 from ..commands.regions import Seal, SetClosed
+from ..containment import BugReporter, raise_again
 from ..region.disk_queue import PageCache
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
 from ..region.host import Host
@@ -77,6 +78,8 @@ class StoreSetup(NamedTuple):
     machine_factory: Callable[[int], MachineFactory] = lambda _: StateMachine  # by region
     hash_check_ms: int = CHECK_INTERVAL_MS
     page_cache: PageCache | None = None  # also for the system region; None if all is in memory
+    report_bug: BugReporter = raise_again
+    on_apply_failed: Callable[[int, int, Exception], None] = lambda *_: None  # see `Host`
 
 
 class Phase(Enum):
@@ -200,6 +203,8 @@ class LocalPeers:
                     report = meter.report(record, self._now_ms, feature_level)
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
+                except Exception as error:  # noqa: BLE001
+                    self._host.containment.contain("placement", error)
                 else:
                     if record is not None:
                         report = self._with_split_status(report, catalog, record, free_bytes)

@@ -258,7 +258,8 @@ class Placement:
             self._report()
         divisor = URGENT_DIVISOR if self._is_decision_due else 1
         if self._controller and now_ms - self._decided_ms >= self._interval_ms // divisor:
-            self._decide(self._controller)
+            with self._host.containment.around("placement"):
+                self._decide(self._controller)
         # Measuring a region for the report may have found it damaged, and stopped it.
         return [region for region in changed if region.id in self._regions]
 
@@ -315,7 +316,8 @@ class Placement:
 
     def _on_status(self, store: int, status: StoreStatus) -> None:
         if self._controller is not None:
-            self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
+            with self._host.containment.around("placement"):
+                self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
 
     def _decide(self, controller: Controller) -> None:
         if self._system.writes.has_internal_operations:

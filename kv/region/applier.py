@@ -107,29 +107,34 @@ class Applier:
             self._host.outbox.to_raft.append(applied)
 
     def _run(self) -> None:
-        machine = self._replica.machine
         while self._entries and self._steps_left > 0:
             index, entry = self._entries[0]
-            if self._slices is None:
-                self._slices = machine.apply_in_slices(index, entry)
-                self._sizes_before = machine.keyspaces.sizes()
-                self._started_ms = self._host.timers.now_ms
-                self._cost = EntryCost()
-            executed_before = machine.executed.operations
             try:
-                while self._steps_left > 0:
-                    steps = next(self._slices)
-                    self._steps_left -= steps
-                    self._cost.add_steps(steps, machine.executor.current_request)
-            except StopIteration as stop:
-                self._slices = None
-                self._entries.popleft()
-                self._steps_left -= OPERATION_STEPS * (
-                    machine.executed.operations - executed_before
-                )
-                self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
-                self._on_applied(index, entry, stop.value, self._final_cost())
+                self._continue_entry(index, entry)
+            except Exception as error:  # the state is half changed, so the node must stop
+                self._host.on_apply_failed(self._replica.id, index, error)
+                raise
         self.has_work = bool(self._entries)
+
+    def _continue_entry(self, index: int, entry: Entry) -> None:
+        machine = self._replica.machine
+        if self._slices is None:
+            self._slices = machine.apply_in_slices(index, entry)
+            self._sizes_before = machine.keyspaces.sizes()
+            self._started_ms = self._host.timers.now_ms
+            self._cost = EntryCost()
+        executed_before = machine.executed.operations
+        try:
+            while self._steps_left > 0:
+                steps = next(self._slices)
+                self._steps_left -= steps
+                self._cost.add_steps(steps, machine.executor.current_request)
+        except StopIteration as stop:
+            self._slices = None
+            self._entries.popleft()
+            self._steps_left -= OPERATION_STEPS * (machine.executed.operations - executed_before)
+            self._unreported_bytes = (self._unreported_bytes or 0) + len(entry.payload)
+            self._on_applied(index, entry, stop.value, self._final_cost())
 
     def _final_cost(self) -> EntryCost:
         stored_before, history_before = self._sizes_before

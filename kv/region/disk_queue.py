@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct
 
+from ..containment import Containment
 from ..fair_queue import FairQueue
 from ..timers import Timers
 
@@ -71,11 +72,12 @@ class DiskQueue:
         waited_ms: For how long, in total, at least one read has been waiting.
     """
 
-    def __init__(self, cache: PageCache | None, timers: Timers) -> None:
+    def __init__(self, cache: PageCache | None, timers: Timers, containment: Containment) -> None:
         self.cache_if_cold: PageCache | None = None
         self.waited_ms = 0
         self._cache = cache
         self._timers = timers
+        self._containment = containment
         self._queued = FairQueue[_Read]()
         self._in_flight: list[tuple[_Read, int]] = []  # with their deadlines
         self._polled_ms = 0
@@ -105,18 +107,26 @@ class DiskQueue:
 
     def _start(self, read: _Read) -> int:
         assert self._cache is not None
-        self._cache.start_reading(read.extent)
+        with self._containment.around("prefetch"):
+            self._cache.start_reading(read.extent)
         self._in_flight.append((read, self._timers.now_ms + WAIT_MS_MAX))
         return 1
 
-    def _poll(self) -> None:
+    def _has_arrived(self, extent: range) -> bool:
         assert self._cache is not None
+        try:
+            return self._cache.is_in_memory(extent)
+        except Exception as error:  # noqa: BLE001
+            self._containment.contain("prefetch", error)
+            return True  # the read finds out for itself
+
+    def _poll(self) -> None:
         now_ms = self._timers.now_ms
         self.waited_ms += now_ms - self._polled_ms
         self._polled_ms = now_ms
         unfinished = []
         for read, deadline_ms in self._in_flight:
-            if self._cache.is_in_memory(read.extent):
+            if self._has_arrived(read.extent):
                 self._has_completed = True
             elif now_ms >= deadline_ms:
                 self._on_expired(now_ms)

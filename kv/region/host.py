@@ -9,6 +9,7 @@ from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, ToDefragmenter, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas
 from ..audit.auditor import Auditor
+from ..containment import Containment
 from ..shares import Shares, is_within_share
 from ..state.machine import StateMachine
 from ..timers import Timers
@@ -207,3 +208,5 @@ class Host(NamedTuple):
     wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
     audit: Auditor
     disk_queue: DiskQueue
+    containment: Containment
+    on_apply_failed: Callable[[int, int, Exception], None]  # takes the region and the index

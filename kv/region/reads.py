@@ -106,21 +106,8 @@ class Reads:
         elif consistency == STALE or self._replica.machine.is_sealed:
             scheduler.add(job)
         else:
+            job.revision = 0 if is_renewal else _explicit_revision(request.operations)
             scheduler.add_linearizable(job, lease=consistency == LEASE)
-
-    def may_overtake(self, job: Job) -> bool:
-        """Return whether a job needs only the acknowledged writes, not all committed ones.
-
-        This is true of lease renewals, and of reads at an explicit revision that is already
-        applied, except reads of users or roles.
-        """
-        if job.lane is not Lane.READ:
-            return job.lane is Lane.RENEWAL
-        revision = self._replica.machine.revision
-        return all(
-            0 < revision_of(operation) <= revision and operation[SPACE] != USERS
-            for operation in job.subject.operations
-        )
 
     def _serve(self, client: bytes, request: ReadRequest, size: int = 0, fetches: int = 0) -> int:
         view = self._replica.read_view(self._host.user_of(client))
@@ -239,6 +226,20 @@ class Reads:
 
     def _refuse(self, client: bytes, request_id: int, code: ErrorCode) -> None:
         self._replica.refuse(client, 0, request_id, code)
+
+
+def _explicit_revision(reads: Sequence[Operation]) -> int | None:
+    """Return the newest revision that reads name, or None if one needs the current state.
+
+    Users and roles have revisions of their own, so reading them counts as the latter.
+    """
+    newest = 0
+    for read in reads:
+        revision = revision_of(read)
+        if not revision or read[SPACE] == USERS:
+            return None
+        newest = max(newest, revision)
+    return newest
 
 
 def _missing_pages(cache: PageCache, view: ReadView, request: ReadRequest) -> list[range]:

@@ -35,7 +35,7 @@ from .pauses import is_long
 from .proposals import Pending
 from .reads import Reads
 from .replica import RegionSetup, Replica
-from .scheduler import Lane, ReadScheduler
+from .scheduler import Job, Lane, ReadScheduler
 from .sweeper import Sweeper
 from .throttle import LIMIT_LEVEL, REPEAT_MS
 from .watches import Watches
@@ -69,7 +69,7 @@ class Region:
         self.flushes = Flushes(replica, host, self.applier, self.fullness)
         self.writes = Writes(replica, host, self.fullness)
         self._sweeper = Sweeper(replica, host, self.writes)
-        self._scheduler = ReadScheduler(replica, host, setup.commit_index)
+        self._scheduler = ReadScheduler(replica, host, setup.commit_index, self._on_job_failed)
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
         self.watches = Watches(replica, host, self._scheduler)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
@@ -164,7 +164,7 @@ class Region:
         """Send all waiting clients to other nodes, because this peer is being removed."""
         self._on_role_changed(RoleChanged(self.id, "follower", 0, self.replica.role.term))
         self.replica.release_parked(0)
-        self.watches.redirect_all()
+        self.watches.run(self.watches.redirect_all)
         for job in self._scheduler.stop():
             if job.lane is not Lane.WATCH:
                 self.replica.refuse(job.client, 0, job.request_id, ErrorCode.NOT_LEADER)
@@ -184,13 +184,13 @@ class Region:
         elif not self._is_timer_near:
             self._set_timer(is_active=True)
         if may_have_changed and self.watches.connections:
-            self.watches.wake()
+            self.watches.run(self.watches.wake)
         has_jobs = False
         if self._scheduler.size:
             self._may_propose |= self._scheduler.sizes[Lane.RENEWAL] > 0
             has_jobs = self._scheduler.turn(now_ms)
         if self.watches.connections:
-            self.watches.send()
+            self.watches.run(self.watches.send)
         if self._may_propose:
             self._propose(now_ms)
         return has_jobs or self._has_entries
@@ -225,7 +225,7 @@ class Region:
         writes.renewals.send_responses()
         replica.release_parked()
         self.applier.report()
-        self.watches.expire(now_ms)
+        self.watches.run(self.watches.expire, now_ms)
         if now_ms >= self._busy_due_ms:
             self._report_progress(now_ms)
             if self.id != SYSTEM_REGION:
@@ -281,12 +281,18 @@ class Region:
             if client := senders.get(request.session):
                 self._host.audit.on_attempt(client, request.user, action, code)
 
+    def _on_job_failed(self, job: Job) -> None:
+        if job.lane is Lane.WATCH:
+            self.watches.on_job_failed(job)
+        else:
+            self.replica.refuse(job.client, 0, job.request_id, ErrorCode.INTERNAL)
+
     def _on_read_index(self, message: ReadIndexResponse) -> None:
         if (index := message.read_index) is not None:
-            self._scheduler.on_read_index(message.context, index, self.reads.may_overtake)
+            self._scheduler.on_read_index(message.context, index)
             return
         for job in self._scheduler.on_refused(message.context):
-            self.watches.close(job.client, job.request_id)
+            self.watches.run(self.watches.close, job.client, job.request_id)
             if self.replica.is_leader:  # Raft has too many pending reads, so clients must back off
                 self.replica.refuse(job.client, 0, job.request_id, ErrorCode.OVERLOADED)
             elif job.lane is Lane.WATCH:

@@ -49,6 +49,7 @@ class Job(Struct):
     run: Callable[[bytes, Any], int]  # takes the client and the subject, and returns its steps
     subject: Any
     size: int = 0  # the memory that it holds
+    revision: int | None = None  # if set, it needs only this revision and the acknowledged writes
 
 
 class ReadScheduler:
@@ -59,19 +60,23 @@ class ReadScheduler:
         host: The node's shared services.
         startup_index: The commit index at startup. No job runs until it has been applied, so that a
             node does not return older data after a restart than before.
+        on_failed: Responds for a job that has raised an exception.
 
     Attributes:
         size: The number of jobs.
         sizes: The number of jobs in each lane.
     """
 
-    def __init__(self, replica: Replica, host: Host, startup_index: int) -> None:
+    def __init__(
+        self, replica: Replica, host: Host, startup_index: int, on_failed: Callable[[Job], None]
+    ) -> None:
         self.size = 0
         self.sizes = dict.fromkeys(Lane, 0)
         self._replica = replica
         self._host = host
         self._budget = host.job_budget
         self._startup_index = startup_index
+        self._on_failed = on_failed
         self._unbatched: dict[bool, list[Job]] = {}  # by whether the leader's lease suffices
         self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
         self._context = self._batch_started_ms = 0
@@ -121,16 +126,17 @@ class ReadScheduler:
         self._ready.add(flow, job)
         self._request_turn()
 
-    def on_read_index(self, context: int, index: int, may_overtake: Callable[[Job], bool]) -> None:
+    def on_read_index(self, context: int, index: int) -> None:
         """Record a batch's read index.
 
-        On the leader, which has applied every acknowledged write, the jobs that satisfy
-        `may_overtake` do not wait for that index, which a long command may delay.
+        On the leader, which has applied every acknowledged write, a job whose `revision` has been
+        reached does not wait for that index, which a long command may delay.
         """
         replica, waiting = self._replica, []
         is_applied = replica.machine.applied_index >= index
         for job in self._batches.pop(context):
-            if is_applied or (replica.is_caught_up_leader and may_overtake(job)):
+            may_overtake = job.revision is not None and job.revision <= replica.machine.revision
+            if is_applied or (may_overtake and replica.is_caught_up_leader):
                 self._ready.add((job.lane, job.account), job)
             else:
                 waiting.append(job)
@@ -199,4 +205,9 @@ class ReadScheduler:
         self.size -= 1
         self.sizes[job.lane] -= 1
         self._budget.add((job.lane, job.account), -job.size)
-        return JOB_STEPS + job.run(job.client, job.subject)
+        try:
+            return JOB_STEPS + job.run(job.client, job.subject)
+        except Exception as error:  # noqa: BLE001
+            self._host.containment.contain("read", error)
+            self._on_failed(job)
+            return self._host.limits.slice_steps  # it may have worked for that long

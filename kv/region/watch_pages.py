@@ -97,8 +97,9 @@ class MessageBuilder:
     def index_of(self, page: EventPage) -> int:
         """Add a page unless the message has it already, and return its index."""
         if page not in self._page_indexes:
-            self._page_indexes[page], changes = len(self._pages), self._changes
+            changes = self._changes
             indexes = [changes.setdefault(change, len(changes)) for change in page.changes]
+            self._page_indexes[page] = len(self._pages)
             self._pages.append((page.size, *indexes))
             self.size += page.size
             self.steps += len(indexes) + page.size // STEP_BYTES

@@ -10,10 +10,11 @@ asks for a report. Groups merge when they reach the same position.
 """
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from itertools import islice
+from typing import TypeVarTuple
 
 from ...messages.access import OPERATOR, READ, USERS
 from ...messages.client import (
@@ -62,6 +63,8 @@ WATCHES_PER_STEP = 8
 
 SAMPLED_MAX, RANGES_MAX = 10_000, 100
 """`top_ranges` examines at most SAMPLED_MAX watches and returns at most RANGES_MAX ranges."""
+
+Arguments = TypeVarTuple("Arguments")
 
 
 class WatchState(Enum):
@@ -131,6 +134,7 @@ class Watches:
     """The watches of one region.
 
     Call `wake` between a change of the state and the scheduler's turn, and `send` after that turn.
+    The methods that work on the index of idle watches are called through `run`.
     """
 
     def __init__(self, replica: Replica, host: Host, scheduler: ReadScheduler) -> None:
@@ -150,11 +154,44 @@ class Watches:
         self._messages: dict[bytes, list[MessageBuilder]] = {}
         self._served: dict[Hashable, WatchGroup] = {}  # by the identity that they had then
 
+    def run(self, method: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
+        """Call a method of this object. If it has a bug, fail all watches and start afresh.
+
+        The index may then be half changed, so that a watch would silently miss events.
+        """
+        try:
+            method(*arguments)
+        except Exception as error:  # noqa: BLE001
+            self._host.containment.contain("watches", error)
+            self._fail_all()
+
+    def on_job_failed(self, job: Job) -> None:
+        """Fail the watches that a job was serving when it raised an exception."""
+        if isinstance(job.subject, WatchGroup):
+            self._fail(job.subject)
+        else:  # listing a connection's watches changes the index
+            self._fail_all()
+
+    def _fail_all(self) -> None:
+        for group in self._all():
+            self._fail(group)
+        self.connections = {}
+        self._idle = {}
+        self._end_turn()
+
+    def _fail(self, group: WatchGroup) -> None:
+        """End a group's watches without the index or an update, in which the bug may be."""
+        group.state = WatchState.CLOSED
+        for watch_id in list(group.credits):
+            if self._find(group.client, watch_id) is group:  # or else it has been merged
+                self._release(group, watch_id)
+                self._replica.refuse(group.client, 0, watch_id, ErrorCode.INTERNAL)
+
     def open(self, client: bytes, request: OpenWatch) -> None:
         """Open a watch from a validated request, replacing any with the same ID."""
         command = decode(request.operations[0])
         assert isinstance(command, Changes)
-        self.close(client, request.request_id)
+        self.run(self.close, client, request.request_id)
         connection = self._keep_alive(client)
         user = self._host.user_of(client)
         space = command.space or b""
@@ -170,12 +207,17 @@ class Watches:
         connection.watches[request.request_id] = group
         self.count += 1
         self._count_by_user[user] += 1
+        self.run(self._start, group, has_room)
+
+    def _start(self, group: WatchGroup, has_room: bool) -> None:  # noqa: FBT001
+        user = group.user
+        connection = self.connections[group.client]
         quota = self._host.limits.watches_per_user
         if user != OPERATOR and 0 < quota < self._count_by_user[user]:
             self._end(group, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
         elif not has_room or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
             self._end(group, ErrorCode.SHARE_EXCEEDED)
-        elif not self._host.job_budget.allows((Lane.WATCH, account), size):
+        elif not self._host.job_budget.allows((Lane.WATCH, group.account), group.size):
             self._end(group, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
         elif self._is_in_named_space(group) or self._is_far_ahead(group):
             # A lagging node may lack the space, still have an older one of the same name, or not
@@ -196,13 +238,16 @@ class Watches:
     def close(self, client: bytes, watch_id: int) -> None:
         """Remove a watch if it is open, without telling its client."""
         if group := self._find(client, watch_id):
-            del group.credits[watch_id]
-            del self.connections[client].watches[watch_id]
+            self._release(group, watch_id)
             if not group.credits:
                 self._discard(group)
-            self._host.watch_budget.add(group.account, -group.size)
-            self.count -= 1
-            self._count_by_user[group.user] -= 1
+
+    def _release(self, group: WatchGroup, watch_id: int) -> None:
+        del group.credits[watch_id]
+        del self.connections[group.client].watches[watch_id]
+        self._host.watch_budget.add(group.account, -group.size)
+        self.count -= 1
+        self._count_by_user[group.user] -= 1
 
     def check(self, client: bytes, request: CheckWatches) -> None:
         """Keep a connection's watches alive, and queue a job that lists them."""
@@ -242,14 +287,16 @@ class Watches:
 
     def send(self) -> None:
         """Send one message to each connection that has updates, or several if they are large."""
+        for client, messages in self._messages.items():
+            for message in messages:
+                self._send(client, message)
+        self._end_turn()
+
+    def _end_turn(self) -> None:
         self._reader = None
         self._views = {}
         self._served = {}
-        unsent = self._messages
         self._messages = {}
-        for client, messages in unsent.items():
-            for message in messages:
-                self._send(client, message)
 
     def expire(self, now_ms: int) -> None:
         """Drop the watches of silent clients, and all watches if there has long been no leader."""
@@ -407,10 +454,10 @@ class Watches:
             group.state = WatchState.QUEUED
             self._scheduler.add(self._job(group))
         else:
-            group.state = WatchState.IDLE
             if group.space not in self._idle:
                 self._idle[group.space] = IdleWatches(revision)
             self._idle[group.space].index.add(group.trigger, group)
+            group.state = WatchState.IDLE
         return steps
 
     def _read(self, group: WatchGroup, reader: PageReader) -> EventPage:

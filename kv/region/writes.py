@@ -71,19 +71,21 @@ class Writes:
         """Whether a request, a renewal or a grace period is in progress."""
         return not self.proposals.is_idle or self.renewals.needs_entry or self.lease_grace.ms > 0
 
-    def submit(self, pending: Pending) -> None:
-        """Queue a client's request to be proposed to Raft in the next batch.
-
-        The client gets an error instead if this node is not the leader, its disk is full, or too
-        many requests are pending.
-        """
-        if self._fullness.is_disk_full:
-            pending.cost = cost_on_full_disk(pending)
+    def admit(self, pending: Pending) -> bool:
+        """Return whether this node leads, and has disk space for a request. If not, refuse it."""
         if not self._replica.is_leader:
             self._replica.redirect(pending.client, pending.session, pending.number)
-        elif not self._fullness.accepts(pending.request):
-            self._refuse([pending], ErrorCode.DISK_FULL)
-        elif not self.proposals.add(pending):
+            return False
+        if self._fullness.is_disk_full:
+            pending.cost = cost_on_full_disk(pending)
+            if not self._fullness.accepts(pending.request):
+                self._refuse([pending], ErrorCode.DISK_FULL)
+                return False
+        return True
+
+    def submit(self, pending: Pending) -> None:
+        """Queue an admitted request for the next batch, or refuse it if too many are pending."""
+        if not self.proposals.add(pending):
             self._refuse([pending], ErrorCode.OVERLOADED)
 
     def is_paused(self, account: bytes, operations: Sequence[Operation]) -> bool:

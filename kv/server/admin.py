@@ -1,7 +1,8 @@
 """Answers requests about the node itself: handshakes, status, members and metrics."""
 
 from collections import deque
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 from ...messages.access import USERS
@@ -133,7 +134,7 @@ class AdminService:
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
         self._raft_view_client = b""  # whose request Raft is working on
         self._raft_view_at_ms = -RAFT_VIEW_INTERVAL_MS
-        host.timers.call_within(0, self._take_sample)
+        host.timers.call_within(0, self._on_sample_due)
 
     def set_key(self, generation: int, fingerprint: str) -> None:
         """Set the cluster key that status responses report."""
@@ -184,11 +185,20 @@ class AdminService:
             return
         counters: CounterList = ()
         for client, request in self._status_requests.pop(message.region, ()):
-            if isinstance(request, StatusRequest):
-                self._reply(client, self._status(request.request_id, message))
-            else:
-                counters = counters or (*self._counters(), *message.counters)
-                self._reply(client, Counters(request.request_id, counters))
+            with self._answering(client, request):
+                if isinstance(request, StatusRequest):
+                    self._reply(client, self._status(request.request_id, message))
+                else:
+                    counters = counters or (*self._counters(), *message.counters)
+                    self._reply(client, Counters(request.request_id, counters))
+
+    @contextmanager
+    def _answering(self, client: bytes, request: AdminRequest) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001
+            self._host.containment.contain("status", error)
+            self._system.refuse(client, 0, request.request_id, ErrorCode.INTERNAL)
 
     def on_region_stopped(self, region: int) -> None:
         """Refuse the status requests for a region that has been removed from the node."""
@@ -214,7 +224,9 @@ class AdminService:
 
     def _serve_listings(self) -> None:
         for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
-            self._serve_listing(*self._listings.popleft(), self._host.timers.now_ms)
+            client, request = self._listings.popleft()
+            with self._answering(client, request):
+                self._serve_listing(client, request, self._host.timers.now_ms)
         if self._listings:
             self._host.timers.call_within(1, self._serve_listings)
 
@@ -352,6 +364,7 @@ class AdminService:
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             *self._restore_counters(),
             ("can_defragment", 1),
+            ("internal_errors", self._host.containment.count),
             *([("zoned_members", len(zones))] if zones else ()),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
@@ -380,9 +393,13 @@ class AdminService:
             *self._placement.counters(),
         )
 
-    def _take_sample(self) -> None:
+    def _on_sample_due(self) -> None:
         now_ms = self._host.timers.now_ms
-        self._host.timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._take_sample)
+        self._host.timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._on_sample_due)
+        with self._host.containment.around("metrics"):
+            self._take_sample(now_ms)
+
+    def _take_sample(self, now_ms: int) -> None:
         system = self._system
         totals = self._totals
         latency = self._metrics.latency

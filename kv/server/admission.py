@@ -97,6 +97,7 @@ class Admission:
 
     Attributes:
         system: The node's replica of the system region, which stores the users.
+        valid_writes: The number of write requests that have passed the checks or were postponed.
     """
 
     def __init__(
@@ -108,6 +109,7 @@ class Admission:
         audit: Auditor,
     ) -> None:
         self.system = SystemReplica()
+        self.valid_writes = 0
         self._outbox = outbox
         self._audit = audit
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
@@ -119,11 +121,12 @@ class Admission:
         self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
         self._session_opens = RateLimiter(SESSION_OPENS_MAX)
 
-    def admit_write(self, region: Region, client: bytes, request: WriteRequest, size: int) -> bool:
-        """Check a write request of `size` bytes, and pass it to its region to be proposed.
+    def admit_write(
+        self, region: Region, client: bytes, request: WriteRequest, size: int
+    ) -> Pending | None:
+        """Check a write request of `size` bytes, and return what its region should queue.
 
-        Return True if it was passed on, even if the region then refuses it as overloaded.
-        Otherwise, send the client a refusal or a redirect and return False.
+        Return None if the client has been sent a refusal or a redirect instead.
 
         Raises:
             CodecError: An operation is malformed.
@@ -133,14 +136,15 @@ class Admission:
         if replica.machine.is_sealed:
             response = replica.machine.sealed_response(session, first_sequence)
             self._outbox.replies.append((client, response))
-            return False
+            return None
         if not replica.is_leader:  # validating a large request takes longer than decoding it
             replica.redirect(client, session, first_sequence)
-            return False
+            return None
         account = self.account_of(client)
         if region.writes.is_paused(account, operations):  # its retries are not validated either
             region.writes.postpone(client, session, first_sequence)
-            return True
+            self.valid_writes += 1
+            return None
         user = self.user_of(client)
         if (problem := self._check_write(replica, user, operations)) is not None:
             index, code = problem
@@ -149,7 +153,7 @@ class Admission:
             elif code is ErrorCode.UNAUTHENTICATED and operations:
                 self._audit.on_unauthenticated(client, "write")
             replica.refuse(client, session, first_sequence + index, code)
-            return False
+            return None
         if user and operations and operations[0][OPCODE] == _PREPARE:
             operations = (self._limit_lock(user, operations[0]), *operations[1:])
         size += len(user or b"")  # the log entry includes the user's name
@@ -159,10 +163,11 @@ class Admission:
         if self._write_validator.is_audited:
             write = self._audit.stamp(client, write)
         changes_members = self._write_validator.changes_members
-        region.submit(
-            Pending(client, account, session, first_sequence, size, cost, write, changes_members)
+        pending = Pending(
+            client, account, session, first_sequence, size, cost, write, changes_members
         )
-        return True
+        self.valid_writes += 1
+        return pending if region.writes.admit(pending) else None
 
     def admit_read(
         self, region: Region, client: bytes, request: ReadRequest | OpenWatch, size: int
@@ -195,8 +200,8 @@ class Admission:
 
     def admit_open(
         self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
-    ) -> None:
-        """Submit an OpenSession of `size` bytes to its region, or refuse it."""
+    ) -> Pending | None:
+        """Like `admit_write`, for an OpenSession."""
         replica = region.replica
         user = self.user_of(client)
         opener = b"%d %b" % (replica.id, client)
@@ -214,7 +219,9 @@ class Admission:
             opening = SessionOpen(
                 request.session, request.before_ms, user, client if user is None else b""
             )
-            region.submit(Pending(client, account, 0, request.request_id, size, cost, opening))
+            pending = Pending(client, account, 0, request.request_id, size, cost, opening)
+            return pending if region.writes.admit(pending) else None
+        return None
 
     def account_of(self, client: bytes) -> bytes:
         """Return the ID under which a connection's use of the node's time and memory is counted.

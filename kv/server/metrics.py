@@ -61,11 +61,6 @@ class ServerMetrics:
         self._replies = Durations()
 
     @property
-    def is_timing_batch(self) -> bool:
-        """Whether the latency of a batch of writes is being measured (only one is at a time)."""
-        return self._in_flight is not None
-
-    @property
     def timed_region(self) -> int | None:
         """The ID of the region whose write latency is being measured, or None.
 
@@ -97,15 +92,11 @@ class ServerMetrics:
         """Record the arrival time of a message from another thread of this node, such as Raft's."""
         self._turn_started_at = self._turn_started_at or now
 
-    def on_frame(self, clock: Callable[[], int]) -> None:
-        """Count a message from a client.
-
-        To save time, `clock` is called only for the first message of an event loop iteration.
-        """
-        if not self._received:
-            self._first_frame_at = clock()
-            self._turn_started_at = self._turn_started_at or self._first_frame_at
-        self._received += 1
+    def on_frames(self, count: int, first_at: int) -> None:
+        """Record how many client messages this loop iteration has handled, and since when."""
+        self._first_frame_at = first_at
+        self._turn_started_at = self._turn_started_at or first_at
+        self._received = count
 
     def on_frames_decoded(self, now: int) -> None:
         """Record that all client messages of this loop iteration have been handled."""

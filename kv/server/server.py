@@ -10,6 +10,8 @@ from typing import Any
 from ...messages.client import (
     BootstrapRequest,
     CheckWatches,
+    ClientReply,
+    ClientRequest,
     CloseWatch,
     ContinueWatch,
     DefragmentRequest,
@@ -21,8 +23,11 @@ from ...messages.client import (
     OpenWatch,
     RaftView,
     ReadRequest,
+    Sealed,
     StatusRequest,
+    WatchEvents,
     WriteRequest,
+    WriteResponse,
 )
 from ...messages.client_codec import decode_request
 from ...messages.codec import CodecError
@@ -64,6 +69,7 @@ from ...messages.peer import (
     ZoneReport,
 )
 from ..audit.auditor import Auditor
+from ..containment import Containment
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
 from ..region.disk_queue import DiskQueue
@@ -72,16 +78,18 @@ from ..region.host import (
     WATCHES_BYTES_MAX,
     DiskStatus,
     Host,
+    LargeReply,
     Limits,
     Outbox,
     Outgoing,
     ResponseBudget,
 )
+from ..region.proposals import Pending
 from ..region.region import Region
 from ..region.replica import RegionSetup
 from ..shares import Shares
 from ..timers import Timers
-from .admin import AdminService, NodeInfo
+from .admin import AdminRequest, AdminService, NodeInfo
 from .admission import Admission
 from .defragment import DefragmentService
 from .flush import FlushLimits, FlushPolicy
@@ -89,6 +97,7 @@ from .metrics import HostProbe, ServerMetrics
 
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
+_NodeRequest = Login | Forward | DefragmentRequest | BootstrapRequest | AdminRequest
 
 
 class Server:
@@ -108,6 +117,7 @@ class Server:
         timers: All periodic and delayed work. The actor may add its own.
         audit: The audit records, which the actor takes after each turn.
         needs_turn: Whether the last turn left work that did not fit in it.
+        queued_writes: The number of write requests that the last turn left waiting for a batch.
     """
 
     def __init__(
@@ -125,7 +135,7 @@ class Server:
         self.limits = limits
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
-        self.bad_frames = self.admitted_writes = 0
+        self.bad_frames = self.queued_writes = 0
         self.timers = Timers()
         self.audit = Auditor(self.timers, wall_clock)
         self._outbox = Outbox()
@@ -143,7 +153,8 @@ class Server:
         self._damage_errors = store.damage_errors
         self._page_cache = store.page_cache
         self._was_cold = False  # at the last tick
-        self.disk_queue = DiskQueue(store.page_cache, self.timers)
+        self.containment = Containment(store.report_bug, store.damage_errors)
+        self.disk_queue = DiskQueue(store.page_cache, self.timers, self.containment)
         endpoints = dict(info.endpoints)
         host = Host(
             limits=limits,
@@ -163,6 +174,8 @@ class Server:
             wall_clock=wall_clock,
             audit=self.audit,
             disk_queue=self.disk_queue,
+            containment=self.containment,
+            on_apply_failed=store.on_apply_failed,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
         self.system = self.regions[SYSTEM_REGION] = Region(system, host)
@@ -185,60 +198,99 @@ class Server:
         replicas = [region.replica for region in self.regions.values()]
         return not any(replica.is_leader or replica.state.is_flushing for replica in replicas)
 
+    @property
+    def admitted_writes(self) -> int:
+        """The number of write requests that have passed the checks or were postponed."""
+        return self._admission.valid_writes
+
     def on_frame(self, client: bytes, frame: bytes) -> bool:
         """Handle a frame from a client. Refuse it and return False if it is malformed."""
+        request = region = write = None
         try:
             request = decode_request(frame)
-            if isinstance(request, _RegionRequest):
-                if region := self.regions.get(request.region):
-                    self._on_region_request(region, client, request, len(frame))
-                else:
-                    self._refuse_unknown_region(client, request)
-            elif isinstance(request, Login):
-                response = self._admission.log_in(client, request, self.timers.now_ms)
-                self._outbox.replies.append((client, response))
-            elif isinstance(request, Forward):
-                self._admission.on_forward(client, request)
-            elif isinstance(request, DefragmentRequest):
-                self._defragment.on_request(client, request)
-            elif isinstance(request, BootstrapRequest):  # the cluster already exists
-                self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+            if not isinstance(request, _RegionRequest):
+                self._on_node_request(client, request)
+            elif region := self.regions.get(request.region):
+                write = self._on_region_request(region, client, request, len(frame))
             else:
-                self._admin.on_request(client, request)
+                self._refuse_unknown_region(client, request)
         except CodecError:
             self.bad_frames += 1
             self.system.replica.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
             return False
+        except Exception as error:  # noqa: BLE001
+            self.containment.contain("request", error)
+            session, number = _numbers_of(request) if request else (0, 0)
+            self.system.replica.refuse(client, session, number, ErrorCode.INTERNAL)
+        # This is outside the boundary, because INTERNAL promises that a write was not queued.
+        if region and write:
+            region.submit(write)
         return True
+
+    def _on_node_request(self, client: bytes, request: _NodeRequest) -> None:
+        if isinstance(request, Login):
+            response = self._admission.log_in(client, request, self.timers.now_ms)
+            self._outbox.replies.append((client, response))
+        elif isinstance(request, Forward):
+            self._admission.on_forward(client, request)
+        elif isinstance(request, DefragmentRequest):
+            self._defragment.on_request(client, request)
+        elif isinstance(request, BootstrapRequest):  # the cluster already exists
+            self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+        else:
+            self._admin.on_request(client, request)
 
     def _on_region_request(
         self, region: Region, client: bytes, request: _RegionRequest, size: int
-    ) -> None:
+    ) -> Pending | None:
+        """Handle a request. If it has to go through the log, only check it and return it."""
         region.writes.proposals.delay.on_request(client)
         self._pending[region.id] = None
+        write = None
         if isinstance(request, WriteRequest):
             try:
-                is_admitted = self._admission.admit_write(region, client, request, size)
+                write = self._admission.admit_write(region, client, request, size)
             except self._damage_errors as error:  # a full region looks up the keys of a large write
                 self._on_damage(region, error)
-                return
-            self.admitted_writes += is_admitted
+            is_admitted = write is not None
         elif isinstance(request, (ReadRequest, OpenWatch)):
             is_admitted = self._admission.admit_read(region, client, request, size)
+        elif isinstance(request, OpenSession):
+            return self._admission.admit_open(region, client, request, size, self.timers.now_ms)
         else:
-            if isinstance(request, OpenSession):
-                self._admission.admit_open(region, client, request, size, self.timers.now_ms)
-            elif isinstance(request, ContinueWatch):
-                region.watches.resume(client, request)
+            watches = region.watches
+            if isinstance(request, ContinueWatch):
+                watches.run(watches.resume, client, request)
             elif isinstance(request, CloseWatch):
-                region.watches.close(client, request.request_id)
+                watches.run(watches.close, client, request.request_id)
             elif isinstance(request, CheckWatches):
-                region.watches.check(client, request)
+                watches.run(watches.check, client, request)
             else:
                 self._admin.on_request(client, request)
-            return
+            return None
         if region.id != SYSTEM_REGION and is_admitted and request.operations:
             self.placement.peers.meters[region.id].sample(request.operations)
+        return write
+
+    def on_unencodable(
+        self, client: bytes, reply: ClientReply | LargeReply, error: Exception
+    ) -> None:
+        """Fail the requests whose response the actor could not encode.
+
+        Raises `error` for the result of a write, which is part of the replicated state.
+        """
+        if isinstance(reply, LargeReply):
+            self.response_budget.release(client, reply.reserved_bytes)
+            reply = reply.reply
+        if isinstance(reply, WriteResponse | Sealed | ErrorResponse):
+            raise error
+        self.containment.contain("response", error)
+        request_ids = [reply.request_id]
+        if isinstance(reply, WatchEvents):
+            request_ids = [watch for update in reply.updates for watch in update.watches]
+        for request_id in request_ids:
+            self.system.replica.refuse(client, 0, request_id, ErrorCode.INTERNAL)
+        self.needs_turn = True
 
     def set_key(self, operator_digest: bytes, generation: int, fingerprint: str) -> None:
         """Accept only this cluster key's operator login, and report the key in the status."""
@@ -369,7 +421,7 @@ class Server:
                 except self._damage_errors as error:
                     self._on_damage(region, error)
                 queued += region.writes.proposals.queue.size
-        self.metrics.on_requests_queued(queued)
+        self.queued_writes = queued
         self.needs_turn = bool(self._pending)
         return self._outbox.take()
 
@@ -393,10 +445,13 @@ class Server:
         self.metrics.discard_batch(region)
 
     def _refuse_unknown_region(self, client: bytes, request: _RegionRequest) -> None:
-        if isinstance(request, WriteRequest):
-            session, number = request.session, request.first_sequence
-        else:
-            session, number = 0, request.request_id
         if not isinstance(request, CloseWatch):
-            response = ErrorResponse(session, number, *self.placement.locate(request.region))
+            response = ErrorResponse(*_numbers_of(request), *self.placement.locate(request.region))
             self._outbox.refuse(client, response)
+
+
+def _numbers_of(request: ClientRequest) -> tuple[int, int]:
+    """Return the session and the number by which an `ErrorResponse` refers to a request."""
+    if isinstance(request, WriteRequest):
+        return request.session, request.first_sequence
+    return 0, request.request_id

@@ -83,8 +83,10 @@ def test_a_batch_is_timed_by_the_messages_of_its_own_region(tmp_path):
             server.metrics.on_proposed(0, region=5)
 
             on_raft([local_codec.encode([RoleChanged(6, "follower", 0, 2), Committed(6, 2, ())])])
-            assert server.metrics.is_timing_batch
+            actor.flush()
+            assert server.metrics.timed_region == 5
             on_raft([local_codec.encode([Committed(5, 2, ())])])
-            assert not server.metrics.is_timing_batch
+            actor.flush()
+            assert server.metrics.timed_region is None
     finally:
         context.destroy(linger=0)

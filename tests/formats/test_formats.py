@@ -34,7 +34,9 @@ each_level = pytest.mark.parametrize("level", LEVELS, ids=lambda level: level.na
 
 
 def records_of(level: Path) -> list[Any]:
-    return list(json.loads((level / "records.json").read_text()))
+    """Return a level's samples, and those that were added later and need no feature level."""
+    files = level / "records.json", level.with_name("additions.json")
+    return [record for file in files for record in json.loads(file.read_text())]
 
 
 @each_level

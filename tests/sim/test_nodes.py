@@ -140,8 +140,8 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
 def test_detects_reads_that_do_not_wait_for_their_index(monkeypatch):
     """The bug shows mainly on followers, so the simulation needs many read-only clients."""
 
-    def serve_at_once(scheduler, context, _, may_overtake):
-        on_read_index(scheduler, context, 0, may_overtake)
+    def serve_at_once(scheduler, context, _):
+        on_read_index(scheduler, context, 0)
 
     on_read_index = ReadScheduler.on_read_index
     monkeypatch.setattr(ReadScheduler, "on_read_index", serve_at_once)

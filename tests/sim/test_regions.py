@@ -364,7 +364,7 @@ def test_a_node_that_was_removed_while_cut_off_stops_serving_once_it_reconnects(
     scenario = Scenario(monkeypatch, replicas=1)
     cluster, node = scenario.cluster, scenario.follower()
     source = min(scenario.invariants.catalog.regions.nodes() - {node.number}, default=0)
-    scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source, node.number)))
+    scenario.propose(MovePeer(FIRST_REGION, 0, source, node.number))
     scenario.healing.settle()
     (peer,) = scenario.invariants.records[FIRST_REGION].peers
     others = cluster.disks.keys() - {node.number}

@@ -1,5 +1,6 @@
 """A server reads a real LMDB file whose pages have been evicted from the page cache."""
 
+import mmap
 import os
 from random import Random
 from typing import Any
@@ -11,8 +12,10 @@ from kvorum.kv.clerk import op
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import Count, Scan
+from kvorum.kv.containment import Containment
 from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, RETRY_MS, WAIT_MS_MAX, DiskQueue
+from kvorum.kv.region.reads import PAUSED_PER_CLIENT_MAX
 from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.server import Server
 from kvorum.kv.timers import Timers
@@ -217,6 +220,39 @@ def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
     assert node.server.disk_queue.cache_if_cold is node.cache
 
 
+def test_a_node_that_warms_up_while_its_hints_are_ignored_stops_checking(node):
+    node.evict()
+    node.server.disk_queue._on_expired(node.now_ms)
+    node.server.tick(0)
+
+    node.cache.set_cold(is_cold=False)
+    node.server.tick(0)
+
+    assert node.state._cache is None
+
+
+def test_an_unmapped_address_is_not_in_memory():
+    assert not is_in_memory(range(mmap.PAGESIZE, 2 * mmap.PAGESIZE))
+
+
+def test_a_cold_get_is_served_beside_an_unknown_read_that_looks_like_a_page(node):
+    node.evict()
+    unknown = 99, ((b"key", 0, 0, 0, 0, 0),) * 7
+    request = ReadRequest(1, STALE, (encode_operation(get(KEYS[0])), unknown))
+    node.server.on_frame(b"clerk", encode(request))
+
+    assert node.values() == (VALUES[KEYS[0]], (ErrorCode.UNSUPPORTED, 0))
+
+
+def test_scans_that_wait_for_the_disk_count_against_their_account(node):
+    node.evict()
+    node.cache.start_reading = lambda _: None
+    for _ in range(PAUSED_PER_CLIENT_MAX + 1):
+        node.send(*READS["scan"])
+
+    assert [reply.code for _, reply in node.turn()] == [ErrorCode.OVERLOADED]
+
+
 def test_writers_wait_for_the_pages_that_a_cold_flush_will_copy(node, monkeypatch):
     monkeypatch.setattr("kvorum.kv.server.flush.UNFLUSHED_BYTES_MAX", 4_000_000)
     policy = node.server._flush_policy
@@ -233,7 +269,7 @@ def test_writers_wait_for_the_pages_that_a_cold_flush_will_copy(node, monkeypatc
 
 def test_a_large_fetch_does_not_hold_up_another_account():
     timers, done = Timers(), list[str]()
-    queue = DiskQueue(Mock(), timers)
+    queue = DiskQueue(Mock(), timers, Containment())
     queue.fetch(b"scanner", [range(1)] * 10 * IN_FLIGHT_MAX, lambda: done.append("scan"))
     queue.fetch(b"reader", [range(1)], lambda: done.append("get"))
 

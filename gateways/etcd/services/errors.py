@@ -77,6 +77,7 @@ NO_LEADER = _error(StatusCode.UNAVAILABLE, "no leader")
 NOT_CAPABLE = _error(StatusCode.FAILED_PRECONDITION, "not capable")
 STOPPED = _error(StatusCode.UNAVAILABLE, "server stopped")
 IMPORTING = _error(StatusCode.UNAVAILABLE, ErrorCode.IMPORTING.message)
+INTERNAL = _error(StatusCode.INTERNAL, ErrorCode.INTERNAL.message)
 TIMED_OUT = _error(StatusCode.UNAVAILABLE, "request timed out")
 
 BAD_VERSION_FORMAT = _error(StatusCode.INVALID_ARGUMENT, "wrong downgrade target version format")
@@ -121,6 +122,7 @@ _BY_CODE: dict[ErrorCode | None, EtcdError] = {
     ErrorCode.MEMBER_EXISTS: MEMBER_EXISTS,
     ErrorCode.QUORUM_AT_RISK: UNHEALTHY,
     ErrorCode.IMPORTING: IMPORTING,
+    ErrorCode.INTERNAL: INTERNAL,
     # etcd has no such quotas, and NO_SPACE would send an operator looking for an alarm.
     **{
         code: _error(StatusCode.RESOURCE_EXHAUSTED, code.message)

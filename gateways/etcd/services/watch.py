@@ -7,7 +7,15 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import suppress
 from typing import Any
 
-from ....client import Compacted, ErrorCode, KvorumError, PermissionDenied, QuotaExceeded, op
+from ....client import (
+    Compacted,
+    ErrorCode,
+    InternalError,
+    KvorumError,
+    PermissionDenied,
+    QuotaExceeded,
+    op,
+)
 from ....kv.clerk.op.requests import read_changes
 from ....kv.shares import Shares, watch_bytes
 from ....messages.codec import INTEGER_MAX
@@ -266,6 +274,8 @@ class WatchStream:
             self._cancel(watcher.id, reason=_denial_reason(error))
         elif isinstance(error, QuotaExceeded):
             self._cancel(watcher.id, reason=(error.code or ErrorCode.SHARE_EXCEEDED).message)
+        elif isinstance(error, InternalError):
+            self.fail(to_etcd_error(error))
         else:  # clients resume the watches of a failed stream, but never a cancelled watch
             self.fail(failed(TIMED_OUT))
 

@@ -385,8 +385,12 @@ def resident_bytes(pid: int) -> int:
 
 
 def tracebacks(log: str) -> Iterator[str]:
-    """Yield the tracebacks in a node's log that come from a failed actor or a failed startup."""
+    """Yield the tracebacks in a node's log that come from a bug, an actor or a failed startup."""
     lines = log.splitlines()
     for position, line in enumerate(lines):
-        if "actor failed" in line or (position == 0 and "Traceback" in line):
+        if (
+            "actor failed" in line
+            or "internal error" in line
+            or (position == 0 and "Traceback" in line)
+        ):
             yield "\n".join(lines[position : position + TRACE_LINES])

@@ -6,10 +6,8 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, op
-from kvorum.client import Request
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.nodes import read_peers
-from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS
 from tests.cluster.harness.links import UNRELIABLE
@@ -119,21 +117,18 @@ def test_region_basic_conf_change_3b(make_space):
     assert original not in {each.peer for each in peers_on(space, home)}
 
 
-def test_region_conf_change_remove_leader_3b(make_space):
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_region_conf_change_remove_leader_3b(make_space, replicas):
     """A region's leader can be removed, even if it is the only peer, or one of a pair."""
-    space = make_space(STORES, replicas=1, balance=False)
+    space = make_space(STORES, replicas=replicas, balance=False)
     (region,) = space.settled()
     assert space.clerk.increment("k") == 1
-    second = min(set(space.cluster.ids) - {region.leader})
+    target = min(set(space.cluster.ids) - nodes_of(region))
 
-    space.admin.move_region(region.id, region.leader, second, timeout=DEADLINE_S)
+    space.admin.move_region(region.id, region.leader, target, timeout=DEADLINE_S)
+
+    assert nodes_of(space.settled()[0]) == nodes_of(region) - {region.leader} | {target}
     assert space.clerk.increment("k") == 2
-    space.clerk.call(Request(MovePeer(region.id, 0, 0, region.leader)))
-    space.wait_for(lambda now: now[0].is_settled and len(now[0].peers) == 2, "there is a pair")
-    space.clerk.call(Request(MovePeer(region.id, 0, second, 0)))
-
-    assert nodes_of(space.settled()[0]) == {region.leader}
-    assert space.clerk.increment("k") == 3
 
 
 @pytest.mark.slow

@@ -25,8 +25,7 @@ def nonzero(metrics):
 
 def receive(metrics, frames, now, *, proposed=True):
     """Run a turn of 30 ns that receives frames, and proposes or queues them."""
-    for _ in range(frames):
-        metrics.on_frame(lambda: now)
+    metrics.on_frames(frames, now)
     metrics.on_frames_decoded(now + 10)
     metrics.on_requests_queued(0 if proposed else frames)
     if proposed:
@@ -37,7 +36,7 @@ def receive(metrics, frames, now, *, proposed=True):
 def commit(metrics, now):
     """Run a turn that applies a batch after 5 ns and responds 7 ns later."""
     metrics.on_local_message(now)
-    if metrics.is_timing_batch:
+    if metrics.timed_region is not None:
         metrics.on_applied(now, now + 5)
     metrics.on_frames_decoded(now + 6)
     metrics.on_turn_end(now + 12)

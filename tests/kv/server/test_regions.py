@@ -184,7 +184,7 @@ def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, co
             Transaction((), (Delete(Key(b"a/"), SPACE), Delete(Key(b"y/"), SPACE)), ()),
             ErrorCode.WRONG_REGION,
         ),
-        (Seal(), ErrorCode.CROSS_SHARD),
+        (Seal(), ErrorCode.PERMISSION_DENIED),
     ],
     ids=["other key", "other range", "lease", "two regions", "seal"],
 )
