@@ -1,5 +1,6 @@
 """`kvorum recover`: build a new cluster from one node after the quorum was lost permanently."""
 
+import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,17 +10,31 @@ import click
 from ...client.admin.status import leadership
 from ...cluster.local.data_directory import check_recovery_target
 from ...cluster.local.handle import ClusterHandle, Selector
-from ...cluster.recovery.rebuild import recover_cluster
+from ...cluster.recovery.rebuild import Recovery, recover_cluster
 from ...cluster.recovery.salvage import RegionPlan
 from ...cluster.status.members import query_nodes
 from ...cluster.status.regions import show_range
 from ...config import ConfigError
+from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
 from ...net.keys import FILE, client_port_keys, read_key
 from ..commands import Command
-from ..output import report
+from ..output import report, warn
 from ..progress import spinner
 from .selection import cluster_options, node_argument, node_fields
+
+
+def _parse_entries(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[int, int]:
+    indexes: dict[int, int] = {}
+    for text in texts:
+        match = re.fullmatch(r"(?:(?P<region>\d+):)?(?P<index>\d+)", text)
+        if match is None:
+            raise click.BadParameter(f"expected INDEX or REGION:INDEX, not {text!r}")
+        region = int(match["region"] or SYSTEM_REGION)
+        if region in indexes:
+            raise click.BadParameter(f"region {region} is given twice; keep the lower index")
+        indexes[region] = int(match["index"])
+    return indexes
 
 
 @click.command(
@@ -27,6 +42,7 @@ from .selection import cluster_options, node_argument, node_fields
     examples=[
         "kvorum recover node1        # show where its log ends",
         "kvorum recover node1 --yes",
+        "kvorum recover node1 --discard-from 1205",
     ],
 )
 @node_argument()
@@ -36,9 +52,19 @@ from .selection import cluster_options, node_argument, node_fields
     metavar="DIR",
     help="The new data directory. Default: the old path with the suffix -recovered.",
 )
+@click.option(
+    "--discard-from",
+    multiple=True,
+    callback=_parse_entries,
+    metavar="[REGION:]INDEX",
+    help="Give up a log entry that stops the nodes, and all later entries of its region."
+    " Default region: 0, which has the unsharded keys.",
+)
 @click.option("--yes", is_flag=True, help="Recover, instead of only inspecting the node's log.")
 @cluster_options
-def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> None:
+def recover(
+    selector: Selector, name: str, into: Path | None, discard_from: dict[int, int], *, yes: bool
+) -> None:
     """Recover from the permanent loss of a quorum.
 
     Verifies the data of NODE, and copies it into a new cluster in which it is the only voter.
@@ -47,10 +73,14 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
     cluster = ClusterHandle.select(selector)
     node, data = cluster.config.node(name), cluster.data
     into = (into or data.with_name(f"{data.name}-recovered")).absolute()
-    _check(cluster, name, into)
+    _check(cluster, name, into, discards=bool(discard_from))
     with spinner(f"Reading the data of {name}"):
-        index, term, plan = recover_cluster(data, name, node.node_id, into if yes else None)
+        target = into if yes else None
+        recovery = recover_cluster(data, name, node.node_id, target, discard_from, _warn_of_losses)
+    index, term, plan, discards = recovery
     regions = "".join(f"\n{line}" for line in _describe_regions(cluster, name, plan))
+    if discards and not yes:
+        raise ConfigError(f"{_describe_losses(recovery)} Add --yes to go ahead.{regions}")
     if not yes:
         raise ConfigError(
             f"the log of {name} ends at index {index} in term {term}, and any later writes will be"
@@ -68,6 +98,23 @@ def recover(selector: Selector, name: str, into: Path | None, *, yes: bool) -> N
         done=True,
         stderr=False,
         **({"regions": _region_fields(plan)} if plan.kept or plan.lost else {}),
+    )
+
+
+def _warn_of_losses(recovery: Recovery) -> None:
+    if recovery.discards:
+        warn(_describe_losses(recovery))
+
+
+def _describe_losses(recovery: Recovery) -> str:
+    losses = " and ".join(
+        f"{len(indexes):,} {'entry' if len(indexes) == 1 else 'entries'} of region {region}"
+        f" (from index {indexes.start})"
+        for region, _, indexes in recovery.discards
+    )
+    return (
+        f"{losses} will be lost, with all writes in them. Transactions across regions may be left"
+        " partly applied. The old data is not modified."
     )
 
 
@@ -108,8 +155,10 @@ def _region_fields(plan: RegionPlan) -> dict[str, list[int]]:
     return {group: [record.id for record in records] for group, records in groups.items()}
 
 
-def _check(cluster: ClusterHandle, name: str, into: Path) -> None:
+def _check(cluster: ClusterHandle, name: str, into: Path, *, discards: bool) -> None:
     if leader := leadership(response.status for response in query_nodes(cluster).values()).leader:
+        if discards:
+            raise ConfigError(f"{leader} still leads the cluster: stop all nodes first")
         raise ConfigError(f"the cluster does not need recovery: {leader} is its leader")
     if not (cluster.data / name).exists():
         raise ConfigError(f"{name} has no data in {cluster.data}")

@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
@@ -16,7 +17,6 @@ from ...kv.commands.audit import RecordRecovery
 from ...kv.commands.backups import RecordRestore, ReissueLeases, SkipIds
 from ...kv.commands.compact import RaiseRevision
 from ...kv.commands.regions import RecoverRegion
-from ...kv.region.replica import load_machine
 from ...kv.state.machine import INITIAL_FEATURE_LEVEL, StateMachine
 from ...messages.access import OPERATOR
 from ...messages.codec import INTEGER_MAX, encode_membership
@@ -42,9 +42,10 @@ from ...storage.errors import REBUILD_HINT, STATE, Damaged, DiskFailed, OutOfSpa
 from ...storage.identity import Identity
 from ...storage.lmdb_env import ReadFailed
 from ...storage.log import LogStore
-from ...storage.peers import check_state
+from ...storage.peers import PeerDirectory, check_state
 from ...storage.state import StateStore
 from ..local.data_directory import recovery_target
+from .discard import Discard, Replayer
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
 
 RECOVERY_HINT = "recover from another node, or restore a backup"
@@ -62,9 +63,17 @@ class Recovery(NamedTuple):
     last_index: int  # of the node's log
     last_term: int
     regions: RegionPlan
+    discards: list[Discard]
 
 
-def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Recovery:
+def recover_cluster(
+    data: Path,
+    name: str,
+    node: int,
+    into: Path | None,
+    discard_from: Mapping[int, int] | None = None,
+    before_copying: Callable[[Recovery], None] = lambda _: None,
+) -> Recovery:
     """Copy a node's data into a new data directory, as the only voter of a new cluster.
 
     Args:
@@ -73,11 +82,15 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
         node: The ID of the surviving node.
         into: The new data directory, or None to only verify and inspect the node's data. If the
             recovery fails, the directory is marked as unusable.
+        discard_from: The first log entry to leave out of the copy, by region.
+        before_copying: Is told what will be lost.
 
     Raises:
-        ConfigError: The node has no usable data, or the copy failed.
+        ConfigError: The node has no usable data, an entry cannot be applied or discarded, or the
+            copy failed.
     """
     key = read_key(data)
+    replayer = Replayer(discard_from or {})
     try:
         with ExitStack() as stack:
             if into is not None:
@@ -86,17 +99,23 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
                 raise ConfigError(f"{name} has no data in {data}")
-            machine = _replay(StateStore(directory.state), _load(directory))
+            machine = replayer.replay(
+                SYSTEM_REGION, SYSTEM_REGION, StateStore(directory.state), _load(directory)
+            )
             catalog = machine.catalog.regions
             known = _surviving_members(data, machine)
             del machine  # its memtables may be large, and the copy replays the log again
             held = intact_peers(directory, catalog)
             plan = plan_regions(catalog, node, held)
+            _replay_regions(directory, plan, replayer)
+            replayer.check_all_found()
+            recovery = Recovery(*end, plan, replayer.discards)
             if into is not None:
-                _copy(directory, name, into, known, plan)
+                before_copying(recovery)
+                _copy(directory, name, into, known, recovery)
                 if (data / EMBEDDED_CONFIG).exists():
                     write_private_file(into / EMBEDDED_CONFIG, (data / EMBEDDED_CONFIG).read_text())
-            return Recovery(*end, plan)
+            return recovery
     except (Damaged, CorruptRecord, ReadFailed) as error:
         raise ConfigError(
             f"{data / name} cannot be copied: {error}. If it is damaged, {RECOVERY_HINT}"
@@ -105,6 +124,15 @@ def recover_cluster(data: Path, name: str, node: int, into: Path | None) -> Reco
         raise ConfigError(f"{data / name} cannot be copied: {error}") from None
     except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
+
+
+def _replay_regions(directory: NodeDirectory, plan: RegionPlan, replayer: Replayer) -> None:
+    log = LogStore(directory.log)
+    states = PeerDirectory(directory.path, directory.member.identity, 0)
+    for region, peer in plan.peers:
+        with closing(states):
+            state = states.open(region, peer)
+            replayer.replay(region, peer, state, load_region(log, state, peer))
 
 
 def _surviving_members(data: Path, machine: StateMachine) -> KnownMembers:
@@ -137,7 +165,7 @@ def _last_position(saved: RecoveredState) -> tuple[int, int]:
 
 
 def _copy(
-    directory: NodeDirectory, name: str, into: Path, known: KnownMembers, plan: RegionPlan
+    directory: NodeDirectory, name: str, into: Path, known: KnownMembers, recovery: Recovery
 ) -> None:
     """Copy the surviving node's data to `into`, the data directory of the recovered cluster."""
     node = directory.member.identity.node
@@ -147,10 +175,12 @@ def _copy(
     for file in audit_files(directory.path.parent, name):
         with Path(shutil.copy(file, into)).open("rb") as audit:
             sync(audit.fileno())
-    copy_peers(directory, into / name, identity, plan)
+    copy_peers(directory, into / name, identity, recovery.regions)
     with ExitStack() as stack:
         copy = _open_verified(into / name, identity, stack)
-        _force_single_voter(copy, server_of(node, copy.member.state), plan)
+        for discard in recovery.discards:
+            discard.truncate(LogStore(copy.log))
+        _force_single_voter(copy, server_of(node, copy.member.state), recovery.regions)
 
 
 def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> None:
@@ -168,7 +198,8 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
         sorted(other for other in members.servers() if node_of(other) != node_of(server))
     )
     membership = Membership((server,), learners=learners)
-    writes = _recovery_writes(_replay(state, saved), node_of(server), plan)
+    machine = Replayer({}).replay(SYSTEM_REGION, SYSTEM_REGION, state, saved)
+    writes = _recovery_writes(machine, node_of(server), plan)
     requests: tuple[LogRequest, ...] = (SessionOpen(SESSION, INTEGER_MAX), *writes)
     payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, requests, ends_sessions=True)
     term, (last_index, _) = hard_state.current_term, _last_position(saved)
@@ -178,14 +209,6 @@ def _force_single_voter(copy: NodeDirectory, server: int, plan: RegionPlan) -> N
     )
     committed = hard_state._replace(commit_index=last_index + len(added))
     log.write(SYSTEM_REGION, committed, None, last_index + 1, added)
-
-
-def _replay(state: StateStore, saved: RecoveredState) -> StateMachine:
-    """Apply the whole log in memory, including the entries that are not known to be committed."""
-    machine = load_machine(StateMachine, state, saved.base)
-    for entry in saved.entries[machine.applied_index - saved.base.last_included_index :]:
-        machine.apply(machine.applied_index + 1, entry)
-    return machine
 
 
 def _recovery_writes(machine: StateMachine, node: int, plan: RegionPlan) -> list[SessionWrite]:
