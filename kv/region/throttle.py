@@ -63,8 +63,11 @@ class Throttle:
         earned = cost_per_s * (now_ms - self._refilled_ms) // 1000
         self._credit = min(self._credit + earned, cost_per_s * BURST_MS // 1000)
         self._refilled_ms = now_ms
+        until_forced_ms = max(0, self._proposed_ms + WAIT_MS_MAX - now_ms)
+        # The next batch goes then in any case, so a debt that takes longer to repay would pile up.
+        self._credit = max(self._credit, -cost_per_s * until_forced_ms // 1000)
         until_repaid_ms = -self._credit * 1000 // cost_per_s
-        return max(0, min(until_repaid_ms, self._proposed_ms + WAIT_MS_MAX - now_ms))
+        return max(0, min(until_repaid_ms, until_forced_ms))
 
     def on_proposed(self, cost: int, now_ms: int) -> None:
         """Charge for a batch."""

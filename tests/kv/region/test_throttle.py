@@ -38,3 +38,15 @@ def test_a_limit_ends_unless_it_is_repeated():
 
     assert throttle.wait_ms(LIMIT_MS - 1) > 0
     assert throttle.wait_ms(LIMIT_MS) == 0 and not throttle.is_active
+
+
+def test_batches_that_had_to_be_let_through_leave_no_debt():
+    throttle = Throttle()
+    for now_ms in range(0, 60_000, WAIT_MS_MAX):
+        throttle.limit(1, COST, now_ms)
+        assert throttle.wait_ms(now_ms) == 0
+        throttle.on_proposed(10 * COST, now_ms)
+
+    assert throttle.wait_ms(60_000) == 0
+    throttle.on_proposed(COST // 100, 60_000)
+    assert throttle.wait_ms(60_000) == 10
