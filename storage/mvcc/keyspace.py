@@ -147,7 +147,8 @@ class Keyspace:
         """Drop the flushed memtable, and read from `database`, which now contains its changes."""
         self.read_from(database)
         self.frozen = None
-        self._gaps = Gaps()
+        if self.memtable.key_growth >= 0:  # or else many tombstones may be waiting for a flush
+            self._gaps = Gaps()
         self._last_read = {}
 
     def read_from(self, database: Database) -> None:
@@ -244,6 +245,8 @@ class Keyspace:
             rest = heads[limit][KEY], end
             heads = heads[:limit]
         self._delete_all(revision, heads)
+        if len(heads) > GAP_KEYS_MIN:  # or the next scan, such as a scrub, would visit all of them
+            self._gaps.add(start, rest[0] if rest else end)
         return Chunk(_without_values(heads), rest, work + 2 * len(heads))
 
     def restore(self, key: bytes, record: Record | None, *, is_new: bool = False) -> int:

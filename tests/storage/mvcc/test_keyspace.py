@@ -75,6 +75,20 @@ def test_a_refilled_gap_does_not_cost_a_chunk_per_key(state, reverse):
     assert [row[0] for row in rows] == sorted(keys, reverse=reverse)
 
 
+def test_a_scan_skips_a_deleted_range_that_has_not_been_flushed(state):
+    """The scrub's limit counts only live rows, so it would otherwise visit every tombstone."""
+    keys, keyspace = [b"%04d" % number for number in range(5_000)], state.keyspaces[0]
+    put(state, 1, dict.fromkeys([*keys, b"kept"], b""))
+    rest = b"", b"9"
+    while rest:
+        rest = keyspace.delete_chunk(2, *rest).rest
+
+    assert [row[0] for row in keyspace.scan(b"", b"").rows] == [b"kept"]
+    while keyspace.undo(2):
+        pass
+    assert keyspace.scan(b"", b"").rows[0][0] == keys[0]
+
+
 def test_a_lagging_watch_decodes_only_its_part_of_a_flush(state):
     """Regression: two lagging watches made a node decode 100,000 keys per page."""
     keys = [b"%04d" % (number * 7 % 5_000) for number in range(5_000)]
