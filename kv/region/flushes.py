@@ -48,7 +48,7 @@ class Flushes:
             return self._is_requested
         if self._quota_index and self._flush_for_quota():
             return True
-        return self._host.write_budget.total > 0 and self._host.is_flush_behind()
+        return self._host.write_budget.total > 0 and self._host.is_flush_behind(self._replica.id)
 
     def is_behind(self, index: int) -> bool:
         """Return whether flushes have yet to write the entry at `index`, or to delete old history.

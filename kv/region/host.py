@@ -204,7 +204,7 @@ class Host(NamedTuple):
     system: SystemReplica
     timers: Timers
     wake: Callable[[int], None]  # gives a region a turn
-    is_flush_behind: Callable[[], bool]  # whether writes must wait until a flush frees memory
+    is_flush_behind: Callable[[int], bool]  # whether a region's writes must wait for a flush
     wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
     audit: Auditor
     disk_queue: DiskQueue

@@ -14,9 +14,10 @@ FULL_DISK_INTERVAL_S = 1.0
 """The time between flushes on a full disk. Deletions free space only once they are flushed."""
 
 UNFLUSHED_BYTES_MAX = 134_217_728
-"""Writes wait for a flush when the memtables exceed both this and twice `FlushLimits.bytes_max`.
+"""The limit for a node's memtables, unless twice `FlushLimits.bytes_max` is more.
 
-On a node whose data is not all in memory, they wait at half of that.
+Beyond it, the regions with a backlog wait for a flush. On a node whose data is not all in memory,
+they wait at half of that.
 """
 
 REGION_BYTES_MAX = 16_777_216
@@ -55,20 +56,29 @@ class FlushPolicy:
         self._unflushed: dict[int, Region] = {}  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
 
-    def is_behind(self) -> bool:
-        """Return whether writes have to wait until a flush frees memory."""
+    def is_behind(self, region_id: int) -> bool:
+        """Return whether a region's writes have to wait until a flush frees memory.
+
+        While the node is over its limit, the regions that have little to flush go on. They share
+        half as much memory again, in equal parts.
+        """
         if self._failed:  # no flush may succeed until deletions get through
             return False
         if not self.is_measured:
             self.is_measured = True
-            self._memtable_bytes = 0
-            for region in self._unflushed.values():
-                # A cold node has no memory to spare, and its flushes are slow. It also counts the
-                # pages that they will copy, which can be several times the size of the memtables.
-                counted = region.state if self._is_cold else region.replica.machine.keyspaces
-                self._memtable_bytes += counted.memtable_bytes
-        total = 2 * self._memtable_bytes if self._is_cold else self._memtable_bytes
-        return total > UNFLUSHED_BYTES_MAX and total > 2 * self._limits.bytes_max
+            self._memtable_bytes = sum(map(self._weigh, self._unflushed.values()))
+        limit = max(UNFLUSHED_BYTES_MAX, 2 * self._limits.bytes_max)
+        if self._memtable_bytes <= limit:
+            return False
+        allowance = limit // 2 // len(self._unflushed)
+        return self._weigh(self._unflushed[region_id]) > allowance
+
+    def _weigh(self, region: Region) -> int:
+        if self._is_cold:
+            # A cold node has no memory to spare, and its flushes are slow. It also counts the
+            # pages that they will copy, which can be several times the size of the memtables.
+            return 2 * region.state.memtable_bytes
+        return region.replica.machine.keyspaces.memtable_bytes
 
     def on_turn(self, region: Region) -> None:
         """Note that the event loop has processed `region`, which may therefore need a flush."""

@@ -549,7 +549,7 @@ def assert_detected(pattern):
 
 
 def test_detects_a_stalled_region_that_blocks_the_others(monkeypatch):
-    def waits_for_every_leader(policy):
+    def waits_for_every_leader(policy, _region):
         return not all(region.replica.role.leader_id for region in policy._unflushed.values())
 
     monkeypatch.setattr(FlushPolicy, "is_behind", waits_for_every_leader)

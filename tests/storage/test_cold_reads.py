@@ -258,13 +258,13 @@ def test_writers_wait_for_the_pages_that_a_cold_flush_will_copy(node, monkeypatc
     policy = node.server._flush_policy
     policy._limits = FLUSH_LIMITS._replace(bytes_max=2_000_000)
     fill(node.state.keyspaces[0], {key + b"x": b"" for key in KEYS[::3]})
-    assert not policy.is_behind()
+    assert not policy.is_behind(0)
 
     node.evict()
     node.server.tick(0)
     node.turn()
 
-    assert policy.is_behind()
+    assert policy.is_behind(0)
 
 
 def test_a_large_fetch_does_not_hold_up_another_account():

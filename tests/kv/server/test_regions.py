@@ -28,6 +28,7 @@ from kvorum.messages.client import (
     ErrorResponse,
     Hello,
     Login,
+    OpenSession,
     OpenWatch,
     ReadRequest,
     WriteRequest,
@@ -368,3 +369,17 @@ def test_a_leader_reports_the_progress_of_its_snapshot(server):
     server.turn(1_000)
 
     assert [report.progress for report in server.placement.reports()] == [40]
+
+
+@pytest.mark.parametrize(("system_bytes", "proposing"), [(1, {0}), (1_000, set())])
+def test_only_the_regions_with_a_backlog_wait_for_a_flush(
+    server, monkeypatch, system_bytes, proposing
+):
+    monkeypatch.setattr("kvorum.kv.server.flush.UNFLUSHED_BYTES_MAX", 0)
+    commit(server, *[Put(KEY, Value(bytes(900)), SPACE)] * 3)
+    server.system.machine.keyspaces[0].put(1, b"k", bytes(system_bytes))
+
+    for region in (0, 7):
+        server.on_frame(b"clerk", encode(OpenSession(1, 5, 1_000, region)))
+
+    assert {each.region for each in server.turn(100).to_raft if type(each) is Propose} == proposing
