@@ -11,6 +11,7 @@ FROM ?= 0
 BIN := .venv/bin
 NODES := .venv/.nodes
 TESTERS := .venv/.testers
+CHARTS := .venv/.charts
 TOOLS := .venv/.tools
 TOOZ := build/compat/tooz
 # Without Go, the gateway is compared only with the installed etcd, which may be older than 3.7.
@@ -21,12 +22,13 @@ NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
 	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
 .PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel clean
-.PHONY: needs-go etcd-reference compat
+.PHONY: bench needs-go etcd-reference compat
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
 	@echo 'make env       Install into .venv with the development tools'
 	@echo 'make test      Run the fast tests, including some against real clusters'
+	@echo 'make bench     Measure latency, throughput and failover, against etcd if it is installed'
 	@echo 'make sim       Run the node simulation: make sim SEEDS=1000 FROM=0'
 	@echo 'make generate  Update the blocking client, the list of the stable API and the tour'
 	@echo 'make lint      Check formatting, lint and types'
@@ -42,7 +44,7 @@ help:
 
 env: $(TOOLS)
 
-# Three steps, so that `make up` and `make test` wait only for what they need.
+# Separate steps, so that `make up`, `make test` and `make bench` wait only for what they need.
 $(NODES): pyproject.toml
 	@$(PYTHON) -c '$(FITS)' 2>/dev/null \
 		|| { echo '$(NEEDED)' >&2; exit 1; }
@@ -56,6 +58,11 @@ $(TESTERS): $(NODES)
 	@$(INSTALL) '.[etcd,test]'
 	@touch $@
 
+$(CHARTS): $(NODES)
+	@echo 'make: installing the benchmark tools into .venv'
+	@$(INSTALL) '.[etcd,bench]'
+	@touch $@
+
 $(TOOLS): $(TESTERS)
 	@echo 'make: installing the development tools into .venv'
 	@$(INSTALL) '.[etcd,test,dev,bench,docs]'
@@ -66,6 +73,9 @@ up: $(NODES)
 
 test: $(TESTERS)
 	@$(PYTEST)
+
+bench: $(CHARTS)
+	@$(BIN)/python -m kvorum.bench.quick
 
 sim: $(NODES)
 	@$(BIN)/python -m kvorum.sim --nodes --seeds=$(SEEDS) --from=$(FROM)

@@ -138,6 +138,8 @@ nav:
       - Benchmarks:
           - Running benchmarks: reference/benchmarks/README.md
           - Compared with etcd: reference/benchmarks/versus.md
+          - reference/benchmarks/latency.md
+          - reference/benchmarks/scale-out.md
           - Production sizes: reference/benchmarks/production.md
       - Security policy: SECURITY.md
   - Internals:

@@ -1,4 +1,4 @@
-"""Benchmarks. Run them with `python -m kvorum.bench.NAME`; docs/reference/benchmarks lists them.
+"""Benchmarks. `make bench` runs the first one, and `python -m kvorum.bench` lists them all.
 
-Read `load.py` first, which generates the load for most of them.
+Read `quick.py` first, and then `load.py`, which generates the load for most of them.
 """

@@ -1,11 +1,16 @@
-"""The tables of `bench.versus`."""
+"""The tables of `bench.versus`, and how benchmarks format and save their results."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
 from .measurements import LoadResult
 from .workloads import LOADS
+
+RESULTS_DIRECTORY = Path(__file__).resolve().parents[1] / "docs/reference/benchmarks"
+RESULTS_START = "<!-- results -->"
+RESULTS_END = "<!-- /results -->"
 
 Results = dict[str, dict[str, list[LoadResult]]]
 """Maps a workload name, and then a system name, to the result of each round."""
@@ -166,6 +171,13 @@ def markdown(rows: Iterable[Sequence[str]]) -> str:
         "| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) + " |"
         for row in (head, rule, *body)
     )
+
+
+def save_results(page: Path, results: str) -> None:
+    """Replace the marked results in a Markdown page, and keep the text around them."""
+    before, rest = page.read_text().split(RESULTS_START)
+    _, after = rest.split(RESULTS_END)
+    page.write_text(f"{before}{RESULTS_START}\n\n{results}\n\n{RESULTS_END}{after}")
 
 
 def _cell(metrics: Metrics, metric: str) -> str:

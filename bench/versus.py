@@ -1,4 +1,4 @@
-"""Compares Kvorum with etcd and other systems, using the same workloads on the same machine.
+"""Compares Kvorum with etcd, using the same workloads on the same machine.
 
     python -m kvorum.bench.versus [--quick] [--rows put-1000,get-1,gap] [--save]
 
@@ -8,7 +8,6 @@ table row) on every system, and the tables show the medians over the rounds. The
 """
 
 import argparse
-import json
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -21,18 +20,18 @@ from .measurements import LoadResult
 from .report import (
     BASELINES,
     HEADLINES,
+    RESULTS_DIRECTORY,
     Results,
     medians,
     relative_costs,
     results_table,
+    save_results,
     summary_table,
 )
 from .systems.base import Load, System, SystemFailed
 from .systems.etcd import Etcd, PlainEtcd
 from .systems.gateway import EtcdGateway
 from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
-from .systems.pysync import PySyncObj
-from .systems.redis import Redis
 from .workloads import (
     FRESH_ROWS,
     FULL,
@@ -45,17 +44,15 @@ from .workloads import (
     row_load,
 )
 
-OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway, Redis, PySyncObj)
-WITHOUT_FRESH_ROWS = (EtcdGateway.name, Redis.name, PySyncObj.name)
-OUTPUT_DIRECTORY = CHECKOUT / "docs/reference/benchmarks"
-CHART = "![Kvorum's speed relative to etcd with peer TLS](versus.svg)"
+OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway)
+PAGE = RESULTS_DIRECTORY / "versus.md"
 ROWS = [*LOADS, *FRESH_ROWS]
 
 Systems = dict[str, Callable[[], System]]
 
 
 def main() -> int:
-    """Compare Kvorum with other systems and print tables. Returns 1 if a result is missing."""
+    """Compare Kvorum with etcd and print tables. Returns 1 if a result is missing."""
     arguments = _arguments()
     size = QUICK if arguments.quick else FULL
     size = size._replace(
@@ -90,19 +87,14 @@ def main() -> int:
 
 
 def _save(report: str, notes: list[str], results: Results) -> None:
-    OUTPUT_DIRECTORY.mkdir(parents=True, exist_ok=True)
-    (OUTPUT_DIRECTORY / "versus.md").write_text(
-        f"# Kvorum compared with etcd\n\n{report}\n\n{CHART}\n"
-    )
-    saved = json.dumps({"notes": notes, "rows": results}, indent=1)
-    (OUTPUT_DIRECTORY / "versus.json").write_text(f"{saved}\n")
+    save_results(PAGE, report)
     try:
         from .figures.summary_plot import draw  # noqa: PLC0415 - matplotlib is optional
     except ModuleNotFoundError:
         print("the chart needs matplotlib: pip install 'kvorum[bench]'")
     else:
-        draw(results, "\n".join(notes[2:]), OUTPUT_DIRECTORY / "versus.svg")
-    print(f"saved in {OUTPUT_DIRECTORY}")
+        draw(results, "\n".join(notes[2:]), PAGE.with_suffix(".svg"))
+    print(f"saved in {PAGE}")
 
 
 def _arguments() -> argparse.Namespace:
@@ -197,7 +189,7 @@ def _run_alone(name: str, running: Mapping[str, System], load: Load) -> LoadResu
 
 
 def _run_fresh_rows(rows: list[str], systems: Systems, size: Size, results: Results) -> None:
-    names = [name for name in systems if name not in WITHOUT_FRESH_ROWS]
+    names = [name for name in systems if name != EtcdGateway.name]
     for number, row, name in _schedule(rows, names, size.rounds):
         with systems[name]() as system:
             result = FRESH_ROWS[row](system, size)

@@ -130,7 +130,7 @@ def _pause_ms(
         time.sleep(RECONNECT_S)
         process.send_signal(signal.SIGINT)
         output, _ = process.communicate(timeout=RECOVERY_S)
-    pause_ms: float = system.parse_result(output, load)["pause_ms"]
+    pause_ms: float = system.parse_result(output)["pause_ms"]
     return pause_ms
 
 

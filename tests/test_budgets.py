@@ -7,8 +7,8 @@ cause of an increase, compare its output with `--functions 100` before and after
 import pytest
 
 from kvorum.bench.scale_out import counted
+from kvorum.bench.scale_out.counted import Counts
 from kvorum.bench.scale_out.loads import LOADS, Layout
-from kvorum.bench.scale_out.results import Counts
 from kvorum.bench.work import ROWS, Work, measure
 
 pytestmark = pytest.mark.slow
@@ -31,15 +31,15 @@ BUDGETS = {
 
 SHARDED_BUDGETS = {
     "3x12": {
-        "get": Counts(per_s=13_829, calls=28.2, messages=0.71, syncs=0, client_calls=75.4),
-        "put": Counts(per_s=6_819, calls=60.3, messages=0.81, syncs=0.0395, client_calls=81.4),
+        "get": Counts(calls=28.2, messages=0.71, syncs=0, client_calls=75.4),
+        "put": Counts(calls=60.3, messages=0.81, syncs=0.0395, client_calls=81.4),
     },
     "9x9": {
-        "get": Counts(per_s=36_839, calls=9.5, messages=0.3, syncs=0, client_calls=75.3),
-        "put": Counts(per_s=18_642, calls=18.3, messages=0.28, syncs=0.0215, client_calls=81.2),
+        "get": Counts(calls=9.5, messages=0.3, syncs=0, client_calls=75.3),
+        "put": Counts(calls=18.3, messages=0.28, syncs=0.0215, client_calls=81.2),
     },
 }
-"""From `python -m kvorum.bench.scale_out 3x12 9x9 --counts --operations 2000 --loads get put`."""
+"""From `python -m kvorum.bench.scale_out --counts`."""
 
 SPARE_SYNCS = 0.005
 """A run has only dozens of syncs, and any change that shifts the batches adds or removes a few."""
@@ -57,10 +57,9 @@ def test_work_per_operation_stays_within_its_budget(row):
 def test_the_busiest_node_and_the_client_of_a_sharded_space_stay_within_their_budgets(layout):
     with counted.loaded_cluster(Layout.parse(layout)) as world:
         for load, budget in SHARDED_BUDGETS[layout].items():
-            counts, _ = counted.measure(world, LOADS[load], operations=2_000)
+            counts, _ = counted.measure(world, LOADS[load])
 
             assert 0 < counts.calls <= TOLERANCE * budget.calls, load
             assert 0 < counts.messages <= TOLERANCE * budget.messages, load
             assert counts.syncs <= TOLERANCE * budget.syncs + SPARE_SYNCS, load
             assert 0 < counts.client_calls <= TOLERANCE * budget.client_calls, load
-            assert counts.per_s >= budget.per_s / TOLERANCE, load

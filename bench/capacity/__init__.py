@@ -1,4 +1,4 @@
-"""Measures clusters that have more data than memory.
+"""Measures clusters that hold a lot of data.
 
 Read `__main__.py` first.
 """

@@ -1,4 +1,4 @@
-"""Data series and plots for docs/reference/benchmarks.
+"""The benchmarks' charts, which need matplotlib.
 
-Read `sweeps.py` first.
+Read `svg.py` first.
 """

@@ -1,43 +1,43 @@
-"""Plots the throughput of sharded clusters against their number of nodes."""
+"""Plots latency against throughput for each layout of nodes and regions."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
-import matplotlib as mpl
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from ..scale_out.loads import LOADS, Layout
-from ..scale_out.results import Cell, Results, Run
+from ..scale_out.loads import LOADS
+from ..scale_out.results import Timing
+from .svg import save_svg
 
-INCHES = (8.0, 4.0)
-
-
-def draw(results: Results, file: Path) -> None:
-    """Save an SVG chart with one panel for the timed results, and one for the modeled ones."""
-    mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
-    mpl.rcParams["svg.fonttype"] = "none"
-    figure = Figure(figsize=INCHES, layout="constrained")
-    columns = 2 if results.timed and results.counted else 1
-    (panels,) = figure.subplots(1, columns, sharey=True, squeeze=False)
-    if results.timed:
-        _draw_run(panels[0], results.timed, "Timed, with equal CPU per node")
-    if results.counted:
-        _draw_run(panels[-1], results.counted, "Modeled from counts")
-    panels[0].set_ylabel("throughput relative to three unsharded nodes")
-    panels[0].set_ylim(bottom=0)
-    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside right upper", frameon=False)
-    figure.savefig(file, metadata={"Date": None})
+PANEL_INCHES = 4.5
 
 
-def _draw_run(axes: Axes, run: Run[Cell], title: str) -> None:
-    layouts = sorted(each for each in map(Layout.parse, run.layouts) if each.regions == each.nodes)
-    nodes = [layout.nodes for layout in layouts]
-    for name, load in LOADS.items():
-        speedups = [run.speedup(str(layout), name) or float("nan") for layout in layouts]
-        axes.plot(nodes, speedups, "o--" if load.is_pipelined else "o-", label=load.title)
-    axes.axhline(1, color="black", linewidth=1)
-    axes.set_title(title, fontsize=10)
-    axes.set_xticks(nodes)
-    axes.set_xlabel("nodes, each leading one region")
+def draw(timings: Sequence[Timing], file: Path) -> None:
+    """Save an SVG chart with one panel for each load, and one line in it for each layout."""
+    loads = [name for name in LOADS if any(timing.load == name for timing in timings)]
+    figure = Figure(figsize=(PANEL_INCHES * len(loads), PANEL_INCHES), layout="constrained")
+    (panels,) = figure.subplots(1, len(loads), squeeze=False)
+    for axes, load in zip(panels, loads, strict=True):
+        axes.set_title(f"{LOADS[load].title}, by number of clients", fontsize=10)
+        _draw_load(axes, [timing for timing in timings if timing.load == load])
+    lines, labels = panels[0].get_legend_handles_labels()
+    figure.legend(lines, labels, loc="outside lower center", ncols=2, frameon=False)
+    save_svg(figure, file)
+
+
+def _draw_load(axes: Axes, timings: Sequence[Timing]) -> None:
+    for layout in dict.fromkeys(timing.layout for timing in timings):
+        line = [timing for timing in timings if timing.layout == layout]
+        rates = [timing.per_s for timing in line]
+        latencies = [timing.p50_ms for timing in line]
+        axes.plot(rates, latencies, "o--" if layout.clusters > 1 else "o-", label=layout.title)
+    for timing in timings:
+        point = timing.per_s, timing.p50_ms
+        axes.annotate(str(timing.clients), point, (5, -3), textcoords="offset points", fontsize=8)
+    axes.set_xlabel("operations per second")
+    axes.set_ylabel("median latency, ms")
+    axes.set_xlim(0, 1.1 * axes.get_xlim()[1])
+    axes.set_ylim(bottom=0)
     axes.grid(visible=True, alpha=0.3)
     axes.spines[["top", "right"]].set_visible(False)

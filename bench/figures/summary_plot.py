@@ -2,11 +2,11 @@
 
 from pathlib import Path
 
-import matplotlib as mpl
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 
 from ..report import Results, measured_headlines
+from .svg import save_svg
 
 INCHES_WIDE, INCHES_PER_BAR = 8.0, 0.27
 TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)
@@ -19,8 +19,6 @@ def draw(results: Results, notes: str, file: Path) -> None:
 
     Latency ratios are inverted, so that a value above 1 always means that Kvorum is faster.
     """
-    mpl.rcParams["svg.hashsalt"] = "kvorum"  # makes the SVG reproducible
-    mpl.rcParams["svg.fonttype"] = "none"
     measured = list(measured_headlines(results))
     speeds = [
         actual / baseline if headline.metric == "per_s" else baseline / actual
@@ -43,4 +41,4 @@ def draw(results: Results, notes: str, file: Path) -> None:
     patches = [Patch(color=color, label=LABELS[system]) for system, color in COLORS.items()]
     figure.legend(handles=patches, loc="outside upper right", ncols=2, fontsize=9, frameon=False)
     figure.supxlabel(notes, fontsize=7)
-    figure.savefig(file, metadata={"Date": None})
+    save_svg(figure, file)

@@ -21,7 +21,6 @@ from ..machine import describe_machine
 from ..systems.base import SystemFailed, run_command
 from ..systems.etcd import PROGRAMS
 from ..systems.kvorum import CHECKOUT, git_commit
-from ..systems.redis import Redis
 from .loads import LOADS, measure_cluster, measure_puts
 from .systems import NODES, install_hint, start_embedded, start_etcd, start_kvorum, start_redis
 from .testbed import Testbed
@@ -88,7 +87,8 @@ def _restart_in_namespaces() -> None:
 def _notes() -> list[str]:
     command = " ".join(["python -m", MODULE, *sys.argv[1:]])
     etcd_version = run_command(str(PROGRAMS / "etcd"), "--version").split()[2]
-    versions = f"kvorum {git_commit(CHECKOUT)}, etcd {etcd_version}, {Redis.version()}"
+    redis_version = run_command("redis-server", "--version").partition("v=")[2].split()[0]
+    versions = f"kvorum {git_commit(CHECKOUT)}, etcd {etcd_version}, redis {redis_version}"
     return [f"`{command}`", *describe_machine(), versions]
 
 

@@ -1,4 +1,4 @@
 """Compares the throughput of sharded clusters with that of three unsharded nodes.
 
-`timed` runs real processes, and `counted` runs the same loads in the virtual time of `model`.
+`timed` runs real processes, and `counted` counts the work per operation in `model`.
 """

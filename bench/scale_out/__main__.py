@@ -1,75 +1,70 @@
-"""Compares sharded clusters of 3, 6 and 9 nodes with three unsharded nodes.
+"""Compares sharded clusters with three unsharded nodes, under light and heavy loads.
 
-By default it times real processes, which needs an idle machine, and root to give all nodes equal
-CPU time. With --counts it counts function calls, messages and syncs in virtual time instead.
+It times real processes, which needs an idle machine, and root to give all nodes equal CPU time.
+With --counts it instead prints the work per operation that tests/test_budgets.py guards.
 """
 
 import argparse
-import platform
 import sys
-from collections.abc import Sequence
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
-
-import msgspec
 
 from ..machine import describe_machine
+from ..report import RESULTS_DIRECTORY, save_results
 from ..systems.base import SystemFailed
 from ..systems.kvorum import CHECKOUT, git_commit
-from . import counted, results, timed
-from .loads import LAYOUTS, LOADS, Layout, default_loads, in_running_order
-from .results import Counts, Run, Timing
+from . import counted, timed
+from .loads import LAYOUTS, LOADS, REGIONS_MAX, Layout, in_running_order
+from .results import Timing, timings_table
+
+COMMAND = "python -m kvorum.bench.scale_out"
+PAGE = "scale-out.md"
+CLIENTS = 192, 576, 900
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the benchmark, print its table, and return the exit code."""
-    options = _parse(arguments)
-    try:
-        saved = results.read(options.save) if options.save else results.Results()
-    except msgspec.DecodeError as error:
-        sys.exit(f"{results.RESULTS} is not a valid results file, so delete it: {error}")
-    run: Run[Any] = Run(_notes(options), {})
+def main() -> None:
+    """Run the benchmark and print its results."""
+    options = _parse()
     if options.counts:
-        saved.counted = run
-    else:
-        saved.timed = run
-    measure = _count if options.counts else _time
+        _print_counts(options.functions)
+        return
+    plan = timed.Plan(
+        in_running_order(options.loads), sorted(options.clients), options.slowdown, options.seconds
+    )
+    notes = _notes(plan)
+    timings: list[Timing] = []
     for layout in options.layouts:
-        loads = in_running_order(options.loads or default_loads(layout))
         try:
-            run.layouts[str(layout)] = measure(layout, loads, options)
+            timings += timed.measure(layout, plan)
         except SystemFailed as error:
-            sys.exit(f"{layout}: {error}")
-        if options.save:  # at once, so that an interrupted run keeps what it has measured
-            _save(saved, options.save)
-    print(results.throughput_table(run), run.notes, sep="\n\n")
-    return 0
+            sys.exit(f"{layout.title}: {error}")
+    report = f"{notes}\n\n{timings_table(timings)}"
+    print(report)
+    if options.save:
+        _save(report, timings, options.save / PAGE)
 
 
-def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.scale_out", description=__doc__)
+def _parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog=COMMAND, description=__doc__)
     add = parser.add_argument
-    add("layouts", nargs="*", type=_layout, default=LAYOUTS, help="such as 9x36; 3x0 is unsharded")
-    add("--loads", nargs="+", choices=LOADS)
-    add("--seconds", type=float, default=3, help="how long to time each load")
+    help_text = "nodes and regions, such as 9x36; 3x0 is unsharded, and 3x0x3 three such clusters"
+    add("layouts", nargs="*", type=_layout, default=LAYOUTS, help=help_text)
+    add("--loads", nargs="+", choices=LOADS, default=["put", "get"])
+    add("--clients", nargs="+", type=int, default=CLIENTS, help="default: %(default)s")
     add("--slowdown", type=int, default=8, metavar="N", help="give each node 1/N of a core")
+    help_text = "how long to time writes, on the slowed clocks; default: one flush interval"
+    add("--seconds", type=float, default=timed.FLUSH_S, help=help_text)
+    help_text = f"update {PAGE} and its chart; default: in the documentation"
+    add("--save", nargs="?", type=Path, const=RESULTS_DIRECTORY, metavar="DIR", help=help_text)
     add("--counts", action="store_true", help="count the work instead of timing it")
-    add("--operations", type=int, default=counted.OPERATIONS, help="how many to count per load")
     add("--functions", type=int, default=0, metavar="N", help="list the N most called functions")
-    add("--save", nargs="?", type=Path, const=CHECKOUT, metavar="CHECKOUT", help="update the docs")
-    options = parser.parse_args(arguments)
-    if options.seconds <= 0 or options.slowdown < 1:
-        parser.error("--seconds and --slowdown must be positive")
-    if options.operations < counted.OPERATIONS_MIN:
-        parser.error(f"--operations must be at least {counted.OPERATIONS_MIN}")
-    if options.save and not (find_spec("matplotlib") and (options.save / results.GUIDE).exists()):
-        parser.error("--save needs a checkout, and matplotlib from the `bench` extra")
+    options = parser.parse_args()
+    if min(options.seconds, options.slowdown, *options.clients) <= 0:
+        parser.error("--seconds, --slowdown and --clients must be positive")
+    if options.save and not (find_spec("matplotlib") and (options.save / PAGE).exists()):
+        parser.error(f"--save needs {options.save / PAGE}, and matplotlib from the `bench` extra")
     if not options.counts and options.slowdown > 1 and not timed.can_limit_cpu(options.slowdown):
-        print("Cannot create cgroups, so the nodes will compete for the cores.", file=sys.stderr)
-        options.slowdown = 1
-    if options.save and not options.counts and options.slowdown == 1:
-        parser.error("--save needs equal CPU time per node: run as root, with --slowdown above 1")
+        parser.error("cannot create cgroups: run as root, or with a core per node and --slowdown 1")
     return options
 
 
@@ -77,48 +72,34 @@ def _layout(text: str) -> Layout:
     try:
         return Layout.parse(text)
     except ValueError:
-        message = f"{text} is not NODESxREGIONS, with at least 3 nodes and at most 36 regions"
-        raise argparse.ArgumentTypeError(message) from None
+        limits = f"at least 3 nodes and at most {REGIONS_MAX} regions"
+        raise argparse.ArgumentTypeError(f"{text} is not NODESxREGIONS, with {limits}") from None
 
 
-def _notes(options: argparse.Namespace) -> str:
-    notes = [f"Kvorum {git_commit(CHECKOUT)}"]
-    if options.counts:
-        notes.append(f"Python {platform.python_version()}")
-        notes.append(f"{options.operations:,} operations per figure")
-    else:
-        notes += describe_machine()
-        is_limited = options.slowdown > 1
-        notes.append(f"1/{options.slowdown} of a core per node" if is_limited else "no CPU limits")
-        notes.append(f"one run of {options.seconds:g} s per figure")
-    return "; ".join(notes) + "."
+def _notes(plan: timed.Plan) -> str:
+    command = " ".join([COMMAND, *sys.argv[1:]])
+    limit = f"1/{plan.slowdown} of a core per node" if plan.slowdown > 1 else "no CPU limits"
+    notes = [f"`{command}`", f"kvorum {git_commit(CHECKOUT)}; {limit}", *describe_machine()]
+    return "\n".join(f"- {note}" for note in notes)
 
 
-def _count(layout: Layout, loads: list[str], options: argparse.Namespace) -> dict[str, Counts]:
-    cells = {}
-    with counted.loaded_cluster(layout) as world:
-        for name in loads:
-            cells[name], profile = counted.measure(world, LOADS[name], options.operations)
-            print(layout, name, cells[name], flush=True)
-            for where, calls in zip(("node", "client"), profile, strict=True):
-                for function, count in calls.most_common(options.functions):
-                    print(f"  {where} {count / options.operations:.2f} {function}")
-    return cells
+def _print_counts(functions: int) -> None:
+    for layout in counted.LAYOUTS:
+        with counted.loaded_cluster(Layout.parse(layout)) as world:
+            for name in ("get", "put"):
+                counts, profile = counted.measure(world, LOADS[name])
+                print(layout, name, counts, flush=True)
+                for where, calls in zip(("node", "client"), profile, strict=True):
+                    for function, count in calls.most_common(functions):
+                        print(f"  {where} {count / counted.OPERATIONS:.2f} {function}")
 
 
-def _time(layout: Layout, loads: list[str], options: argparse.Namespace) -> dict[str, Timing]:
-    cells = timed.measure(layout, loads, timed.Pace(options.slowdown, options.seconds))
-    for name, timing in cells.items():
-        print(layout, name, timing, flush=True)
-    return cells
-
-
-def _save(saved: results.Results, checkout: Path) -> None:
+def _save(report: str, timings: list[Timing], page: Path) -> None:
     from ..figures.scale_out_plot import draw  # noqa: PLC0415 - matplotlib is optional
 
-    results.save(saved, checkout)
-    draw(saved, checkout / results.CHART)
+    save_results(page, report)
+    draw(timings, page.with_suffix(".svg"))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

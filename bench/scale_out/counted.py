@@ -9,12 +9,11 @@ from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from ...client import Request, op
-from ...kv.clerk.op.pagination import Paginator
 from ...kv.commands.command import Key, Name
 from ...kv.commands.regions import SplitRegion
 from ...storage.lmdb_env import Disk
 from .loads import (
-    CLIENTS,
+    KEYS,
     POLL_S,
     REST_S,
     SPACE,
@@ -23,13 +22,23 @@ from .loads import (
     Layout,
     Load,
     Operation,
-    initial_keys,
+    key,
 )
 from .model import Task, World, total_calls
-from .results import Counts
 
-OPERATIONS = 4_000
-OPERATIONS_MIN = 1_000  # hundreds complete at once
+LAYOUTS = "3x12", "9x9"
+OPERATIONS = 2_000
+CLIENTS = 200
+ACTIVE_CLIENTS = 192
+
+
+class Counts(NamedTuple):
+    """The work per operation of the busiest node and of the client."""
+
+    calls: float
+    messages: float
+    syncs: float
+    client_calls: float
 
 
 class Profile(NamedTuple):
@@ -61,27 +70,27 @@ def loaded_cluster(layout: Layout) -> Iterator[World]:
         if layout.regions:
             _divide(world, layout)
         for number, client in enumerate(world.clients):
-            for key in initial_keys(number):
-                client.start(_perform(Operation("put", key)))
+            for index in range(number, KEYS, CLIENTS):  # spread out, to open all of its sessions
+                client.start(_perform(Operation("put", key(index))))
         _finish_tasks(world)
         _flush(world)
         world.run_for(REST_S)
         yield world
 
 
-def measure(world: World, load: Load, operations: int = OPERATIONS) -> tuple[Counts, Profile]:
-    """Run a load, and count the work for `operations` of its operations.
+def measure(world: World, load: Load) -> tuple[Counts, Profile]:
+    """Run puts or gets, and count the work for `OPERATIONS` of them.
 
     Half as many come first, as a warm-up. The nodes flush in the middle of the measurement, and so
     write as many changes as it makes.
     """
     sequence = load.operations()
-    warm_up = operations // 2
+    warm_up = OPERATIONS // 2
     completed = 0
 
     def caller() -> Task:
         nonlocal completed
-        while completed < warm_up + operations:
+        while completed < warm_up + OPERATIONS:
             yield from _perform(next(sequence))
             completed += 1
 
@@ -90,24 +99,22 @@ def measure(world: World, load: Load, operations: int = OPERATIONS) -> tuple[Cou
     _flush(world)
     world.run_for(POLL_S)
     world.is_counting = True
-    for number in load.callers:
-        world.clients[number].start(caller())
+    for client in world.clients[:ACTIVE_CLIENTS]:
+        client.start(caller())
     world.run_until(lambda: completed >= warm_up)
     for core in nodes + clients:
         core.reset_counts()
-    started_s = world.now_s()
-    world.run_until(lambda: completed >= operations)
+    world.run_until(lambda: completed >= OPERATIONS)
     _flush(world)
-    world.run_until(lambda: completed >= warm_up + operations)
+    world.run_until(lambda: completed >= warm_up + OPERATIONS)
     world.is_counting = False
     busiest = max(nodes, key=lambda core: core.busy_us)
     profile = Profile(total_calls([busiest]), total_calls(clients))
     counts = Counts(
-        per_s=round(operations / (world.now_s() - started_s)),
-        calls=round(profile.busiest_node.total() / operations, 1),
-        messages=round(busiest.messages / operations, 2),
-        syncs=round(busiest.syncs / operations, 4),
-        client_calls=round(profile.clients.total() / operations, 1),
+        calls=round(profile.busiest_node.total() / OPERATIONS, 1),
+        messages=round(busiest.messages / OPERATIONS, 2),
+        syncs=round(busiest.syncs / OPERATIONS, 4),
+        client_calls=round(profile.clients.total() / OPERATIONS, 1),
     )
     _finish_tasks(world)
     return counts, profile
@@ -125,8 +132,9 @@ def _divide(world: World, layout: Layout) -> None:
         if records != previous or not layout.is_reached(records):
             previous = records
             changed_s = world.now_s()
-        for key in layout.next_splits(records):
-            world.clients[0].start(_send(Request(SplitRegion(Name(SPACE.encode()), Key(key)))))
+        for boundary in layout.next_splits(records):
+            split = SplitRegion(Name(SPACE.encode()), Key(boundary))
+            world.clients[0].start(_send(Request(split)))
         _finish_tasks(world)
 
 
@@ -147,10 +155,6 @@ def _send(request: Request[Any]) -> Task:
 def _perform(operation: Operation) -> Task:
     if operation.kind == "put":
         yield op.in_space(SPACE, op.put(operation.key, VALUE))
-    elif operation.kind == "get":
+    else:
         value = yield op.in_space(SPACE, op.get(operation.key))
         assert value == VALUE
-    else:
-        pages = Paginator(start=operation.key, limit=operation.limit)
-        while request := pages.next():
-            pages.take((yield op.in_space(SPACE, request)))

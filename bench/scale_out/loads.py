@@ -13,10 +13,8 @@ KEYS = 7_200
 VALUE = Random(0).randbytes(256)
 SCAN_KEYS_MAX = 100
 
-SIMPLE_CLIENTS = 192
-PIPELINING_CLIENTS = 8
+REGIONS_MAX = 36
 PIPELINE_DEPTH = 64
-CLIENTS = SIMPLE_CLIENTS + PIPELINING_CLIENTS
 
 HISTORY_MS = 5_000
 """The history is short, so that the parents of the splits are dropped before a measurement."""
@@ -37,34 +35,41 @@ def key(number: int) -> bytes:
     return b"key%06d" % number
 
 
-def initial_keys(client: int) -> list[bytes]:
-    """Return the keys that one client loads. They are spread out, to open all of its sessions."""
-    return [key(number) for number in range(client, KEYS, CLIENTS)]
-
-
 class Layout(NamedTuple):
     """A cluster's size, and the number of equal regions in its space. 0 means unsharded."""
 
     nodes: int
     regions: int
-
-    def __str__(self) -> str:
-        return f"{self.nodes}x{self.regions}"
+    clusters: int = 1  # separate ones, each with an equal share of the clients
 
     @classmethod
     def parse(cls, text: str) -> "Layout":
-        """Parse a name such as "9x36", or raise `ValueError`."""
-        nodes, regions = map(int, text.split("x"))
-        if nodes < 3 or not 0 <= regions <= KEYS // CLIENTS:
+        """Parse a name such as "9x36" or "3x0x3", or raise `ValueError`."""
+        numbers = [int(part) for part in text.split("x")]
+        if len(numbers) not in (2, 3):
             raise ValueError(text)
-        return cls(nodes, regions)
+        layout = cls(*numbers)
+        if layout.nodes < 3 or layout.clusters < 1 or not 0 <= layout.regions <= REGIONS_MAX:
+            raise ValueError(text)
+        return layout
+
+    @property
+    def title(self) -> str:
+        regions = f"{self.regions} regions" if self.regions else "unsharded"
+        cluster = f"{self.nodes} nodes, {regions}"
+        return cluster if self.clusters == 1 else f"{self.clusters} separate clusters of {cluster}"
+
+    @property
+    def boundaries(self) -> list[bytes]:
+        """The first key of each region except the first."""
+        return [key(number * KEYS // self.regions) for number in range(1, self.regions)]
 
     def next_splits(self, records: Sequence[RegionRecord]) -> list[bytes]:
         """Return the middle one of the missing boundaries of each region that can split now."""
-        boundaries = [key(number * KEYS // self.regions) for number in range(1, self.regions)]
         splits = []
         for record in records:
-            inside = [each for each in boundaries if record.start < each < (record.end or b"\xff")]
+            end = record.end or b"\xff"
+            inside = [each for each in self.boundaries if record.start < each < end]
             if inside and record.state is RegionState.ACTIVE and not record.is_changing:
                 splits.append(inside[len(inside) // 2])
         return splits
@@ -80,7 +85,10 @@ class Layout(NamedTuple):
 
 
 UNSHARDED = Layout(3, 0)
-LAYOUTS = UNSHARDED, Layout(3, 3), Layout(6, 6), Layout(9, 9), Layout(3, 12), Layout(9, 36)
+CONTROL = Layout(3, 0, clusters=3)
+"""Shows what nine nodes can serve on this machine if they share nothing."""
+
+LAYOUTS = UNSHARDED, Layout(3, 3), Layout(9, 9), CONTROL
 
 
 class Operation(NamedTuple):
@@ -98,14 +106,7 @@ class Load(NamedTuple):
     write_share: float
     is_ycsb: bool = False  # its keys are zipfian instead of uniform
     has_scans: bool = False  # its reads are scans, and its writes insert keys
-    is_pipelined: bool = False
-
-    @property
-    def callers(self) -> list[int]:
-        """A client's number for each operation that is in flight at the same time."""
-        if self.is_pipelined:
-            return PIPELINE_DEPTH * list(range(SIMPLE_CLIENTS, CLIENTS))
-        return list(range(SIMPLE_CLIENTS))
+    clients_per_clerk: int = 1  # each client has one request in flight
 
     def operations(self) -> Iterator[Operation]:
         """Yield the same endless sequence in every run."""
@@ -130,15 +131,9 @@ LOADS = {
     "A": Load("YCSB A", 0.5, is_ycsb=True),
     "B": Load("YCSB B", 0.05, is_ycsb=True),
     "E": Load("YCSB E", 0.05, is_ycsb=True, has_scans=True),
-    "pipelined-put": Load("Pipelined puts", 1, is_pipelined=True),
-    "pipelined-get": Load("Pipelined gets", 0, is_pipelined=True),
+    "pipelined-put": Load("Pipelined puts", 1, clients_per_clerk=PIPELINE_DEPTH),
+    "pipelined-get": Load("Pipelined gets", 0, clients_per_clerk=PIPELINE_DEPTH),
 }
-
-
-def default_loads(layout: Layout) -> list[str]:
-    """Return all loads, but only puts and gets if there are more regions than nodes."""
-    has_many_regions = layout.regions > layout.nodes
-    return [name for name, load in LOADS.items() if not (has_many_regions and load.is_ycsb)]
 
 
 def in_running_order(names: Sequence[str]) -> list[str]:

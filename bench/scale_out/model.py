@@ -2,7 +2,8 @@
 
 Time is virtual: it advances with each function call, message and sync. Input accumulates while a
 core is busy, so batches form as they do in a real cluster, but the same way in every run. The
-actors' sockets and event loops are not run; `MESSAGE_US` stands for them.
+actors' sockets and event loops are not run; `MESSAGE_US` stands for them. The virtual time only
+decides the batches, and is too rough to predict throughput.
 """
 
 import sys

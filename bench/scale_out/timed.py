@@ -1,6 +1,7 @@
 """Times real nodes, each limited to the same fraction of a core, so that nine fit on two cores."""
 
 import asyncio
+import gc
 import json
 import os
 import signal
@@ -12,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from functools import partial
+from itertools import cycle, islice, product
 from multiprocessing import get_context
 from pathlib import Path
 from typing import NamedTuple
@@ -21,15 +23,15 @@ from ...client import op
 from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...cluster.local.handle import Selector, environment_without_settings
 from ...cluster.testing import reserve_ports
-from ...config import TESTING
+from ...config import TESTING, Config
 from ...host.resources import tune_garbage_collector
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
 from ...platforms import raise_descriptor_limit
+from ..measurements import Latencies, percentile_ms
 from ..systems.base import SystemFailed, cpu_seconds
 from . import clock
 from .loads import (
-    CLIENTS,
     HISTORY_MS,
     KEYS,
     LOADS,
@@ -41,34 +43,38 @@ from .loads import (
     Layout,
     Load,
     Operation,
-    initial_keys,
+    key,
 )
 from .results import Timing
 
 CGROUPS = Path("/sys/fs/cgroup")
 QUOTA_US = 1_000  # the least that Linux accepts
 TIMEOUT_S = 180.0
-WARM_UP_SHARE = 0.2
+FLUSH_S = Config().storage.flush_ms / 1_000
+WARM_UP_S = 0.3
+READ_S = 1.0
+"""How long a load without writes is timed. It need not include a flush."""
 
 
-class Pace(NamedTuple):
-    """How fast the nodes run, and for how long."""
+class Plan(NamedTuple):
+    """What to measure on each layout."""
 
+    loads: Sequence[str]
+    clients: Sequence[int]  # each load runs once with each of these numbers
     slowdown: int  # a node gets this fraction of a core; 1 means no limit
-    seconds: float  # of real time, for each load
+    seconds: float  # on the slowed clocks
 
-    @property
-    def window_s(self) -> float:
-        """The length of a measurement on the slowed clocks."""
-        return self.seconds / self.slowdown
+    def window_s(self, load: Load) -> float:
+        """Return how long to time a load."""
+        return self.seconds if load.write_share else min(self.seconds, READ_S)
 
 
 @contextmanager
-def _cpu_group(name: str, slowdown: int) -> Iterator[Path]:
+def _cpu_group(slowdown: int) -> Iterator[Path]:
     """Create a cgroup that allows a fraction of a core, or raise `OSError`."""
     is_version_2 = (CGROUPS / "cgroup.controllers").exists()
-    group = (CGROUPS if is_version_2 else CGROUPS / "cpu") / f"kvorum-{os.getpid()}-{name}"
-    group.mkdir()
+    parent = CGROUPS if is_version_2 else CGROUPS / "cpu"
+    group = Path(tempfile.mkdtemp(prefix="kvorum-", dir=parent))
     try:
         if is_version_2:
             (group / "cpu.max").write_text(f"{QUOTA_US} {QUOTA_US * slowdown}")
@@ -83,7 +89,7 @@ def _cpu_group(name: str, slowdown: int) -> Iterator[Path]:
 def can_limit_cpu(slowdown: int) -> bool:
     """Return whether this process may create cgroups, which usually takes root."""
     try:
-        with _cpu_group("probe", slowdown):
+        with _cpu_group(slowdown):
             return True
     except OSError:
         return False
@@ -92,14 +98,13 @@ def can_limit_cpu(slowdown: int) -> bool:
 class Nodes:
     """A cluster's processes, which run until `stack` is closed."""
 
-    def __init__(self, stack: ExitStack, count: int, pace: Pace) -> None:
-        self._slowdown = pace.slowdown
+    def __init__(self, stack: ExitStack, count: int, slowdown: int) -> None:
+        self._slowdown = slowdown
         self._groups: list[Path] = []
         self._processes: list[subprocess.Popen[bytes]] = []
         data = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-scale-out-")))
         make_key(data)
-        # Each measurement includes one flush of every region.
-        storage = {"history_ms": HISTORY_MS, "flush_ms": max(100, round(1_000 * pace.window_s))}
+        storage = {"history_ms": HISTORY_MS}
         file = data / "bench.yaml"
         file.write_text(json.dumps({"storage": storage, "regions": {"region_load_max": 0}}))
         selector = Selector(file, data, count, reserve_ports(count, stack))
@@ -108,8 +113,8 @@ class Nodes:
         log = data / "nodes.log"
         output = stack.enter_context(log.open("ab"))
         for node in config.nodes:
-            if pace.slowdown > 1:
-                self._groups.append(stack.enter_context(_cpu_group(node.name, pace.slowdown)))
+            if slowdown > 1:
+                self._groups.append(stack.enter_context(_cpu_group(slowdown)))
             _python, _launcher, *words = selector.node_command(node.name)
             process = subprocess.Popen(  # noqa: S603 - our own command
                 [sys.executable, "-m", clock.__name__, *words],
@@ -141,25 +146,27 @@ class Nodes:
         return [cpu_seconds(process.pid) for process in self._processes]
 
 
-def measure(layout: Layout, loads: Sequence[str], pace: Pace) -> dict[str, Timing]:
-    """Start a cluster, and time each of the named loads on it."""
+def measure(layout: Layout, plan: Plan) -> list[Timing]:
+    """Start a layout's nodes, and time each load with each number of clients."""
     # The clients get a process of their own, because their clocks have to slow down as well.
     with ProcessPoolExecutor(1, get_context("spawn")) as pool:
-        return pool.submit(_measure, layout, loads, pace).result()
+        return pool.submit(_measure, layout, plan).result()
 
 
-def _measure(layout: Layout, loads: Sequence[str], pace: Pace) -> dict[str, Timing]:
+def _measure(layout: Layout, plan: Plan) -> list[Timing]:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cgroups are removed
     os.environ[TESTING] = "1"
     raise_descriptor_limit()
     tune_garbage_collector()
     with ExitStack() as stack:
-        nodes = Nodes(stack, layout.nodes, pace)
-        with Clerk(nodes.endpoints, timeout=TIMEOUT_S) as clerk:
-            clerk.create_space(SPACE, sharded=layout.regions > 0)
-            if layout.regions:
-                _divide(clerk, layout)
-        return asyncio.run(_run_clients(nodes, layout, loads, pace))
+        clusters = [Nodes(stack, layout.nodes, plan.slowdown) for _ in range(layout.clusters)]
+        for nodes in clusters:
+            with Clerk(nodes.endpoints, timeout=TIMEOUT_S) as clerk:
+                clerk.create_space(SPACE, sharded=layout.regions > 0)
+                if layout.regions:
+                    _divide(clerk, layout)
+                clerk.space(SPACE).batch([op.put(key(number), VALUE) for number in range(KEYS)])
+        return asyncio.run(Clients(clusters, layout, plan).run())
 
 
 def _divide(clerk: Clerk, layout: Layout) -> None:
@@ -169,7 +176,7 @@ def _divide(clerk: Clerk, layout: Layout) -> None:
     split = partial(clerk.admin.split_region, SPACE, timeout=TIMEOUT_S)
     while time.monotonic() < changed + STEADY_S:
         if time.monotonic() > started + TIMEOUT_S:
-            raise SystemFailed(f"the regions of {layout} were not balanced in {TIMEOUT_S:g} s")
+            raise SystemFailed(f"the regions were not balanced in {TIMEOUT_S:g} s")
         time.sleep(POLL_S)
         (page,) = clerk.batch([list_regions(SPACE)])
         if page.regions != previous or not layout.is_reached(page.regions):
@@ -179,59 +186,91 @@ def _divide(clerk: Clerk, layout: Layout) -> None:
             list(pool.map(split, layout.next_splits(page.regions)))
 
 
-async def _run_clients(
-    nodes: Nodes, layout: Layout, loads: Sequence[str], pace: Pace
-) -> dict[str, Timing]:
-    async with AsyncExitStack() as stack:
-        clients = []
-        for _ in range(CLIENTS):
+class Clients:
+    """The clients of a layout, which are spread evenly over its clusters."""
+
+    def __init__(self, clusters: Sequence[Nodes], layout: Layout, plan: Plan) -> None:
+        self._clusters = clusters
+        self._layout = layout
+        self._plan = plan
+        self._clerks: list[AsyncClerk] = []
+
+    async def run(self) -> list[Timing]:
+        """Connect at full speed, slow everything down, and take the plan's measurements."""
+        timings = []
+        async with AsyncExitStack() as stack:
+            await self._connect(stack)
+            await asyncio.sleep(FLUSH_S + REST_S)  # so that no load pays for the setup's flush
+            gc.freeze()
+            clock.SlowClock().slow_down(self._plan.slowdown)
+            for nodes in self._clusters:
+                nodes.slow_down()
+            for load, clients in product(self._plan.loads, self._plan.clients):
+                timing = await self._time(load, clients)
+                result = f"{load}, {clients} clients: {timing.per_s:,.0f} per second"
+                print(f"{self._layout.title}: {result}", file=sys.stderr)
+                timings.append(timing)
+        return timings
+
+    async def _connect(self, stack: AsyncExitStack) -> None:
+        for nodes in islice(cycle(self._clusters), max(self._plan.clients)):
             clerk = await stack.enter_async_context(AsyncClerk(nodes.endpoints, timeout=TIMEOUT_S))
-            clients.append(clerk.space(SPACE))
-        await _fill(clients, layout)
-        await asyncio.sleep(REST_S)
-        clock.SlowClock().slow_down(pace.slowdown)
-        nodes.slow_down()
-        return {name: await _run_load(nodes, clients, LOADS[name], pace) for name in loads}
+            self._clerks.append(clerk.space(SPACE))
+        for first_key in (key(0), *self._layout.boundaries):  # opens a session in each region
+            await asyncio.gather(*(clerk.put(first_key, VALUE) for clerk in self._clerks))
 
-
-async def _fill(clients: list[AsyncClerk], layout: Layout) -> None:
-    """Load one region at a time, so that the clients open their sessions in large batches."""
-    per_client = KEYS // CLIENTS
-    step = per_client // max(1, layout.regions)
-    for first in range(0, per_client, step):
+    async def _time(self, name: str, clients: int) -> Timing:
+        load = LOADS[name]
+        window_s = self._plan.window_s(load)
+        window = Window(load, time.monotonic() + WARM_UP_S, window_s)
         async with asyncio.TaskGroup() as tasks:
-            for number, client in enumerate(clients):
-                keys = initial_keys(number)[first : first + step]
-                tasks.create_task(client.batch([op.put(key, VALUE) for key in keys]))
+            for number in range(clients):
+                clerk = self._clerks[number // load.clients_per_clerk]
+                tasks.create_task(window.run_client(clerk))
+            await asyncio.sleep(window.start - time.monotonic())
+            nodes_before = self._nodes_cpu_seconds()
+            clients_before = time.process_time()
+            await asyncio.sleep(window.end - time.monotonic())
+            used = zip(nodes_before, self._nodes_cpu_seconds(), strict=True)
+            busiest_node_s = max(after - before for before, after in used)
+            clients_s = time.process_time() - clients_before
+        if not all(nodes.are_running() for nodes in self._clusters):
+            raise SystemFailed("a node exited during the measurement")
+        return Timing(
+            self._layout,
+            name,
+            clients,
+            per_s=window.completed / window_s,
+            p50_ms=percentile_ms(window.latencies, 0.5),
+            p99_ms=percentile_ms(window.latencies, 0.99),
+            node_cpu=busiest_node_s / window_s,
+            client_cpu=clients_s / (window_s * self._plan.slowdown),
+        )
+
+    def _nodes_cpu_seconds(self) -> list[float]:
+        return [seconds for nodes in self._clusters for seconds in nodes.cpu_seconds()]
 
 
-async def _run_load(nodes: Nodes, clients: list[AsyncClerk], load: Load, pace: Pace) -> Timing:
-    sequence = load.operations()
-    start = time.monotonic() + WARM_UP_SHARE * pace.window_s
-    end = start + pace.window_s
-    completed = 0.0
+class Window:
+    """Records the operations of one load during an interval."""
 
-    async def caller(client: AsyncClerk) -> None:
-        nonlocal completed
-        while (sent := time.monotonic()) < end:
-            await _perform(client, next(sequence))
+    def __init__(self, load: Load, start: float, seconds: float) -> None:
+        self._operations = load.operations()
+        self.start = start
+        self.end = start + seconds
+        self.completed = 0.0
+        self.latencies = Latencies()
+
+    async def run_client(self, clerk: AsyncClerk) -> None:
+        """Perform one operation after another, until the interval ends."""
+        while (sent := time.monotonic()) < self.end:
+            await _perform(clerk, next(self._operations))
             answered = time.monotonic()
-            # Responses come in large batches, so operations at the window's edges count in part.
-            completed += max(0, min(answered, end) - max(sent, start)) / (answered - sent)
-
-    async with asyncio.TaskGroup() as tasks:
-        for number in load.callers:
-            tasks.create_task(caller(clients[number]))
-        await asyncio.sleep(start - time.monotonic())
-        nodes_before = nodes.cpu_seconds()
-        clients_before = time.process_time()
-        await asyncio.sleep(end - time.monotonic())
-        used = zip(nodes_before, nodes.cpu_seconds(), strict=True)
-        node_cpu = max(after - before for before, after in used) / pace.window_s
-        client_cpu = (time.process_time() - clients_before) / pace.seconds
-    if not nodes.are_running():
-        raise SystemFailed("a node exited during the measurement")
-    return Timing(round(completed / pace.window_s), round(node_cpu, 2), round(client_cpu, 2))
+            if answered > self.start:
+                # Responses come in large batches, so operations at the edges count in part.
+                inside_s = min(answered, self.end) - max(sent, self.start)
+                self.completed += inside_s / (answered - sent)
+                self.latencies[round(1e6 * (answered - sent))] += 1
 
 
 async def _perform(client: AsyncClerk, operation: Operation) -> None:

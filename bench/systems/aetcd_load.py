@@ -1,24 +1,44 @@
-"""Runs the puts or gets of `bench.load` against etcd, in one process with one `aetcd` client."""
+"""Runs the puts or gets of `bench.load` against etcd, in one process and through `aetcd`."""
 
 import argparse
 import asyncio
 import json
+from contextlib import AsyncExitStack
 from functools import partial
 
 import aetcd
 
-from ..load import measure, parse_arguments, plan_for, run_clients, shuffled_keys
+from ... import KvorumError
+from ..load import LoadPlan, measure, parse_arguments, plan_for, run_clients, shuffled_keys
 from ..measurements import Measurement, Recorder, summarize
+
+PAUSE_S = 0.01
+"""The pause after a failure, so that the client of a dead node leaves the CPU to the others."""
 
 
 async def _load(arguments: argparse.Namespace) -> Measurement:
     plan = plan_for(arguments, 0)
-    host, _, port = plan.endpoints[0].rpartition(":")
-    keys, recorder = shuffled_keys(plan), Recorder()
-    async with aetcd.Client(host, int(port)) as client:
-        call = client.get if plan.op == "get" else partial(client.put, value=plan.value)
-        await call(keys[0])
-        return await measure(plan, recorder, run_clients(plan, [call], keys, recorder))
+    keys = shuffled_keys(plan)
+    recorder = Recorder()
+    async with AsyncExitStack() as stack:
+        calls = []
+        for endpoint in plan.endpoints:
+            host, _, port = endpoint.rpartition(":")
+            client = await stack.enter_async_context(aetcd.Client(host, int(port)))
+            await client.get(keys[0])
+            calls.append(partial(_call, plan, client))
+        if arguments.announce:
+            print("started", flush=True)
+        return await measure(plan, recorder, run_clients(plan, calls, keys, recorder))
+
+
+async def _call(plan: LoadPlan, client: "aetcd.Client", key: bytes) -> None:
+    try:
+        async with asyncio.timeout(plan.timeout_s):
+            await (client.get(key) if plan.op == "get" else client.put(key, plan.value))
+    except (aetcd.ClientError, TimeoutError) as error:
+        await asyncio.sleep(PAUSE_S)
+        raise KvorumError(str(error)) from error  # which `run_clients` counts as a failure
 
 
 if __name__ == "__main__":

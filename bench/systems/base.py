@@ -3,12 +3,14 @@
 import json
 import os
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
@@ -27,9 +29,6 @@ END_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setp
 
 ENVIRONMENT = {name: os.environ[name] for name in os.environ if name != "PYTHONDONTWRITEBYTECODE"}
 """The environment of child processes. Bytecode caching is enabled, as it is for users."""
-
-ALL_OPS = ("put", "txn", "get", "watch", "prefixes", "keepalive")
-"""The operations that both Kvorum's and etcd's load generators support."""
 
 Command = list[str]
 T = TypeVar("T")
@@ -79,7 +78,6 @@ class System(ABC):
     """
 
     name = ""
-    ops: tuple[str, ...] = ("put", "get")  # the operations to benchmark on this system
     needs_retries = False
     """Whether clients need a short timeout to fail over from an unresponsive node."""
     background_s = 0.0
@@ -117,16 +115,15 @@ class System(ABC):
         """The environment of the nodes and the load generator."""
         return ENVIRONMENT
 
-    def supports(self, load: Load) -> bool:
+    def supports(self, load: Load) -> bool:  # noqa: ARG002 - subclasses use it
         """Return whether this system has a load generator for a workload."""
-        needs_all_ops = load.idle_watches or load.is_python
-        return self.ops == ALL_OPS if needs_all_ops else load.op in self.ops
+        return True
 
     def data_directory(self, node: NodeAddress) -> Path:
         """Return a node's data directory."""
         return self.directory / node.name
 
-    def parse_result(self, output: str, load: Load) -> LoadResult:  # noqa: ARG002 - Redis needs it
+    def parse_result(self, output: str) -> LoadResult:
         """Parse the load generator's output."""
         try:
             result: LoadResult = json.loads(output)
@@ -151,6 +148,13 @@ class System(ABC):
                 stderr=log,
             )
 
+    def restart_killed_nodes(self) -> None:
+        """Start the nodes that are not running, and wait until they accept connections."""
+        for node in self.nodes:
+            if self._processes[node.name].poll() is not None:
+                self.start(node)
+                until(partial(_is_listening, node), f"{node.name} has restarted")
+
     def wait_until_ready(self) -> None:
         """Wait until a write succeeds."""
         self.run(Load("put", 1, 1, 16, 1, total=1, timeout_s=START_S))
@@ -167,7 +171,7 @@ class System(ABC):
                 ) from None
         if load.op not in ("get", "keepalive"):
             self._written_at = time.monotonic()
-        result = self.parse_result(output, load)
+        result = self.parse_result(output)
         per_10k = 1e4 / max(1, result["ops"])
         result["cpu_s_per_10k"] = (self.cpu_s() - cpu_s) * per_10k
         if "client_cpu_s" in result:
@@ -245,6 +249,11 @@ class System(ABC):
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def _is_listening(node: NodeAddress) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((node.host, node.client_port)) == 0
 
 
 def run_command(*command: str, env: Mapping[str, str] | None = None) -> str:

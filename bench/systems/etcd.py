@@ -1,4 +1,4 @@
-"""Runs etcd 3.7, with or without encrypted peer traffic, and a load generator in Go."""
+"""Runs etcd, with or without encrypted peer traffic, and its load generators."""
 
 import json
 import shutil
@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from ...config import NodeAddress
-from .base import ALL_OPS, Command, Load, System, SystemFailed, run_command, until
+from .base import Command, Load, System, SystemFailed, run_command, until
 from .kvorum import CHECKOUT
 
 SOURCE = Path(__file__).parent / "etcdload"
@@ -24,41 +24,47 @@ class Etcd(System):
     """A local etcd cluster with fsync enabled. Benchmark requests go directly to the leader."""
 
     name = "etcd"
-    ops = ALL_OPS
     needs_retries = True
     peer_scheme = "https"  # because Kvorum always encrypts peer traffic
 
-    def __init__(self, count: int = 3) -> None:
-        self._server, self._load = build_server(), build_load()
-        super().__init__(count)
+    @staticmethod
+    def server() -> str:
+        """Return the path of the server program."""
+        return build_server()
 
     @staticmethod
     def install_hint() -> str:
         """Return what is missing to build etcd, or an empty string."""
         return "" if shutil.which("go") and GO_MODULE.is_dir() else INSTALL
 
-    @staticmethod
-    def version() -> str:
+    @classmethod
+    def version(cls) -> str:
         """Return etcd's version, as text for the benchmark report."""
-        first_line = run_command(build_server(), "--version").splitlines()[0]
+        first_line = run_command(cls.server(), "--version").splitlines()[0]
         return first_line.replace("etcd Version: ", "etcd ")
+
+    def identity(self, node: NodeAddress) -> Command:
+        """Return the options that identify a member and its cluster."""
+        members = (f"{each.name}={self.peer_scheme}://{each.peer}" for each in self.nodes)
+        return [
+            f"--name={node.name}",
+            f"--data-dir={self.data_directory(node)}",
+            f"--initial-advertise-peer-urls={self.peer_scheme}://{node.peer}",
+            f"--initial-cluster={','.join(members)}",
+        ]
 
     def command(self, node: NodeAddress) -> Command:
         """Return the command that bootstraps or restarts a member."""
-        members = (f"{each.name}={self.peer_scheme}://{each.peer}" for each in self.nodes)
-        options = {
-            "name": node.name,
-            "data-dir": self.data_directory(node),
-            "listen-client-urls": f"http://{node.client}",
-            "advertise-client-urls": f"http://{node.client}",
-            "listen-peer-urls": f"{self.peer_scheme}://{node.peer}",
-            "initial-advertise-peer-urls": f"{self.peer_scheme}://{node.peer}",
-            "initial-cluster": ",".join(members),
-            "peer-auto-tls": self.peer_scheme == "https",
-            "quota-backend-bytes": QUOTA_BYTES,  # the default of 2 GiB would end a long run
-            "log-level": "error",
-        }
-        return [self._server, *(f"--{name}={value}" for name, value in options.items())]
+        return [
+            self.server(),
+            *self.identity(node),
+            f"--listen-client-urls=http://{node.client}",
+            f"--advertise-client-urls=http://{node.client}",
+            f"--listen-peer-urls={self.peer_scheme}://{node.peer}",
+            f"--peer-auto-tls={self.peer_scheme == 'https'}",
+            f"--quota-backend-bytes={QUOTA_BYTES}",  # the default of 2 GiB would end a long run
+            "--log-level=error",
+        ]
 
     def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
         """Return the command line for etcdload, which uses etcd's Go client, or for `aetcd`.
@@ -66,7 +72,7 @@ class Etcd(System):
         If the benchmark will kill nodes (`nodes_fail`), connections are spread over all nodes.
         """
         leader = [node for node in self.nodes if not nodes_fail and node.name == self.leader()]
-        program = AETCD_LOAD if load.is_python else [self._load]
+        program = AETCD_LOAD if load.is_python else [build_load()]
         return [*program, *load.arguments(node.client for node in leader or self.nodes)]
 
     def client_urls(self) -> list[str]:
@@ -86,6 +92,24 @@ class PlainEtcd(Etcd):
 
     name = "etcd-plain"
     peer_scheme = "http"
+
+
+class InstalledEtcd(PlainEtcd):
+    """Whichever etcd this machine has, with a Python client, so that nothing has to be built."""
+
+    @staticmethod
+    def server() -> str:
+        """Return the path of the server program, or an empty string if there is none."""
+        return shutil.which("etcd") or shutil.which("etcd", path=PROGRAMS) or ""
+
+    def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
+        """Return the command line for the `aetcd` load generator."""
+        return super().load_command(load._replace(is_python=True), nodes_fail=nodes_fail)
+
+
+def build_tool(name: str) -> str:
+    """Build `etcdctl` or `etcdutl`, and return the program's path."""
+    return _build(name, f"go.etcd.io/etcd/{name}/v3")
 
 
 def build_server() -> str:

@@ -11,9 +11,9 @@ from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...config import NodeAddress, load
 from ...net.keys import make_key
 from ..measurements import LoadResult
-from .base import ALL_OPS, ENVIRONMENT, START_S, Command, Load, System, run_command, until
+from .base import ENVIRONMENT, START_S, Command, Load, System, run_command, until
 
-CHECKOUT = Path(__file__).parents[2]
+CHECKOUT = Path(__file__).resolve().parents[2]
 
 PROCESS_CLIENTS = 32
 """The number of clients per load generator process. At most one process runs per core.
@@ -33,7 +33,6 @@ class Kvorum(System):
     """
 
     name = "kvorum"
-    ops = ALL_OPS
     background_s = 6.0  # by default, the state is flushed within 5 s
 
     def __init__(self, count: int = 3, tree: Path = CHECKOUT, name: str = "kvorum") -> None:

@@ -1,14 +1,15 @@
 """Runs each benchmark at a tiny size."""
 
-import json
 import shutil
 import sys
 
 import pytest
 
+from kvorum.bench.__main__ import BENCHMARKS
 from kvorum.bench.latency.systems import install_hint
-from kvorum.bench.scale_out import results
-from kvorum.bench.systems.etcd import PROGRAMS, Etcd
+from kvorum.bench.report import RESULTS_DIRECTORY
+from kvorum.bench.scale_out.timed import can_limit_cpu
+from kvorum.bench.systems.etcd import PROGRAMS, Etcd, InstalledEtcd
 from tests import ROOT
 
 pytestmark = pytest.mark.exhaustive
@@ -32,7 +33,6 @@ def test_versus_runs_without_other_systems_installed(run, rows, titles):
 
     assert (code, errors) == (0, "")
     assert "etcd is built from source, which needs" in output
-    assert "redis is not installed; run: apt-get install redis-server" in output
     assert all(title in output for title in titles)
     assert "There is no summary without etcd results." in output
 
@@ -73,93 +73,51 @@ def test_versus_refuses_an_unknown_row(run):
     assert "unknown workload: put-3" in errors
 
 
-@pytest.mark.parametrize(("sweep", "xs"), [("clients", [1, 64]), ("uptime", [0.0001])])
-def test_scale_plots_a_sweep_and_keeps_other_results(run, tmp_path, sweep, xs):
-    load = {"per_s": 1.0, "p99_ms": 2.0}
-    point = {"x": 3, "put": load, "get": load, "memory_mb": 4, "disk_mb": 5}
-    before = {"notes": ["an earlier day"], "points": [point]}
-    (tmp_path / "scale.json").write_text(json.dumps({"nodes": before}))
-    options = ("--quick", "--sweeps", sweep, "--seconds", "0.3", "--hours", "0.0001")
-    code, output, errors = run("kvorum.bench.scale", *options, "--into", str(tmp_path))
+def test_the_list_has_every_benchmark():
+    bench = ROOT / "bench"
+    scripts = {file.stem for file in bench.glob("[a-z]*.py") if '"__main__"' in file.read_text()}
+    packages = {file.parent.name for file in bench.glob("*/__main__.py")}
 
-    assert (code, errors) == (0, "")
-    assert f"saved in {tmp_path}" in output
-    assert b"<svg" in (tmp_path / f"scale-{sweep}.svg").read_bytes()
-    assert (tmp_path / f"scale-{sweep}.png").read_bytes().startswith(b"\x89PNG")
-    page = (tmp_path / "scale.md").read_text()
-    assert f"](scale-{sweep}.svg)" in page
-    assert "an earlier day" in page
-    figures = json.loads((tmp_path / "scale.json").read_text())
-    assert [point["x"] for point in figures[sweep]["points"]] == xs
-    assert figures["nodes"] == before
+    assert {each.command.split()[0] for each in BENCHMARKS} == scripts | packages
 
 
-def test_scale_refuses_a_damaged_file_before_it_measures(run, tmp_path):
-    (tmp_path / "scale.json").write_text('{"nodes": ["of another form"]}')
-    code, output, errors = run("kvorum.bench.scale", "--quick", "--into", str(tmp_path))
+def test_the_first_benchmark_prints_one_table_and_leaves_only_its_chart(run, tmp_path):
+    chart = tmp_path / "chart.svg"
+    options = "--rounds=1", f"--chart={chart}"
+    code, output, progress = run("kvorum.bench.quick", *options, TMPDIR=str(tmp_path))
 
-    assert (code, output) == (1, "")
-    assert "is not a valid results file" in errors
+    assert code == 0, progress
+    assert "Kvorum: failover" in progress
+    header, _, *rows = [line.split(" | ") for line in output.splitlines() if line.startswith("|")]
+    assert len(header) == (3 if InstalledEtcd.server() else 2)
+    assert len(rows) == 6
+    assert "Downtime when the leader is killed" in chart.read_text()
+    assert not list(tmp_path.glob("bench-*"))
 
 
-def test_scale_out_times_real_nodes(run):
-    options = ("3x3", "--loads", "A", "E", "--seconds=1", "--slowdown=2")
+def test_scale_out_saves_a_point_for_each_layout_load_and_number_of_clients(run, tmp_path):
+    shutil.copy(RESULTS_DIRECTORY / "scale-out.md", tmp_path)
+    options = ["3x3", "3x0x2", "--loads", "A", "E", "--clients", "2", "8", "--seconds=0.3"]
+    slowdown = 2 if can_limit_cpu(2) else 1
+    options += [f"--slowdown={slowdown}", f"--save={tmp_path}"]
     code, output, errors = run("kvorum.bench.scale_out", *options)
 
     assert code == 0, errors
-    assert output.count("Timing(per_s=") == 2
-    assert "per_s=0," not in output
-
-
-def test_scale_out_saves_the_same_counts_in_every_run_and_keeps_the_timings(run, tmp_path):
-    for file in (results.README, results.GUIDE, results.RESULTS):
-        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / file, tmp_path / file)
-    slow, fast = results.Timing(1_000, 1, 0), results.Timing(77_000, 1, 0)
-    layouts = {"3x0": {"put": slow, "get": slow}, "9x9": {"put": fast, "get": fast}}
-    results.save(results.Results(timed=results.Run("An earlier day.", layouts)), tmp_path)
-    options = ("3x3", "--counts", "--loads=A", "--operations=1000", f"--save={tmp_path}")
-
-    counts = []
-    for seed in "12":
-        code, _, errors = run("kvorum.bench.scale_out", *options, PYTHONHASHSEED=seed)
-        assert code == 0, errors
-        saved = results.read(tmp_path).counted
-        assert saved
-        counts.append(saved.layouts["3x3"]["A"])
-
-    assert counts[0] == counts[1]
-    guide = (tmp_path / results.GUIDE).read_text()
-    assert f"| {counts[0].per_s:,} " in guide
-    assert "| 77,000 (77.0) " in guide
-    assert "77.0 times the puts" in (tmp_path / results.README).read_text()
-    assert "Timed" in (tmp_path / results.CHART).read_text()
-
-
-def test_failover_loses_no_acknowledged_write(run):
-    code, output, errors = run("kvorum.bench.failover", "--kills", "1", "--clerks", "2")
-
-    assert (code, errors) == (0, "")
-    assert "; 0 violations" in output
-
-
-def test_restart_runs(run):
-    code, output, errors = run("kvorum.bench.restart", "--keys", "1000", "--times", "1")
-
-    assert (code, errors) == (0, "")
-    assert ", linearizable " in output
-
-
-def test_job_queue_runs(run):
-    code, output, errors = run("kvorum.bench.job_queue", "--backlog=4", "--nodes=1", "--rounds=1")
-
-    assert (code, errors) == (0, "")
-    assert output.startswith("4 waiting, 16 workers: ")
+    assert output.count("| YCSB") == 8
+    assert ": 0 per second" not in errors
+    page = (tmp_path / "scale-out.md").read_text()
+    assert output in page
+    assert "## Method" in page
+    assert "2 separate clusters" in (tmp_path / "scale-out.svg").read_text()
 
 
 @pytest.mark.parametrize(
     ("scenario", "result"),
-    [("compare", "KiB read per get"), ("lifecycle", "100 of 100 keys are intact")],
+    [
+        ("bulk", "all keys were restored"),
+        ("compare", "KiB read per get"),
+        ("lifecycle", "100 of 100 keys are intact"),
+    ],
 )
 def test_capacity_runs_to_its_end(run, scenario, result):
     options = "--keys=100", "--memory-mib=0", "--seconds=0.5", "--without-etcd"

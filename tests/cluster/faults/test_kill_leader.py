@@ -1,7 +1,7 @@
 """Kills the leader with SIGKILL twenty times under write load.
 
 No acknowledged write may be lost or duplicated, and writes must resume quickly. The bound here
-allows for a busy machine; `python -m kvorum.bench.failover` measures the actual downtime.
+allows for a busy machine; `make bench` measures the actual downtime.
 """
 
 import time

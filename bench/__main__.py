@@ -1,0 +1,94 @@
+"""Lists the benchmarks by the question that each one answers."""
+
+from typing import NamedTuple
+
+
+class Benchmark(NamedTuple):
+    """A benchmark, with its default options on a machine with two cores."""
+
+    command: str  # follows `python -m kvorum.bench.`
+    question: str
+    duration: str
+    needs: str = "nothing else"
+
+
+BENCHMARKS = (
+    Benchmark(
+        "quick",
+        "How fast is Kvorum on this machine? Start here; `make bench` runs this.",
+        "2 minutes",
+    ),
+    Benchmark(
+        "load",
+        "How many requests can my own cluster serve?",
+        "10 seconds",
+        "--endpoints, or else it starts a cluster",
+    ),
+    Benchmark(
+        "versus",
+        "How do throughput, watches, memory and downtime compare with etcd's?",
+        "an hour, or 10 minutes with --quick",
+        "Go",
+    ),
+    Benchmark(
+        "latency",
+        "How long does a request take on cloud disks, and across zones?",
+        "5 minutes",
+        "root, gcc, libfuse3-dev, Redis and `make etcd-reference`",
+    ),
+    Benchmark(
+        "peers",
+        "How does an embedded node compare with Redis, SQLite and Postgres?",
+        "3 minutes",
+        "those systems and their clients",
+    ),
+    Benchmark("scale_out", "Do more nodes serve more requests?", "15 minutes", "root"),
+    Benchmark("regions", "How long do splits, merges and moves delay a write?", "15 minutes"),
+    Benchmark(
+        "capacity bulk",
+        "How long does it take to load data, back it up, replace a node and restore?",
+        "5 minutes",
+        "Go",
+    ),
+    Benchmark(
+        "capacity compare",
+        "How fast are requests if the data does not fit in memory?",
+        "15 minutes",
+        "root, Go and 10 GB of disk",
+    ),
+    Benchmark(
+        "capacity lifecycle",
+        "Can nodes with 512 MiB of memory hold, move and restore 5 GB?",
+        "1 to 3 hours",
+        "root and 50 GB of disk",
+    ),
+    Benchmark(
+        "limits",
+        "Does the etcd gateway serve very large requests?",
+        "10 minutes",
+        "Go and 10 GB of disk",
+    ),
+    Benchmark(
+        "kubernetes",
+        "Does a Kubernetes control plane survive the loss of Kvorum's leader?",
+        "30 minutes",
+        "openssl and Kubernetes's server programs",
+    ),
+    Benchmark("space", "How much disk and memory do a million jobs need?", "20 minutes"),
+    Benchmark("damage", "Does a node recover from corrupt files?", "30 minutes"),
+    Benchmark("storage", "How fast are the log, flushes and snapshots on this disk?", "2 minutes"),
+    Benchmark("work", "Did my change add function calls or disk writes?", "a minute"),
+)
+
+
+def main() -> None:
+    """Print the list."""
+    for benchmark in BENCHMARKS:
+        print(benchmark.question)
+        print(f"    python -m kvorum.bench.{benchmark.command}")
+        print(f"    Takes about {benchmark.duration}. Needs {benchmark.needs}.\n")
+    print("Run `make env` first. Each has --help, and docs/reference/benchmarks has the results.")
+
+
+if __name__ == "__main__":
+    main()

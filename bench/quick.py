@@ -1,0 +1,139 @@
+"""Measures the latency, throughput and failover of a temporary three-node cluster.
+
+This is what `make bench` runs. If etcd is installed, the two systems take turns. The clients are
+the tasks of one Python process, which share one connection.
+"""
+
+import argparse
+import signal
+import sys
+from collections.abc import Mapping
+from contextlib import ExitStack
+from importlib.util import find_spec
+from pathlib import Path
+from typing import NamedTuple
+
+from .machine import describe_machine
+from .measurements import LoadResult
+from .report import Results, markdown, medians
+from .systems.base import Load, System
+from .systems.etcd import InstalledEtcd
+from .systems.kvorum import CHECKOUT, Kvorum, git_commit
+from .workloads import QUICK, VALUE_BYTES, leader_gap
+
+KEYS = 1_000
+TASKS = 256
+
+LOADS = {
+    # Five seconds include one of Kvorum's flushes. This load also writes the keys for the gets.
+    "put throughput": Load("put", TASKS, 1, VALUE_BYTES, KEYS, seconds=5),
+    "put latency": Load("put", 1, 1, VALUE_BYTES, KEYS, seconds=1),
+    "get latency": Load("get", 1, 1, VALUE_BYTES, KEYS, seconds=1),
+    "get throughput": Load("get", TASKS, 1, VALUE_BYTES, KEYS, seconds=1),
+}
+FAILOVER = "failover"
+
+
+class Row(NamedTuple):
+    """One row of the table."""
+
+    title: str
+    step: str
+    metric: str
+    decimals: int = 0
+
+
+ROWS = (
+    Row("Median put latency, ms", "put latency", "p50_ms", decimals=2),
+    Row("Median get latency, ms", "get latency", "p50_ms", decimals=2),
+    Row(f"Puts per second, {TASKS} tasks", "put throughput", "per_s"),
+    Row(f"Gets per second, {TASKS} tasks", "get throughput", "per_s"),
+    Row(f"p99 put latency with {TASKS} tasks, ms", "put throughput", "p99_ms"),
+    Row("Downtime when the leader is killed, ms", FAILOVER, "gap_ms"),
+)
+
+
+def main() -> int:
+    """Run the benchmark, print its table, save its chart, and return the exit code."""
+    arguments = _arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all nodes are stopped
+    try:
+        with ExitStack() as stack:
+            _show_progress("Starting three nodes of Kvorum")
+            systems: dict[str, System] = {"Kvorum": stack.enter_context(Kvorum())}
+            if InstalledEtcd.server():
+                _show_progress(f"Starting three nodes of {InstalledEtcd.version()}")
+                systems[InstalledEtcd.version()] = stack.enter_context(InstalledEtcd())
+            results = _measure(systems, arguments.rounds)
+    except KeyboardInterrupt:
+        return 130
+    _report(results, arguments.rounds, arguments.chart)
+    return 0
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.quick", description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3, help="default: %(default)s")
+    parser.add_argument("--chart", type=Path, default=CHECKOUT / "build/bench.svg", metavar="SVG")
+    arguments = parser.parse_args()
+    if arguments.rounds < 1:
+        parser.error("--rounds must be positive")
+    if not (find_spec("matplotlib") and find_spec("aetcd")):
+        parser.error("matplotlib or aetcd is missing; run `make bench`, which installs them")
+    return arguments
+
+
+def _show_progress(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
+
+
+def _measure(systems: Mapping[str, System], rounds: int) -> Results:
+    results: Results = {}
+    schedule = rounds * [(name, step) for name in systems for step in (*LOADS, FAILOVER)]
+    for number, (name, step) in enumerate(schedule, 1):
+        _show_progress(f"[{number}/{len(schedule)}] {name}: {step}")
+        system = systems[name]
+        result = _fail_over(system) if step == FAILOVER else system.run(LOADS[step])
+        if result.get("failed"):
+            sys.exit(f"{result['failed']:,} requests to {name} failed; {system.last_log_line()}")
+        results.setdefault(step, {}).setdefault(name, []).append(result)
+    return results
+
+
+def _fail_over(system: System) -> LoadResult:
+    result = leader_gap(system, QUICK._replace(keys=KEYS, watch_s=0))
+    system.restart_killed_nodes()
+    return result
+
+
+def _report(results: Results, rounds: int, chart: Path) -> None:
+    from .figures.quick_plot import draw  # noqa: PLC0415 - matplotlib is optional
+
+    figures = {row.title: _medians_by_system(row, results) for row in ROWS}
+    table = [["Three nodes", *results[FAILOVER]]]
+    for title, by_system in figures.items():
+        table.append([title, *(f"{figure:,g}" for figure in by_system.values())])
+    notes = [
+        f"Kvorum {git_commit(CHECKOUT)}; rounds: {rounds}; {VALUE_BYTES}-byte values",
+        *describe_machine(),
+    ]
+    print("", markdown(table), "", *notes, "", sep="\n")
+    if InstalledEtcd.server():
+        print("Both systems have a Python client here. etcd serves more through its Go client.")
+    else:
+        print("To compare with etcd, put it on the PATH, or run `make etcd-reference`.")
+    chart.parent.mkdir(parents=True, exist_ok=True)
+    draw(figures, "; ".join(notes), chart)
+    print(f"The chart is in {chart}.")
+    print("`.venv/bin/python -m kvorum.bench` lists the other benchmarks.")
+
+
+def _medians_by_system(row: Row, results: Results) -> dict[str, float]:
+    return {
+        name: round(medians(rounds)[row.metric], row.decimals)
+        for name, rounds in results[row.step].items()
+    }
+
+
+if __name__ == "__main__":
+    sys.exit(main())
