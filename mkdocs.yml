@@ -135,6 +135,7 @@ nav:
       - reference/data-directory.md
       - Limits: reference/limits.md
       - reference/platforms.md
+      - reference/glossary.md
       - Benchmarks:
           - Running benchmarks: reference/benchmarks/README.md
           - Compared with etcd: reference/benchmarks/versus.md
