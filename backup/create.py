@@ -3,6 +3,7 @@
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
@@ -13,16 +14,18 @@ from ..client import (
     FutureRevision,
     Item,
     NoSuchSpace,
+    Overloaded,
     Page,
     PermissionDenied,
     Request,
     Unavailable,
     op,
 )
+from ..client.bulk import STALL_S, BulkClerk, OnWait
 from ..kv.clerk.op.admin import list_regions, record_backup
 from ..kv.clerk.op.pagination import Paginator
 from ..messages.access import USERS
-from ..messages.client import LINEARIZABLE
+from ..messages.client import LINEARIZABLE, Status
 from ..messages.codec import INTEGER_MAX
 from .cut import RegionCut, cut_of, retain_unsharded, retaining
 from .file import (
@@ -43,9 +46,6 @@ BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
 Each block is restored in one transaction, during which other clients wait.
 """
 
-CATCH_UP_S, CATCH_UP_POLL_S = 10.0, 0.05
-"""How long to wait for a follower to reach the backup's revision, and the polling interval."""
-
 CUT_S = 10.0
 CUT_S_MAX = 160.0
 """The first and the last timeout for noting the regions' revisions.
@@ -53,6 +53,9 @@ CUT_S_MAX = 160.0
 The request waits for the transactions in progress, which takes long in a slow or busy cluster. The
 timeout therefore doubles for as long as every region responds.
 """
+
+STATUS_TIMEOUTS_S = 1, 2, 4, 8, 16, 32
+"""The timeouts of the attempts to find nodes to read from. Those that answer first are chosen."""
 
 THROTTLE_RATIO = 6
 """The ratio of sleep time to read time for each page of keys, while clients are writing.
@@ -70,7 +73,7 @@ LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
 """Lists the spaces with their names as bytes, which need not be valid UTF-8."""
 
 _NO_CUT_MESSAGE = (
-    "transactions across regions have kept their keys locked for five minutes, perhaps because"
+    "transactions across regions have kept their keys locked for minutes, perhaps because"
     " a region lacks a quorum. See `kvorum status`, or exclude their spaces with --without"
 )
 
@@ -100,7 +103,7 @@ class Backup:
         """Pin the snapshot to the cluster's current revision.
 
         Args:
-            clerk: A client that may read all spaces.
+            clerk: A client that may read all spaces. A `BulkClerk` waits through slow spells.
             without: The names of spaces to exclude.
             fast: Do not throttle the backup while clients are writing.
 
@@ -132,9 +135,7 @@ class Backup:
             pass
         except PermissionDenied:
             self.lacks_users = True
-        nodes = {address: status for address, status in clerk.admin.statuses().items() if status}
-        if not nodes:
-            raise BackupError("no node reported its status in time: try again")
+        nodes = _responding_nodes(clerk)
         node = next(iter(nodes.values()))
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")
         self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
@@ -156,7 +157,7 @@ class Backup:
             except NoSuchSpace:  # it has just been dropped
                 names = []
                 continue
-            except (Unavailable, Conflict) as error:
+            except (Unavailable, Overloaded, Conflict) as error:
                 if not names:
                     raise
                 _check_regions(clerk, names)
@@ -184,14 +185,19 @@ class Backup:
         with Clerk(self._target) as clerk:
             return sum(clerk.space(space.name).count(consistency="stale") for space in self._spaces)
 
-    def write(self, output: BinaryIO, on_progress: OnProgress) -> BackupSummary:
+    def write(
+        self, output: BinaryIO, on_progress: OnProgress, on_wait: OnWait = lambda _: None
+    ) -> BackupSummary:
         """Write the snapshot to a file.
 
         Raises:
             BackupError: The snapshot's revision was compacted before the backup finished.
         """
         writer = BackupWriter(output, self.header)
-        with Clerk(self._target) as clerk, retaining(clerk, self.header.revision, self._unread):
+        with (
+            BulkClerk(self._target, on_wait, STALL_S) as clerk,
+            retaining(clerk, self.header.revision, self._unread),
+        ):
             for name, history, value_bytes_max, *_ in self._spaces:
                 if name:
                     writer.add(BackupBlock(name, (history, value_bytes_max), ()))
@@ -278,16 +284,21 @@ class Backup:
         time.sleep(delay)
 
     def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
-        deadline = time.monotonic() + CATCH_UP_S
-        while True:
-            try:
-                return clerk.call(op.in_space(space, request))
-            except Compacted:
-                raise BackupError(_compacted_message(space, self._revision_of(space))) from None
-            except (FutureRevision, NoSuchSpace):  # the follower is lagging
-                if time.monotonic() >= deadline:
-                    raise
-                time.sleep(CATCH_UP_POLL_S)
+        request = op.in_space(space, request)
+        try:
+            with suppress(FutureRevision, NoSuchSpace):  # the follower is lagging
+                return clerk.call(request)
+            return clerk.call(request._replace(consistency=LINEARIZABLE))
+        except Compacted:
+            raise BackupError(_compacted_message(space, self._revision_of(space))) from None
+
+
+def _responding_nodes(clerk: Clerk) -> dict[str, Status]:
+    for timeout in STATUS_TIMEOUTS_S:
+        statuses = clerk.admin.statuses(timeout=timeout)
+        if nodes := {address: status for address, status in statuses.items() if status}:
+            return nodes
+    raise BackupError("no node reported its status in time: try again")
 
 
 def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:

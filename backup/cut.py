@@ -41,6 +41,7 @@ def retaining(
     clerk: Clerk, revision: int, unread: Mapping[bytes, deque[RegionCut]]
 ) -> Iterator[None]:
     """Keep the unsharded `revision`, and those in `unread` until the caller removes them."""
+    clerk = Clerk(clerk.target)  # on the backup's own clerk, the reminders would count as progress
     is_done = threading.Event()
 
     def retain() -> None:
@@ -56,6 +57,7 @@ def retaining(
         yield
     finally:
         is_done.set()
+        clerk.close()
         thread.join()
 
 

@@ -9,9 +9,6 @@ from .file import Entry
 HOLD_MS = 86_400_000
 """The minimum TTL of a lease during a restore, so that it lasts until its keys are written."""
 
-WRITE_TIMEOUT_S = 60.0
-"""The timeout for a write, which may have to wait behind several large values."""
-
 
 class RestoredLeases:
     """The leases of `entries`, numbered from `first_id` so that a resumed restore finds them."""
@@ -36,12 +33,12 @@ class RestoredLeases:
         """Build the request that writes a key with its TTL or its new lease."""
         key, value, ttl_ms, lease = entry
         if lease:
-            return op.put(key, value, lease=self._ids[lease], timeout=WRITE_TIMEOUT_S)
-        return op.put(key, value, ttl=ttl_ms / 1000 or None, timeout=WRITE_TIMEOUT_S)
+            return op.put(key, value, lease=self._ids[lease])
+        return op.put(key, value, ttl=ttl_ms / 1000 or None)
 
     def put_if_missing(self, entry: Entry) -> Request[op.TxnResult]:
         """Like `put`, but leave an existing key unchanged."""
-        return op.txn([op.missing(entry.key)], [self.put(entry)], timeout=WRITE_TIMEOUT_S)
+        return op.txn([op.missing(entry.key)], [self.put(entry)])
 
     def _send(self, commands: Iterable[RestoreLease]) -> None:
-        self._clerk.batch(Request(command, WRITE_TIMEOUT_S) for command in commands)
+        self._clerk.batch(Request(command) for command in commands)

@@ -34,9 +34,6 @@ from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, ShardedRestore
 
 T = TypeVar("T")
 
-BLOCK_TIMEOUT_S = 60.0
-"""The timeout for writing a block, which may have to wait behind several large values."""
-
 NOT_EMPTY = (
     "the cluster is not empty: restore into a new cluster, or use --force to merge the backup into"
     " it, overwriting keys that exist in both"
@@ -62,7 +59,8 @@ class Restore:
         """Check that the cluster is empty, or contains only data from this backup.
 
         Args:
-            clerk: A client that may administer the cluster.
+            clerk: A client that may administer the cluster. It should be a `BulkClerk`, because
+                a block may have to wait behind several large values.
             backup: The backup to restore.
             force: Skip the check, and overwrite existing keys.
 
@@ -228,7 +226,7 @@ class Restore:
             return result
 
         for block, request in writes:
-            future = self._clerk.submit(request._replace(timeout=BLOCK_TIMEOUT_S))
+            future = self._clerk.submit(request)
             in_flight.append((len(block.items), future))
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 yield finish_oldest()

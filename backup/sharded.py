@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 from typing import Any
 
-from ..client import Clerk, ErrorCode, NotApplied, Request, op
+from ..client import Clerk, ErrorCode, NotApplied, Request, Unavailable, op
 from ..client.admin.revisions import LONG_CLOCK
 from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
-from .leases import WRITE_TIMEOUT_S, RestoredLeases
+from .leases import RestoredLeases
 
 BLOCKS_IN_FLIGHT = 16
 
@@ -53,7 +53,7 @@ class ShardedRestore:
         A block is a batch of keys in the backup file. Returns False if the keyspace being restored
         has a key or value that is not from the backup.
         """
-        stored = self._clerk.scan(timeout=WRITE_TIMEOUT_S)
+        stored = self._clerk.scan()
         item = next(stored, None)
         for index, block in enumerate(self.blocks()):
             found = 0
@@ -108,8 +108,10 @@ class ShardedRestore:
 
         def finish_oldest() -> None:
             entries, future = in_flight.popleft()
+            error = future.exception()
             # A block may exceed the limits of a transaction across regions.
-            if isinstance(future.exception(), NotApplied) or not future.result().succeeded:
+            is_refused = isinstance(error, NotApplied) and not isinstance(error, Unavailable)
+            if is_refused or not future.result().succeeded:
                 self._write_each(entries, leases, force=force)
             on_progress(len(entries))
 
@@ -184,7 +186,7 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
 def _fill_empty_range(entries: Sequence[Entry], leases: RestoredLeases) -> Request[op.TxnResult]:
     """Build the request that restores a whole block, unless its range already has a key."""
     is_empty = op.missing(start=entries[0].key, end=entries[-1].key + b"\0")
-    return op.txn([is_empty], map(leases.put, entries), timeout=WRITE_TIMEOUT_S)
+    return op.txn([is_empty], map(leases.put, entries))
 
 
 def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:
@@ -193,7 +195,7 @@ def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:
     Without `force`, the request leaves an existing key unchanged and returns its value. The caller
     can then check whether an interrupted restore wrote it, or another client.
     """
-    return put if force else op.txn([op.missing(key)], [put], [op.get(key)], timeout=put.timeout)
+    return put if force else op.txn([op.missing(key)], [put], [op.get(key)])
 
 
 def _middle_first(keys: Sequence[bytes]) -> Iterator[bytes]:

@@ -6,7 +6,8 @@ standard error.
 
 import json
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from enum import IntEnum
 
 import click
@@ -57,6 +58,18 @@ def warn(message: str) -> None:
     """Print a message to standard error, prefixed with the program's name."""
     program = click.get_current_context().find_root().info_name
     print(f"{program}: {message}", file=sys.stderr)
+
+
+def wait_reporter() -> Callable[[float], None]:
+    """Return a function that warns of a wait of some seconds. Any thread may call it."""
+    program = click.get_current_context().find_root().info_name
+
+    def report_wait(seconds: float) -> None:
+        message = f"waiting for the cluster: no request has completed for {seconds:.0f} s"
+        with suppress(OSError):  # a closed log must not end the work
+            print(f"{program}: {message}", file=sys.stderr)
+
+    return report_wait
 
 
 def format_bytes(size: int) -> str:

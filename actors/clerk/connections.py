@@ -250,6 +250,7 @@ class Connections:
             nodes_min=target.nodes_min,
         )
         self.follows_rotation = False  # whether a connection may have to change its key
+        self.has_connected = False  # whether any server has ever completed a handshake
         self._encryption = target.encryption
         self._credentials = target.credentials
         self._forwarder = target.forwarding.operator if target.forwarding else None
@@ -504,6 +505,7 @@ class Connections:
         if connection is self._spares.get(connection.endpoint):
             return
         if is_up:
+            self.has_connected = True
             self._stop_probing()
         if is_up and connection.buffered is not None:
             buffered, connection.buffered = connection.buffered, None

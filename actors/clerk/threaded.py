@@ -45,6 +45,8 @@ NO_THREAD = 0
 
 T = TypeVar("T")
 
+RunnerFactory = Callable[[Target, float, ErrorFactory], "Runner"]
+
 _lock = PerProcess(threading.Lock)
 """Held briefly while creating a Runner, or while creating the lock that a PendingCall waits on.
 
@@ -141,6 +143,12 @@ class Transport:
         self._make_error = make_error
         self._runner: Runner | None = None  # the one that was used last
         self._runners: dict[Domain, Runner] = {}
+        self._new_runner: RunnerFactory = Runner
+
+    def use_runner(self, new_runner: RunnerFactory) -> None:
+        """Choose another kind of I/O loop, before the first request."""
+        assert self._runner is None
+        self._new_runner = new_runner
 
     @property
     def router(self) -> Router | None:
@@ -222,7 +230,7 @@ class Transport:
                 abandon(self._runners)
                 self._runners = {}
             try:
-                runner = Runner(self.target, self.timeout, self._make_error)
+                runner = self._new_runner(self.target, self.timeout, self._make_error)
             except OSError as error:
                 outcome = Failed(ErrorCode.NO_DESCRIPTOR)
                 raise self._make_error(outcome, command, SizeLimits(), "") from error

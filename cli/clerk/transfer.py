@@ -16,10 +16,11 @@ from typing import IO, Any, NamedTuple
 import click
 
 from ...client import Clerk, Consistency, Item, Request, op
+from ...client.bulk import BulkClerk
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
-from ..output import ExitCode, print_json, warn
+from ..output import ExitCode, print_json, wait_reporter, warn
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -66,7 +67,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
-    clerk = session.clerk
+    clerk = _bulk_clerk(session)
     query = Query.of(**options)
     prefix = options["prefix"]
     looks_like_file = prefix == b"-" or (prefix or b"").endswith((b".json", b".jsonl"))
@@ -74,7 +75,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
         raise ValueError("no key starts with PREFIX; if you meant it as a file name, use --output")
     started, keys, is_stdout = time.monotonic(), 0, is_standard_output(output)
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
-        bar.count_in_background(lambda: query.count_keys(clerk).result)
+        bar.count_in_background(lambda: query.count_keys(session.clerk).result)
         items = query.scan(clerk)
         remaining_ms = _ttl_reader(clerk, query.consistency)
         while batch := list(islice(items, PROGRESS_KEYS)):
@@ -101,7 +102,7 @@ def import_keys(session: CliSession, file: Path) -> None:
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
-    clerk, started, keys = session.clerk, time.monotonic(), 0
+    clerk, started, keys = _bulk_clerk(session), time.monotonic(), 0
     if file == STANDARD_STREAM and sys.stdin.isatty():
         print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
     with click.open_file(file, "rb") as lines:
@@ -138,6 +139,12 @@ def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
             yield Chunk(puts, end)
             puts, start = [], end
     yield Chunk(puts, end)
+
+
+def _bulk_clerk(session: CliSession) -> Clerk:
+    """Return a clerk that waits through slow spells. It is closed when the command ends."""
+    clerk = BulkClerk(session.clerk.target, wait_reporter(), session.timeout)
+    return click.get_current_context().with_resource(clerk)
 
 
 def _summarize(

@@ -19,6 +19,7 @@ from ...backup.restore import Restore
 from ...backup.sharded import restore_region
 from ...client import Target
 from ...client._sync.clerk import Clerk
+from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
@@ -34,7 +35,7 @@ from ..files import (
     seekable_input,
 )
 from ..options import ConnectionOptions, connection_options
-from ..output import ExitCode, format_table, print_json, report, wants_json, warn
+from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
 from ..progress import KeyCounter, spinner
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
@@ -79,7 +80,7 @@ def create(
     started = time.monotonic()
     with (
         keep_node_running(selector, connection),
-        Clerk(client_target(selector, connection)) as clerk,
+        BulkClerk(client_target(selector, connection), wait_reporter()) as clerk,
     ):
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
         summary = _write(job, atomic_output(file), file)
@@ -188,7 +189,7 @@ def restore(
     with (
         _open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
-        Clerk(target) as clerk,
+        BulkClerk(target, wait_reporter()) as clerk,
     ):
         _verify(reader)  # first, so that a corrupt backup changes nothing
         if region:
@@ -264,7 +265,7 @@ def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) ->
     try:
         with output as file, KeyCounter(description="Backing up") as bar:
             bar.count_in_background(job.count)
-            return job.write(file, bar.advance)
+            return job.write(file, bar.advance, wait_reporter())
     except KvorumError:  # some are OSErrors too, but the file is not at fault
         raise
     except OSError as error:  # includes a closed pipe, which other commands ignore
@@ -290,7 +291,7 @@ def _add_backup(
     target: Target, start: Callable[[Clerk], Backup], path: Path, keep: int | None
 ) -> None:
     started = time.monotonic()
-    with Clerk(target) as clerk:
+    with BulkClerk(target, wait_reporter()) as clerk:
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
         with _before_sigterm(directory.discard):

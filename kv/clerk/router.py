@@ -435,6 +435,12 @@ class Router:
                 due = session_due
         return due
 
+    def time_out_all(self) -> None:
+        """End all pending reads and writes, as if their deadlines had passed."""
+        for session in self._id_ranges.values():
+            self._completed += session.time_out_all()
+        self.shards.fail_all(ErrorCode.UNAVAILABLE)
+
     def close(self) -> list[Completion]:
         """Fail all pending calls, and return their results.
 

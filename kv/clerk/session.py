@@ -189,6 +189,11 @@ class RegionSession:
             self.writes.abandon_all(code) + self.reads.fail_all(code) + self.watches.fail_all(code)
         )
 
+    def time_out_all(self) -> list[Completion]:
+        """Complete every pending read and write, as if its deadline had passed."""
+        self._expire(NEVER)
+        return self._take_completed()
+
     def on_region_sealed(self, *, keep_reads: bool) -> list[Completion]:
         """Fail calls with REGION_SEALED, so that they are sent to the region's children.
 
