@@ -23,7 +23,7 @@ from .opening import Opening
 logger = logging.getLogger("kvorum")
 
 RENEWALS_PER_TTL = 3
-"""How often a lease is renewed within its TTL, so that one failed renewal does not lose it."""
+"""How often a lease is renewed within its TTL, so that one slow renewal does not lose it."""
 
 RENEWAL_BATCH_MAX = 1_000
 
@@ -182,7 +182,8 @@ class RenewalSchedule:
         for lease in [each for each in leases if not each.is_held]:
             leases.remove(lease)  # a finalizer has invalidated it, and could not take the lock
             del self._renew_at[lease]
-        timeout = min((lease.ttl for lease in leases), default=0.0) / RENEWALS_PER_TTL
+        ttl = min((lease.ttl for lease in leases), default=0.0)
+        timeout = ttl - ttl / RENEWALS_PER_TTL  # a late response helps until the lease runs out
         self._busy_until = now + timeout
         lease_ids = [lease.id for lease in leases]
         return leases, op.keep_alive(*lease_ids, timeout=timeout)

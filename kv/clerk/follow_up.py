@@ -32,7 +32,6 @@ from ..commands.scan import (
 from ..commands.transaction import Transaction
 from ..commands.watch import Changes
 from .outcomes import Token
-from .reads import ReadCall
 
 FollowUpReads = Generator[Command, Any, Any]
 """A generator that fetches the missing parts of a result, and returns the complete result.
@@ -53,7 +52,7 @@ class FollowedCall(Struct):
     deadline: float
     idle_timeout_s: float  # if set, each follow-up read gets this much time
     region: int
-    read: ReadCall | None = None  # the caller's handle, if the call is a read
+    is_read: bool = False
     reads: FollowUpReads | None = None  # set once the first result has arrived
     revision: int = 0  # of the first result
 

@@ -54,7 +54,12 @@ class SentRequest(Struct):
 
     consistency: int
     calls: list[ReadCall]
+    revision: int  # the highest that the client had seen when it sent the request
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
+
+    @property
+    def is_awaited(self) -> bool:
+        return any(call.token is not None for call in self.calls)
 
     def add_part(self, response: ReadResponse) -> Sequence[Any]:
         """Store one part of a response that the server split into several messages.
@@ -72,6 +77,9 @@ class SentRequest(Struct):
 class ReadQueue:
     """A client's read requests that are waiting to be sent or waiting for a response.
 
+    A read that is resent *supersedes* its earlier request, but the first complete response to
+    either one ends the call. Both were sent after the call began, so both are linearizable.
+
     Attributes:
         due: The earliest time at which a read may time out.
         pending: The number of reads that callers are waiting for.
@@ -86,6 +94,7 @@ class ReadQueue:
         self._region = region
         self._unsent: defaultdict[int, list[ReadCall]] = defaultdict(list)  # by consistency
         self._sent: dict[int, SentRequest] = {}  # by request ID
+        self._superseded: dict[int, SentRequest] = {}
 
     @property
     def all_stale(self) -> bool:
@@ -106,11 +115,11 @@ class ReadQueue:
             self.due = call.deadline
         return True
 
-    def requests(self, first_id: int, calls_max: int) -> list[ReadRequest]:
+    def requests(self, first_id: int, calls_max: int, revision: int = 0) -> list[ReadRequest]:
         """Return the requests to send, keeping at most `calls_max` reads in flight.
 
-        Request IDs count up from `first_id`. A resent read gets a new ID, so that a late response
-        to the earlier attempt is ignored.
+        Request IDs count up from `first_id`. A resent read gets a new ID, so that the parts of
+        different responses are never mixed. `revision` is the highest that the client has seen.
         """
         requests: list[ReadRequest] = []
         for consistency, unsent in self._unsent.items():
@@ -120,11 +129,15 @@ class ReadQueue:
                 calls = _next_batch(unsent[: min(window - self.in_flight, OPERATIONS_MAX)])
                 del unsent[: len(calls)]
                 request_id = first_id + len(requests)
-                self._sent[request_id] = SentRequest(consistency, calls)
+                self._sent[request_id] = SentRequest(consistency, calls, revision)
                 self.in_flight += len(calls)
                 operations = tuple([call.operation for call in calls])
                 requests.append(ReadRequest(request_id, consistency, operations, self._region))
         return requests
+
+    def find(self, request_id: int) -> SentRequest | None:
+        """Return the request with this ID, unless its response is no longer of use."""
+        return self._sent.get(request_id) or self._superseded.get(request_id)
 
     def is_stale(self, response: ReadResponse, revision: int) -> bool:
         """Return whether a response is too old to accept, because reads must be monotonic.
@@ -132,7 +145,7 @@ class ReadQueue:
         `revision` is the highest that the client has seen. The result is always False for reads
         with `consistency="stale"`, reads of past revisions and lease renewals.
         """
-        request = self._sent.get(response.request_id)
+        request = self.find(response.request_id)
         if request is None or request.consistency in (STALE, RENEW):
             return False
         is_historical = all(revision_of(call.operation) for call in request.calls)
@@ -140,16 +153,19 @@ class ReadQueue:
 
     def on_response(self, response: ReadResponse) -> list[Completion]:
         """Complete the reads of a request once all parts of its response have arrived."""
-        request = self._sent.get(response.request_id)
+        request = self.find(response.request_id)
         if request is None:
-            return []  # it was resent under another ID, or has timed out
+            return []  # its reads have completed or timed out
         calls = request.calls
         values: Sequence[Any] = response.values
         if response.offset or len(values) != len(calls):
             values = request.add_part(response)
             if not values:
                 return []
-        self._remove(response.request_id)
+        if self._superseded:
+            self.due = -NEVER  # so that `expire` drops the other copies of these reads
+        if not self._superseded.pop(response.request_id, None):
+            self._remove(response.request_id)
         completed: list[Completion] = []
         revision = response.revision
         for call, value in zip(calls, values, strict=True):
@@ -163,8 +179,9 @@ class ReadQueue:
         return completed
 
     def resend(self, request_id: int) -> bool:
-        """Queue the reads in a request to be sent again. Return False if it is not in flight."""
+        """Queue the reads of a failed request again. Return False if it is not their latest."""
         if request_id not in self._sent:
+            self._superseded.pop(request_id, None)
             return False
         request = self._remove(request_id)
         pending = [call for call in request.calls if call.token is not None]
@@ -172,6 +189,12 @@ class ReadQueue:
         return True
 
     def resend_all(self) -> None:
+        """Queue all reads in flight again, but still accept the responses to their requests."""
+        self._superseded |= self._sent
+        self.resend_lost()
+
+    def resend_lost(self) -> None:
+        """Queue all reads in flight again, because their connection has failed."""
         for request_id in list(self._sent):
             self.resend(request_id)
 
@@ -181,25 +204,30 @@ class ReadQueue:
         Each read that has an idle timeout gets the deadline `now` plus that timeout. A `request_id`
         of 0 selects all pending reads.
         """
-        groups = [sent.calls for each, sent in self._sent.items() if request_id in (0, each)]
-        for calls in groups if request_id else (*groups, *self._unsent.values()):
+        if request_id:
+            request = self.find(request_id)
+            groups = [request.calls] if request else []
+        else:
+            groups = [*(sent.calls for sent in self._sent.values()), *self._unsent.values()]
+        for calls in groups:
             for call in calls:
                 if call.idle_timeout_s:
                     call.deadline = now + call.idle_timeout_s
 
     def expire(self, now: float, code: ErrorCode) -> list[Completion]:
-        """Fail the reads whose deadline has passed."""
+        """Fail the reads whose deadline has passed, and drop those that nobody waits for."""
         if now < self.due:
             return []
         self.due = NEVER
         completed: list[Completion] = []
         for request_id, request in list(self._sent.items()):
             completed += self._expire_calls(request.calls, now, code)
-            if all(call.token is None for call in request.calls):
+            if not request.is_awaited:
                 self._remove(request_id)
         for calls in self._unsent.values():
             completed += self._expire_calls(calls, now, code)
             calls[:] = [call for call in calls if call.token is not None]
+        self._superseded = {n: each for n, each in self._superseded.items() if each.is_awaited}
         self.pending -= len(completed)
         return completed
 

@@ -222,7 +222,7 @@ class Router:
                 call.deadline,
                 call.idle_timeout_s,
                 region,
-                call,
+                is_read=True,
             )
         is_watch = consistency == WAIT
         if not (
@@ -390,7 +390,7 @@ class Router:
         """
         if not isinstance(outcome, Ok):
             # If the results of a transaction cannot be fetched, it has still been applied.
-            return Unknown(outcome.code) if call.reads and call.read is None else outcome
+            return Unknown(outcome.code) if call.reads and not call.is_read else outcome
         reads, value = call.reads, outcome.value
         if reads is None:
             if is_complete(call.operation, value):
@@ -401,8 +401,8 @@ class Router:
             operation = encode(reads.send(value))
         except StopIteration as stop:
             return Ok(stop.value, call.revision)
-        read = call.read or ReadCall(None, operation, call.deadline, call.idle_timeout_s)
-        read.token, read.operation = call, operation
+        # A new call for each part, or a late response for the previous part would complete it.
+        read = ReadCall(call, operation, call.deadline, call.idle_timeout_s)
         if read.idle_timeout_s:
             read.deadline = self._now + read.idle_timeout_s
         self._has_unsent_follow_ups = True

@@ -9,15 +9,18 @@ from .outcomes import NEVER
 SILENCE_S = 0.3
 """How long a client waits for a result before it asks other servers who the leader is.
 
-After twice as long without any message, the client switches servers.
+After twice as long without any message, the server counts as silent.
 """
 
 SILENCE_S_MAX = 10.0
 """The upper limit for the timeout after which a client leaves an unresponsive server.
 
 The timeout doubles with each such switch. Otherwise a response that takes long to transfer, such as
-a large value on a slow link, would never arrive.
+a large value on a slow link, would be requested over and over.
 """
+
+ASK_AGAIN_S = 0.04
+"""How soon a client asks the next server, after one has said that the silent one still leads."""
 
 CHECK_S = 0.1
 """How often a client checks whether its server has stopped responding."""
@@ -62,20 +65,19 @@ ENDPOINTS_MAX = 128
 class Action(Enum):
     """What a client does next while it waits for responses.
 
-    It keeps waiting, looks for the leader, resends its requests, or switches to another server.
+    It keeps waiting, looks for the leader, or resends its requests.
     """
 
     WAIT = auto()
     FIND_LEADER = auto()
     RESEND = auto()
-    SWITCH = auto()
 
 
 class ServerSelector:
     """Chooses the server that a client sends its requests to.
 
-    The client switches servers if the current one stops responding. It stays with a server that is
-    merely slow, because resending the requests would only add load.
+    A silent server may be merely slow, and resending the requests would then only add load. The
+    client therefore leaves it only once another server responds, and does not name it as leader.
 
     Attributes:
         endpoint: The current server.
@@ -92,12 +94,14 @@ class ServerSelector:
         self._cursor = self.endpoints.index(self.endpoint)
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
         self._redirects = 0
+        self._hint = ""
         self._route_check_at = NEVER
         self._avoid_until: dict[str, float] = {}
         self.reset_timers(now)
 
     def reset_timers(self, now: float) -> None:
         self._message_at = self._result_at = self._searched_at = now
+        self._ask_again_at = NEVER
 
     def on_message(self, endpoint: str, now: float) -> None:
         if endpoint in self._avoid_until:
@@ -111,8 +115,8 @@ class ServerSelector:
         self._route_check_at = NEVER
         self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
 
-    def record_switch(self, now: float) -> bool:
-        """Record a switch to another server, and return whether a route check is due."""
+    def record_search(self, now: float) -> bool:
+        """Record an attempt to find another server, and return whether a route check is due."""
         is_due = now >= self._route_check_at
         if is_due or self._route_check_at == NEVER:
             self._route_check_at = now + ROUTE_CHECK_S
@@ -131,14 +135,26 @@ class ServerSelector:
         self._result_at = now
         self._resend_s *= 2
 
+    def ask_again(self, now: float, hint: str) -> None:
+        """Ask another server soon, because an election may replace the silent one at any time.
+
+        That server is `hint` if a redirect has named one, and otherwise the next in turn.
+        """
+        self._hint = hint
+        self._ask_again_at = min(self._ask_again_at, now + ASK_AGAIN_S)
+
     def check_timeouts(self, now: float, bytes_in_flight: int) -> Action:
-        if now - self._message_at >= self._silence_s + bytes_in_flight // UPLOAD_BYTES_PER_S:
-            return Action.SWITCH
-        if now - self._result_at >= self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S:
+        resend_s = self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S
+        if now - self._result_at >= resend_s and not self.is_silent(now, bytes_in_flight):
             return Action.RESEND
-        if self.is_overdue(now) and now - self._searched_at >= SILENCE_S:
+        is_search_due = now - self._searched_at >= SILENCE_S or now >= self._ask_again_at
+        if is_search_due and self.is_overdue(now):
             return Action.FIND_LEADER
         return Action.WAIT
+
+    def is_silent(self, now: float, bytes_in_flight: int) -> bool:
+        """Return whether the current server has sent nothing for too long, not even a Welcome."""
+        return now - self._message_at >= self._silence_s + bytes_in_flight // UPLOAD_BYTES_PER_S
 
     def is_overdue(self, now: float) -> bool:
         """Return whether the current server has returned no result for SILENCE_S seconds.
@@ -148,17 +164,26 @@ class ServerSelector:
         return now - self._result_at >= SILENCE_S
 
     def due(self, now: float) -> float:
-        return self.not_before if now < self.not_before else now + CHECK_S
+        if now < self.not_before:
+            return self.not_before
+        return self._ask_again_at if now < self._ask_again_at < NEVER else now + CHECK_S
 
     def search_targets(self, now: float) -> list[str]:
         """Return the servers to ask for the leader's address.
 
-        These are the server that this session is using, and the next known server in round-robin
-        order.
+        These are the current server, at most every SILENCE_S, and the next other one in turn.
         """
-        self._searched_at = now
-        self._cursor = (self._cursor + 1) % len(self.endpoints)
-        return list(dict.fromkeys([self.endpoint, self.endpoints[self._cursor]]))
+        self._ask_again_at = NEVER
+        targets = []
+        if now - self._searched_at >= SILENCE_S:
+            self._searched_at = now
+            targets.append(self.endpoint)
+        if self._hint not in ("", self.endpoint):
+            targets.append(self._hint)
+        elif len(self.endpoints) > 1:
+            targets.append(self._next_endpoint(now))
+        self._hint = ""
+        return targets
 
     def learn(self, members: Iterable[str]) -> None:
         """Add the addresses of the cluster's members to the list of known servers.
@@ -181,14 +206,17 @@ class ServerSelector:
 
     def try_next(self, now: float) -> None:
         """Switch to the next server after a short pause, which gives an election time to end."""
+        self._select(self._next_endpoint(now), now)
+        self._pause(now)
+
+    def _next_endpoint(self, now: float) -> str:
         count = len(self.endpoints)
         order = [self.endpoints[(self._cursor + step) % count] for step in range(1, count + 1)]
         others = [endpoint for endpoint in order if endpoint != self.endpoint] or order
         preferred = [endpoint for endpoint in others if not self._is_avoided(endpoint, now)]
         endpoint = (preferred or others)[0]
         self._cursor = self.endpoints.index(endpoint)
-        self._select(endpoint, now)
-        self._pause(now)
+        return endpoint
 
     def avoid(self, endpoint: str, until: float) -> None:
         """Avoid choosing `endpoint` until the time `until`, or until a message arrives from it."""

@@ -228,8 +228,11 @@ class RegionSession:
         self._selector.avoid(endpoint, now + AVOID_UNREACHABLE_S)
         self.writes.write_off(endpoint)
         if endpoint == self._selector.endpoint:
+            self.reads.resend_lost()
             self._switch("unreachable")
             self._outbox.clear()
+        else:
+            self._keep_searching()
 
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Return the messages to send, and the calls that have timed out."""
@@ -266,6 +269,10 @@ class RegionSession:
     def _needs_leader(self) -> bool:
         return bool(self.writes.pending or self.watches.pending or not self.reads.all_stale)
 
+    @property
+    def _is_server_silent(self) -> bool:
+        return self.has_work and self._selector.is_silent(self._now, self.writes.bytes_in_flight)
+
     def _take_completed(self) -> list[Completion]:
         completed, self._completed = self._completed, []
         return completed + self._writer.take_completed() if self._writer.completed else completed
@@ -286,10 +293,10 @@ class RegionSession:
         )
         if awaits_result or handshake.is_unanswered or handshake.is_logging_in:
             action = selector.check_timeouts(now, self.writes.bytes_in_flight)
-            if action is not Action.WAIT:
-                messages = self._on_timeout(action)
-            if now < selector.not_before:
-                return messages
+            if action is Action.FIND_LEADER:
+                messages = self._find_leader()
+            elif action is Action.RESEND:
+                self._on_resend_timeout()
         else:
             selector.reset_timers(now)
 
@@ -335,7 +342,8 @@ class RegionSession:
     def _read_requests(self) -> list[ClientRequest]:
         requests: list[ClientRequest] = []
         if self.reads.pending:
-            requests += self.reads.requests(self._request_id + 1, self._read_flow_control.window)
+            window = self._read_flow_control.window
+            requests += self.reads.requests(self._request_id + 1, window, self.revision)
             self._request_id += len(requests)
         if self.watches.pending:
             requests += self.watches.requests(self._next_id, self._now)
@@ -345,23 +353,27 @@ class RegionSession:
                 requests += hello, self.watches.check(self._next_id(), self._now)
         return requests
 
-    def _on_timeout(self, action: Action) -> list[Outgoing]:
-        selector, now = self._selector, self._now
-        if action is Action.FIND_LEADER:
-            hello = Hello(self._next_id(), VERSION, self._region)
-            return [(target, hello) for target in selector.search_targets(now)]
-        if action is Action.SWITCH:
-            selector.on_silence(now)
-            self._switch("not responding")
-        else:
-            self._shared.observer.on_retry(selector.endpoint, "no result yet")
-            selector.on_resend(now)
-            if self._handshake.is_logging_in:
-                self._handshake.repeat()
-            self.writes.write_off(selector.endpoint)
-            self._resend_all()
-        messages, self._outbox = self._outbox, []
-        return messages
+    def _find_leader(self) -> list[Outgoing]:
+        if self._is_server_silent:
+            self._check_route()
+        hello = Hello(self._next_id(), VERSION, self._region)
+        return [(target, hello) for target in self._selector.search_targets(self._now)]
+
+    def _keep_searching(self, hint: str = "") -> None:
+        if self._is_server_silent:
+            self._selector.ask_again(self._now, hint)
+
+    def _check_route(self) -> None:
+        if self._region and self._selector.record_search(self._now):
+            self._shared.check_route(self._region, self._now)
+
+    def _on_resend_timeout(self) -> None:
+        self._shared.observer.on_retry(self.endpoint, "no result yet")
+        self._selector.on_resend(self._now)
+        if self._handshake.is_logging_in:
+            self._handshake.repeat()
+        self.writes.write_off(self.endpoint)
+        self._resend_all()
 
     def _next_id(self) -> int:
         self._request_id += 1
@@ -369,6 +381,9 @@ class RegionSession:
 
     def _on_welcome(self, endpoint: str, reply: Welcome) -> None:
         self._writer.on_welcome(reply)
+        if self._is_server_silent:
+            self._on_other_server_found(endpoint, reply.leader)
+            return
         is_current = endpoint == self.endpoint and reply.request_id >= self._first_id
         if reply.leader in ("", self.endpoint):
             return
@@ -376,6 +391,14 @@ class RegionSession:
             self._switch("not the leader", reply.leader)
         elif is_current:
             self._is_at_follower = True
+
+    def _on_other_server_found(self, endpoint: str, leader: str) -> None:
+        """Leave a silent server for one that responds, unless that would only redirect back."""
+        if leader == self.endpoint and self._needs_leader:
+            self._keep_searching()
+            return
+        self._selector.on_silence(self._now)
+        self._switch("not responding", endpoint if leader in ("", self.endpoint) else leader)
 
     def _on_login_response(self, endpoint: str, reply: LoginResponse) -> None:
         if endpoint != self.endpoint:
@@ -396,14 +419,18 @@ class RegionSession:
                 self.revision = reply.revision
 
     def _on_read_response(self, endpoint: str, reply: ReadResponse) -> None:
+        request = self.reads.find(reply.request_id)
+        if request is None:
+            return
         if reply.revision >= self.revision:
             self.revision = reply.revision
         elif self.reads.is_stale(reply, self.revision) and _SEALED not in reply.values:
             # Accepting it would let this client see time go backwards.
-            self.stale_responses += 1
             self.reads.resend(reply.request_id)
-            if endpoint == self.endpoint:
-                self._switch("stale response")
+            if reply.revision < request.revision:  # otherwise a newer response has overtaken it
+                self.stale_responses += 1
+                if endpoint == self.endpoint:
+                    self._switch("stale response")
             return
         completed = self.reads.on_response(reply)
         self._completed += completed
@@ -525,6 +552,8 @@ class RegionSession:
         elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
             if endpoint == self.endpoint and reply.number >= self._first_id:
                 self._switch("the region is not on this node", reply.leader)
+            else:
+                self._keep_searching(reply.leader)
         else:
             return False
         return True
@@ -559,8 +588,7 @@ class RegionSession:
         """
         if self.has_work:
             self._shared.observer.on_retry(self.endpoint, cause)
-            if self._region and self._selector.record_switch(self._now):
-                self._shared.check_route(self._region, self._now)
+            self._check_route()
         self.watches.reopen_all()
         self._outbox += self._closes()  # they count against the old server's limits
         if leader is None:

@@ -10,10 +10,14 @@ from ...messages.peer import SYSTEM_REGION
 from ..core.cluster import SimulatedCluster
 from ..core.nemesis import Nemesis
 from ..core.server import SimulatedServer
+from ..transcript import TICK
 from .client import ClientProcess
 from .cluster import NodeCluster
 from .disk import NodeDisk
 from .operator import Operator
+
+BURST_TICKS = 10, 40, 80
+"""The periods at which a slow node releases its responses."""
 
 
 class NodeNemesis(Nemesis):
@@ -38,6 +42,7 @@ class NodeNemesis(Nemesis):
             "transfer": self._transfer,
             "alarm": operator.raise_alarm,
             "partition_clerk": self._partition_clerk,
+            "slow_bursts": self._slow_bursts,
             "pause_clerk": self._pause_clerk,
             "restart_clerk": self._restart_clerk,
             "status": self._status,
@@ -110,6 +115,14 @@ class NodeNemesis(Nemesis):
         for node in nodes:
             network.partition((clerk, node))
             self._timeline.after(self._fault_duration(), network.heal, (clerk, node))
+
+    def _slow_bursts(self) -> None:
+        """Make a node answer its clients late and in bursts, as if it were short of CPU."""
+        victim = self._nodes.pick(leader=self._random.random() < 0.7).number
+        network = self._nodes.client_network
+        self._timeline.note(victim, "responds in bursts")
+        network.start_bursts(victim, self._random.choice(BURST_TICKS) * TICK)
+        self._timeline.after(self._fault_duration(), network.end_bursts, victim)
 
     def _pause_clerk(self) -> None:
         clerk = self._pick_clerk()

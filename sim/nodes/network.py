@@ -114,6 +114,7 @@ class ClientNetwork:
         self._partitions: list[ClerkLink] = []
         self._last_arrival: dict[tuple[str, int, bool], int] = {}
         self._delay_units: dict[int, int] = {}  # by node
+        self._burst_units: dict[int, int] = {}  # by node
 
     def attach(self, number: int, clerk: ReceivingClerk) -> None:
         """Register `clerk` to receive the frames addressed to the client with ID `number`."""
@@ -131,6 +132,14 @@ class ClientNetwork:
         """Delay all frames to and from `nodes` for the rest of the run."""
         self._delay_units |= dict.fromkeys(nodes, delay_units)
 
+    def start_bursts(self, node: int, period_units: int) -> None:
+        """Release a node's responses only once per period, one to two periods late."""
+        self._burst_units[node] = period_units
+
+    def end_bursts(self, node: int) -> None:
+        """Undo `start_bursts`."""
+        self._burst_units.pop(node, None)
+
     def partition(self, link: ClerkLink) -> None:
         """Drop all frames between a client and a node."""
         self._partitions.append(link)
@@ -141,7 +150,8 @@ class ClientNetwork:
             self._partitions.remove(link)
 
     def heal_all(self) -> None:
-        """End all partitions, and stop dropping and duplicating frames."""
+        """End all partitions and bursts, and stop dropping and duplicating frames."""
+        self._burst_units.clear()
         self._partitions.clear()
         self.plan = self.plan.without_faults()
 
@@ -163,6 +173,8 @@ class ClientNetwork:
         if swarm.straggler and random() < swarm.straggler:
             delay *= 10
         delay += self._delay_units.get(node, 0)
+        if not is_request and (period := self._burst_units.get(node)):
+            delay += 2 * period - now % period
         link = (name, node, is_request)
         if swarm.in_order:
             arrival = max(now + delay, self._last_arrival.get(link, 0))

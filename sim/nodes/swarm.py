@@ -26,6 +26,7 @@ NODE_FAULTS = {
 RESIZE_FAULTS = {"shrink": 10, "delay_commits": 40}
 """The additional faults of the runs in which the cluster shrinks to one node and grows again."""
 
+BURSTS_CHANCE = 0.25
 RESIZE_CHANCE = 0.15
 RESIZE_TICKS = 500
 
@@ -112,7 +113,14 @@ def draw_nodes(random: Random) -> tuple[Swarm, NodePlan]:
     quotas = Random(repr(plan)).choice((NO_QUOTAS,) * 4 + QUOTAS)
     if voters > 1 and Random(repr(swarm)).random() < RESIZE_CHANCE:
         swarm = swarm._replace(faults=faults | RESIZE_FAULTS, fault_ticks=RESIZE_TICKS)
-    return swarm, plan._replace(quotas=quotas)
+    return with_slow_bursts(swarm), plan._replace(quotas=quotas)
+
+
+def with_slow_bursts(swarm: Swarm) -> Swarm:
+    """Let the nodes of some runs respond in bursts, without changing the other runs."""
+    if Random(f"bursts {swarm}").random() >= BURSTS_CHANCE:
+        return swarm
+    return swarm._replace(faults={**swarm.faults, "slow_bursts": 40})
 
 
 def draw_plan(random: Random) -> NodePlan:

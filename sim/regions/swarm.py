@@ -6,7 +6,7 @@ from typing import Literal, NamedTuple
 from ...kv.placement.settings import PlacementSettings
 from ...kv.state.sessions import SESSION_IDLE_MS
 from ..nodes.liveness import for_liveness
-from ..nodes.swarm import NodePlan, draw_plan
+from ..nodes.swarm import NodePlan, draw_plan, with_slow_bursts
 from ..swarm import Swarm, choose_kinds, draw
 
 FAULTS = {
@@ -69,7 +69,7 @@ def draw_regions(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:
         swarm = swarm._replace(faults=swarm.faults | {"revoke": 40})
     if 1 in plan.replicas:  # such a region serves reads without Raft, except while it moves
         swarm = swarm._replace(faults=swarm.faults | {"delay_commits": 40})
-    return swarm, _draw_node_plan(random), plan
+    return with_slow_bursts(swarm), _draw_node_plan(random), plan
 
 
 def draw_with_zones(random: Random) -> tuple[Swarm, NodePlan, RegionPlan]:

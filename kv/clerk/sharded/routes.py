@@ -60,6 +60,20 @@ class RoutedCall:
     position: tuple[int, int] | None = None  # of its stream, when it was last dispatched
 
 
+@dataclass(slots=True, eq=False)
+class Listing:
+    """An ongoing paginated request for the list of a keyspace's regions, and the results so far."""
+
+    space: bytes
+    is_stale: bool  # regions keep serving while the system region has no quorum
+    records: dict[int, RegionRecord] = field(default_factory=dict)
+
+    @property
+    def newest_region(self) -> int:
+        """The highest region ID so far, after which the next page starts."""
+        return max(self.records, default=0)
+
+
 class Routes:
     """A client's routing table for one keyspace: which region serves which keys.
 
@@ -74,8 +88,7 @@ class Routes:
             was recreated or restored.
         unreachable: The regions whose peers could not be found since the last fetch.
         list_at: The earliest time at which to fetch the list of the space's regions again.
-        is_listing: Whether that list is being fetched.
-        has_failed: Whether the last attempt to fetch it failed.
+        listings: The attempts to fetch that list that are in progress. The first result is used.
     """
 
     def __init__(self) -> None:
@@ -84,7 +97,7 @@ class Routes:
         self.unconfirmed_errors: list[tuple[RoutedCall, ErrorCode]] = []
         self.unreachable: set[int] = set()
         self.list_at = 0.0
-        self.is_listing = self.has_failed = False
+        self.listings: list[Listing] = []
         self._is_replacing = False
         self._starts = [b""]
         self._records: Mapping[int, RegionRecord] = {}

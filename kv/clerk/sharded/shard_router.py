@@ -25,7 +25,6 @@ from ....messages.errors import ErrorCode
 from ....messages.history import KeyRange
 from ....messages.peer import SYSTEM_REGION
 from ....messages.regions import (
-    RegionRecord,
     RegionState,
     ShardedSpace,
     Sharding,
@@ -48,17 +47,17 @@ from ..reads import ReadCall
 from .coordinator import Coordinator, ShardKey, StepToken
 from .fan_out import combine_results, for_each_region
 from .lease_pins import ATTACHING_OPCODES, pins_for, with_pins
-from .routes import Route, RoutedCall, Routes
+from .routes import Listing, Route, RoutedCall, Routes
 from .two_phase_commit import TURN_S, Send, find_sharded, sleep
 
 LIST_INTERVAL_S = 0.02
 """The pause before a space's regions are listed again."""
 
 LIST_TIMEOUT_S = 5.0
-"""The timeout of a stale catalog read."""
+"""The timeout of a catalog read."""
 
 LINEARIZABLE_LIST_S = 1.0
-"""The timeout of a linearizable catalog read. After it, the client falls back to a stale read."""
+"""How long the client waits for a linearizable catalog read before it also tries a stale one."""
 
 LOCKED_READS_MAX = 3
 """After finding its keys locked this often, a read goes through the log, where it is queued."""
@@ -99,20 +98,6 @@ class _FanOut:
     outcomes: list[Outcome] = field(default_factory=list)
 
 
-@dataclass(slots=True)
-class _Listing:
-    """An ongoing paginated request for the list of a keyspace's regions, and the results so far."""
-
-    space: bytes
-    is_stale: bool  # regions keep serving while the system region has no quorum
-    records: dict[int, RegionRecord] = field(default_factory=dict)
-
-    @property
-    def newest_region(self) -> int:
-        """The highest region ID so far, after which the next page starts."""
-        return max(self.records, default=0)
-
-
 class _Pinning(NamedTuple):
     """One of the `total` requests that a write needs before it can be sent."""
 
@@ -122,7 +107,7 @@ class _Pinning(NamedTuple):
     pins: dict[PinLease, int]  # the results of all of them so far
 
 
-ROUTED_TOKENS = RoutedCall, _Pinning, _FanOut, _Listing, StepToken
+ROUTED_TOKENS = RoutedCall, _Pinning, _FanOut, Listing, StepToken
 
 
 class Sessions(Protocol):
@@ -230,7 +215,7 @@ class ShardRouter:
             self.coordinator.on_completed(token, outcome, now)
         elif type(token) is _Pinning:
             self._on_pinned(token, outcome, now)
-        elif type(token) is _Listing:
+        elif type(token) is Listing:
             self._on_page(token, outcome, now)
         else:
             token.outcomes.append(outcome)
@@ -246,8 +231,7 @@ class ShardRouter:
         for space, routes in self._spaces.items():
             if any(route.region == region for route in routes.all):
                 routes.unreachable.add(region)
-                if not routes.is_listing and now >= routes.list_at:
-                    self._list(_Listing(space, is_stale=routes.has_failed), now)
+                self._list_if_due(space, routes, now)
 
     def turn(self, now: float) -> None:
         """Refresh the key-to-region maps that calls are waiting for, and time out overdue calls."""
@@ -255,8 +239,8 @@ class ShardRouter:
             self._fail_held(routes, ErrorCode.UNAVAILABLE, now)
             if not (routes.unconfirmed_errors or any(route.held for route in routes.all)):
                 del self.stalled[space]
-            elif not routes.is_listing and now >= routes.list_at:
-                self._list(_Listing(space, is_stale=routes.has_failed), now)
+            else:
+                self._list_if_due(space, routes, now)
 
     def due(self, now: float) -> float:
         """Return the next time at which to refresh a routing table or time out a waiting call.
@@ -264,7 +248,7 @@ class ShardRouter:
         The caller must run `turn` by then.
         """
         times = [
-            now + LIST_INTERVAL_S if routes.is_listing else routes.list_at
+            now + LIST_INTERVAL_S if routes.listings else routes.list_at
             for routes in self.stalled.values()
         ]
         return min(times, default=NEVER)
@@ -596,20 +580,27 @@ class ShardRouter:
             if self.coordinator.claims:
                 self.coordinator.release(call)
 
-    def _list(self, listing: _Listing, now: float) -> None:
-        self._spaces[listing.space].is_listing = True
+    def _list_if_due(self, space: bytes, routes: Routes, now: float) -> None:
+        if now < routes.list_at or any(each.is_stale for each in routes.listings):
+            return
+        listing = Listing(space, is_stale=bool(routes.listings))
+        routes.listings.append(listing)
+        routes.list_at = now + LINEARIZABLE_LIST_S
+        self._list(listing, now)
+
+    def _list(self, listing: Listing, now: float) -> None:
         command = ListRegions(Name(listing.space), listing.newest_region)
-        timeout_s = LIST_TIMEOUT_S if listing.is_stale else LINEARIZABLE_LIST_S
-        read = ReadCall(listing, encode(command), now + timeout_s)
+        read = ReadCall(listing, encode(command), now + LIST_TIMEOUT_S)
         consistency = STALE if listing.is_stale else LINEARIZABLE
         self._sessions.send_read(consistency, read, SYSTEM_REGION)
 
-    def _on_page(self, listing: _Listing, outcome: Outcome, now: float) -> None:
+    def _on_page(self, listing: Listing, outcome: Outcome, now: float) -> None:
         routes = self._spaces[listing.space]
-        routes.is_listing = False
-        routes.list_at = now + LIST_INTERVAL_S
-        routes.has_failed = not isinstance(outcome, Ok)
+        if listing not in routes.listings:
+            return  # the other one was faster, and may be newer
         if not isinstance(outcome, Ok):
+            routes.listings.remove(listing)
+            routes.list_at = now + LIST_INTERVAL_S
             if outcome.code not in _TRANSIENT:
                 self._fail_held(routes, outcome.code)
             return
@@ -619,12 +610,15 @@ class ShardRouter:
             self._list(listing, now)
             return
         if listing.is_stale and listing.newest_region < routes.newest_region:
-            return  # the node's catalog is older than this client's routes
+            routes.listings.remove(listing)  # the node's catalog is older than this client's routes
+            return
+        routes.listings.clear()
+        routes.list_at = now + LIST_INTERVAL_S
         self._check_unreachable(routes, listing)
         space = decode_space(spaces[0]) if spaces else None
         self._update(routes, space, listing)
 
-    def _check_unreachable(self, routes: Routes, listing: _Listing) -> None:
+    def _check_unreachable(self, routes: Routes, listing: Listing) -> None:
         """Stop waiting for the unreachable regions that `listing` shows to be sealed or gone."""
         for route in routes.all:
             if route.region not in routes.unreachable:
@@ -638,7 +632,7 @@ class ShardRouter:
                 self._sessions.on_region_sealed(route.region, keep_reads=route.writes > 0)
         routes.unreachable.clear()
 
-    def _update(self, routes: Routes, space: ShardedSpace | None, listing: _Listing) -> None:
+    def _update(self, routes: Routes, space: ShardedSpace | None, listing: Listing) -> None:
         replaced = routes.update(space, listing.records)
         for route in replaced:
             self._sessions.retire(route.region)

@@ -58,16 +58,20 @@ def test_parts_of_a_response_may_be_reordered_duplicated_or_out_of_range():
     assert result == [(b"a", Ok(b"1", 1)), (b"b", Ok(b"2", 1)), (b"c", Ok(b"3", 1))]
 
 
-def test_a_resent_read_gets_a_new_id_and_ignores_the_old_response():
-    reads = queue_with(b"a")
+@pytest.mark.parametrize(("first", "second"), [(1, 2), (2, 1)])
+def test_the_first_complete_response_to_a_resent_read_wins_and_none_are_mixed(first, second):
+    reads = queue_with(b"a", b"b")
     reads.requests(1, WINDOW)
     reads.resend_all()
+    assert reads.requests(2, WINDOW) == [ReadRequest(2, LINEARIZABLE, (get(b"a"), get(b"b")))]
 
-    assert reads.on_response(ReadResponse(1, 1, 0, (b"1",))) == []
-    assert reads.requests(2, WINDOW) == [ReadRequest(2, LINEARIZABLE, (get(b"a"),))]
-    reads.resend(99)
-    assert reads.requests(3, WINDOW) == []
-    assert reads.on_response(ReadResponse(2, 1, 0, (b"1",))) == [(b"a", Ok(b"1", 1))]
+    assert reads.on_response(ReadResponse(first, 1, 0, (b"1",))) == []
+    assert reads.on_response(ReadResponse(second, 2, 1, (b"other",))) == []
+    completed = reads.on_response(ReadResponse(first, 1, 1, (b"2",)))
+
+    assert completed == [(b"a", Ok(b"1", 1)), (b"b", Ok(b"2", 1))]
+    assert reads.expire(0, ErrorCode.UNAVAILABLE) == []
+    assert (reads.pending, reads.in_flight, reads.find(second)) == (0, 0, None)
 
 
 def test_requests_are_bounded_by_size_and_by_the_window():
@@ -128,7 +132,7 @@ def test_the_counters_match_the_contents(seed):
     reads = ReadQueue(50)
     sent: dict[int, ReadRequest] = {}
     for now in range(500):
-        match random.randrange(6):
+        match random.randrange(7):
             case 0 | 1:
                 deadline = now + random.choice((5.0, 50.0, 1_000.0))
                 reads.submit(random.randrange(3), ReadCall(now, get(b"k"), deadline))
@@ -142,6 +146,8 @@ def test_the_counters_match_the_contents(seed):
                 reads.resend(random.choice([0, *sent]))
             case 5:
                 reads.expire(now, ErrorCode.UNAVAILABLE)
+            case 6:
+                reads.resend_all()
         in_flight = [call for request in reads._sent.values() for call in request.calls]
         waiting = [call for calls in reads._unsent.values() for call in calls]
         assert reads.in_flight == len(in_flight) <= 7

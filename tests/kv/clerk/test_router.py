@@ -8,7 +8,7 @@ from kvorum.kv.clerk.admin import NodeRequest
 from kvorum.kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.router import Router
-from kvorum.kv.clerk.selector import Action, ServerSelector
+from kvorum.kv.clerk.selector import ServerSelector
 from kvorum.kv.clerk.session import MEMBERS_S
 from kvorum.kv.clerk.writer import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
@@ -358,19 +358,60 @@ def test_a_welcome_from_before_the_last_switch_is_ignored():
     assert client.turn() == []
 
 
-def test_a_silent_server_is_abandoned_and_avoided():
+def other_than(server: str, sent: list[tuple[str, ClientRequest]]) -> str:
+    return next(endpoint for endpoint, _ in sent if endpoint != server)
+
+
+def test_a_silent_server_is_abandoned_and_avoided_once_another_knows_no_leader():
     client = Harness()
     server, _ = client.send_read()
 
     searched = client.turn_types(0.3)
     assert (server, Hello) in searched and len(searched) == 2
     assert client.turn(0.1) == []
-    assert client.turn(0.25) == []  # it switches, then pauses briefly
-    other_server = client.turn_types(0.02)
-    assert other_server[-1][1] is ReadRequest and other_server[-1][0] != server
-    client.router.on_unreachable(other_server[-1][0], client.now)
+    other = other_than(server, client.turn(0.25))
+    client.receive(other, welcome(1, ""))
+    assert client.turn_types() == [(other, Hello), (other, ReadRequest)]
+    client.router.on_unreachable(other, client.now)
     third = client.turn_types(0.02)
-    assert {server, other_server[0][0], third[0][0]} == {"a", "b", "c"}
+    assert {server, other, third[0][0]} == {"a", "b", "c"}
+
+
+@pytest.mark.parametrize("others_respond", [True, False])
+def test_a_silent_leader_is_neither_left_nor_sent_the_request_again(others_respond):
+    client = Harness()
+    leader, request = client.send_read()
+    for _ in range(40):
+        for endpoint, message in client.turn(0.1):
+            assert isinstance(message, Hello)
+            if others_respond and endpoint != leader:
+                client.receive(endpoint, welcome(message.request_id, leader))
+
+    client.receive(leader, ReadResponse(request.request_id, 1, 0, (b"late",)))
+
+    assert client.turn() == []
+    assert client.completed == [("k", Ok(b"late", 1))]
+
+
+def test_a_stale_read_does_not_wait_for_a_silent_leader():
+    client = Harness()
+    client.get("k", STALE)
+    leader = client.turn()[0][0]
+    other = other_than(leader, client.turn(0.65))
+    client.receive(other, welcome(1, leader))
+
+    assert (other, ReadRequest) in client.turn_types()
+
+
+def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server():
+    client = Harness()
+    leader = client.open()
+    _, request = client.send_read()
+    client.executed(leader, 1, revision=50)
+    client.receive(leader, ReadResponse(request.request_id, 49, 0, (b"old",)))
+
+    assert client.turn_types() == [(leader, ReadRequest)]
+    assert client.router.session().stale_responses == 0
 
 
 def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one():
@@ -378,9 +419,10 @@ def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one():
     slow = client.open()
     client.put("late")
     client.turn()
-    client.turn(0.65)  # it switches, then pauses briefly
-    assert client.turn_types(0.02)[0][1] is Hello
+    client.receive(other_than(slow, client.turn(0.65)), welcome(1, ""))
+    assert client.turn_types()[0][1] is Hello
     client.turn(1.25)  # that server is silent too
+    client.receive(slow, welcome(1, ""))
     current = client.router.session().endpoint
     client.executed(slow, 2)
     client.turn(60)
@@ -570,9 +612,9 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere():
 def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
     selector = ServerSelector(["a", "b"], Random(1), 0)
 
-    assert selector.check_timeouts(1, bytes_in_flight=0) is Action.SWITCH
-    assert selector.check_timeouts(1, VALUE_BYTES_LIMIT) is Action.FIND_LEADER
-    assert selector.check_timeouts(5, VALUE_BYTES_LIMIT) is Action.SWITCH
+    assert selector.is_silent(1, bytes_in_flight=0)
+    assert not selector.is_silent(1, VALUE_BYTES_LIMIT)
+    assert selector.is_silent(5, VALUE_BYTES_LIMIT)
 
 
 def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives():
@@ -580,10 +622,10 @@ def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives(
     for _ in range(3):
         selector.on_silence(0)
 
-    assert selector.check_timeouts(4.5, bytes_in_flight=0) is Action.FIND_LEADER
-    assert selector.check_timeouts(5, bytes_in_flight=0) is Action.SWITCH
+    assert not selector.is_silent(4.5, bytes_in_flight=0)
+    assert selector.is_silent(5, bytes_in_flight=0)
     selector.on_result(0)
-    assert selector.check_timeouts(1, bytes_in_flight=0) is Action.SWITCH
+    assert selector.is_silent(1, bytes_in_flight=0)
 
 
 def test_an_idle_session_is_replaced_before_it_expires():

@@ -16,12 +16,13 @@ from kvorum.messages.client import (
     CheckWatches,
     CloseWatch,
     ContinueWatch,
+    Hello,
     OpenWatch,
     WatchEvents,
     WatchUpdate,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.test_router import Harness
+from tests.kv.clerk.test_router import Harness, welcome
 
 
 class Watching(Harness):
@@ -50,7 +51,11 @@ class Watching(Harness):
 
     def sent(self, after_s: float = 0) -> list[Any]:
         kinds = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
-        return [request for _, request in self.turn(after_s) if isinstance(request, kinds)]
+        messages = self.turn(after_s)
+        for endpoint, request in messages:
+            if isinstance(request, Hello) and endpoint != self.server:  # it knows no leader
+                self.receive(endpoint, welcome(request.request_id, ""))
+        return [request for _, request in messages if isinstance(request, kinds)]
 
 
 def test_credit_returns_only_as_the_application_consumes():
