@@ -75,6 +75,9 @@ _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.HEARTBEAT_IVL: 0,  # ZMTP heartbeats say nothing about Raft, and can abort the receiver
 }
 
+CLIENT_HANDSHAKE_MS = 5000
+"""A client's handshake may take as long as a request, or it could never reach a slow node."""
+
 BACKLOG = 256
 """The length of the queue of connections waiting to be accepted."""
 
@@ -104,6 +107,19 @@ def local_dealer(context: Context, endpoint: str, name: bytes) -> Socket:
     socket.setsockopt(zmq.ROUTING_ID, name)
     socket.connect(endpoint)
     return socket
+
+
+def local_monitor(socket: Socket, events: int) -> Socket:
+    """Return a socket that receives these connection events of another.
+
+    Its queue is unbounded, because a full one would block libzmq's I/O thread.
+    """
+    endpoint = f"inproc://{os.urandom(8).hex()}"
+    monitor: Socket = socket.context.socket(zmq.PAIR)
+    _set(monitor, _OPTIONS)
+    socket.monitor(endpoint, events)
+    monitor.connect(endpoint)
+    return monitor
 
 
 def listen(host: str, port: int) -> tcp.socket:
@@ -147,6 +163,8 @@ def tcp_router(
         if domain == CLIENT_DOMAIN and context.get(zmq.IO_THREADS) > 1
         else FIRST_THREAD,
     }
+    if domain == CLIENT_DOMAIN:
+        options[zmq.HANDSHAKE_IVL] = CLIENT_HANDSHAKE_MS
     _set(socket, _TCP_OPTIONS | options)
     socket.setsockopt(zmq.ZAP_DOMAIN, domain)
     if local:  # each bind keeps the options that were set before it

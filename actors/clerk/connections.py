@@ -9,7 +9,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from errno import EMFILE, ENFILE
 from pathlib import Path
 from random import SystemRandom
@@ -47,6 +47,7 @@ from ...net.keys import RELOAD_S
 from ...net.local import short_name
 from ...net.resolver import REFRESH_S, resolve
 from ...net.sockets import (
+    CLIENT_HANDSHAKE_MS,
     Context,
     connect,
     context_for_many_sockets,
@@ -55,6 +56,7 @@ from ...net.sockets import (
     send_frame,
     tcp_dealer,
 )
+from .acceptance import AcceptanceMonitor
 from .forks import PerProcess
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
@@ -76,7 +78,7 @@ CONNECT_S = 0.1
 ADDRESS_S = 1.0
 """How long to try one address of a host name before moving on to its next address."""
 
-RECONNECT_S = 1.5
+RECONNECT_S = CLIENT_HANDSHAKE_MS / 1000
 """The period of silence after which a server is reconnected when a request to it times out.
 
 This applies to requests for one specific node, such as status requests. Without reconnecting,
@@ -160,7 +162,14 @@ class Connection:
     """A client's socket to one server. It uses the Unix socket `local`, if that is given."""
 
     def __init__(
-        self, context: Context, endpoint: str, server_key: bytes, local: Path | None, now: float
+        self,
+        context: Context,
+        endpoint: str,
+        server_key: bytes,
+        local: Path | None,
+        now: float,
+        *,
+        tracks_acceptance: bool = False,
     ) -> None:
         keys = connection_keys(server_key)
         self.server_key = server_key  # empty for plaintext
@@ -170,9 +179,16 @@ class Connection:
             # The address is empty until the host name has been resolved.
             self.address = stack.enter_context(short_name(local)) if local else resolve(endpoint)
             self.socket = tcp_dealer(
-                context, self.address, REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
+                context, "", REPLY_BYTES_MAX, keys, frames_max=UNSENT_FRAMES_MAX
             )
-            self._name = stack.pop_all()  # libzmq needs it to reconnect
+            stack.callback(self.socket.close)
+            self.socket.setsockopt(zmq.HANDSHAKE_IVL, CLIENT_HANDSHAKE_MS)
+            self._acceptance = None
+            if tracks_acceptance:
+                self._acceptance = stack.enter_context(closing(AcceptanceMonitor(self.socket)))
+            if self.address:
+                connect(self.socket, self.address)
+            self._resources = stack.pop_all()  # libzmq needs the short name to reconnect
         self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
         self.received_at = -NEVER
@@ -184,8 +200,10 @@ class Connection:
         self.buffered: list[_Frame] | None = []
 
     def close(self) -> None:
-        self.socket.close()
-        self._name.close()
+        self._resources.close()
+
+    def is_accepted(self, now: float) -> bool:
+        return bool(self._acceptance and self._acceptance.is_accepted(now))
 
     def events(self) -> int:
         return get_option(self.socket, EVENTS)
@@ -230,6 +248,7 @@ class Connections:
             `receive` when the descriptor becomes readable.
         unwatch: A callback that removes a file descriptor from the poller before it is closed.
         diagnose: Whether to find out why servers are unreachable, to improve error messages.
+        tracks_acceptance: Whether `is_accepted` works. That takes two more sockets per server.
     """
 
     def __init__(
@@ -239,6 +258,7 @@ class Connections:
         unwatch: Callable[[int], object],
         *,
         diagnose: bool = True,
+        tracks_acceptance: bool = False,
     ) -> None:
         self.router = Router(
             target.endpoints,
@@ -254,6 +274,7 @@ class Connections:
         self._encryption = target.encryption
         self._credentials = target.credentials
         self._forwarder = target.forwarding.operator if target.forwarding else None
+        self._tracks_acceptance = tracks_acceptance
         self._check_keys_at = 0.0
         self._wake_at = NEVER
         self._shared_context = _shared_context.get()
@@ -380,6 +401,11 @@ class Connections:
             return ""
         version = connection.version or (connection.refusal and "an unknown version")
         return f"{endpoint} runs {version}, but this is {OWN_VERSION}" if version else ""
+
+    def is_accepted(self, endpoint: str) -> bool:
+        """Return whether a server has accepted the connection, even if it has sent nothing."""
+        connection = self._by_endpoint.get(endpoint)
+        return connection is not None and connection.is_accepted(time.monotonic())
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""
@@ -612,7 +638,14 @@ class Connections:
         local = None if server_key else self._encryption.socket_of(endpoint)
         if endpoint == NO_ADDRESS and not local:
             raise FileNotFoundError(_NO_DIRECTORY)
-        connection = Connection(self._context, endpoint, server_key, local, time.monotonic())
+        connection = Connection(
+            self._context,
+            endpoint,
+            server_key,
+            local,
+            time.monotonic(),
+            tracks_acceptance=self._tracks_acceptance,
+        )
         self._unchecked.add(connection)
         self._by_descriptor[connection.descriptor] = connection
         self._watch(connection.descriptor)

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from ...kv.clerk import op
-from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
@@ -33,10 +33,10 @@ from ...messages.client import (
 )
 from ...messages.errors import ErrorCode
 from ...net.curve import WITHOUT_KEY, Encryption
-from .connections import RECONNECT_S, Connections, Target
+from .connections import Connections, Target
 
-STALE_S = RECONNECT_S
-"""A node whose latest status is older than this counts as down."""
+STALE_S = 1.5
+"""How long a node's status stays valid, and how soon an unanswered poll is repeated."""
 
 PATIENCE_S_MIN = 0.5
 """With adaptive timeouts, a node that is not known to be slow counts as down after this long."""
@@ -144,6 +144,8 @@ class StatusPoller:
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for `has_majority` and `permit_bootstrap`.
         with_counters: Whether reports include the nodes' counters, and the members' zones.
+        timeout_s: How long a node that accepts the connection may take to respond. Its previous
+            status stays valid meanwhile. With 0, it is treated like an unreachable node.
 
     Attributes:
         is_adaptive: Whether `Patience` decides when a node is down, instead of `STALE_S`. That
@@ -161,7 +163,9 @@ class StatusPoller:
         operator: Credentials | None = None,
         *,
         with_counters: bool = False,
+        timeout_s: float = 0,
     ) -> None:
+        self.timeout_s = timeout_s
         self.interval_s = interval_s
         self.is_adaptive = False
         self._encryption = encryption
@@ -175,6 +179,7 @@ class StatusPoller:
             lambda descriptor: poll.register(descriptor, select.POLLIN),
             poll.unregister,
             diagnose=False,
+            tracks_acceptance=timeout_s > 0,
         )
         self._is_closed = False
 
@@ -189,6 +194,12 @@ class StatusPoller:
         for endpoint in {node.endpoint for node in old.values()} - set(endpoints.values()):
             self._connections.router.forget_node(endpoint)
             self._connections.disconnect(endpoint)
+
+    def discard_responses(self) -> None:
+        """Forget all statuses, including those on their way, but keep the connections."""
+        for name, node in self._nodes.items():
+            self._connections.router.forget_node(node.endpoint)
+            self._nodes[name] = _PolledNode(node.endpoint)
 
     def turn(self, wait_s: float = 0, only: Container[str] | None = None) -> None:
         """Send the status requests that are due, and wait up to `wait_s` for a response.
@@ -209,7 +220,18 @@ class StatusPoller:
         now = time.monotonic()
         if self.is_adaptive:
             return None if node.patience.has_run_out(now) else node.report
-        return node.report if node.report and now - node.report.received_at < STALE_S else None
+        valid_s = max(STALE_S, self.timeout_s) if node.is_reachable else STALE_S
+        return node.report if node.report and now - node.report.received_at < valid_s else None
+
+    def is_reachable(self, name: str) -> bool:
+        """Return whether a node accepts connections. Without `timeout_s`, this is always False."""
+        return name in self._nodes and self._nodes[name].is_reachable
+
+    def is_overdue(self, name: str) -> bool:
+        """Return whether a node has had enough time to respond to its oldest unanswered poll."""
+        node = self._nodes[name]
+        limit_s = self.timeout_s if node.is_reachable else UNREACHABLE_S
+        return time.monotonic() - node.asked_at >= limit_s
 
     def reports(self) -> dict[str, NodeReport]:
         """Return a dict from node name to latest status, for nodes that responded recently."""
@@ -259,9 +281,11 @@ class StatusPoller:
 
     def _poll_if_due(self, node: "_PolledNode") -> None:
         now = time.monotonic()
-        if "status" in node.in_flight or now - node.polled_at < self.interval_s:
+        interval_s = STALE_S if "status" in node.in_flight else self.interval_s
+        if now - node.polled_at < interval_s:
             return
         node.polled_at = now
+        node.asked_at = min(node.asked_at, now)
         # The silence counts from one interval ago. If the last poll was earlier than that, the
         # poller itself was late, and the node is not to blame.
         node.patience.on_request(now - self.interval_s)
@@ -274,7 +298,7 @@ class StatusPoller:
     def _send(self, node: "_PolledNode", kind: str, build: Callable[[int], ClientRequest]) -> None:
         node.in_flight.add(kind)
         request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
-        timeout_s = SLOW_S_MAX if self.is_adaptive else STALE_S
+        timeout_s = STALE_S if kind in ("read", "bootstrap") else max(SLOW_S_MAX, self.timeout_s)
         self._connections.router.request((node, kind), request, time.monotonic() + timeout_s)
 
     def _exchange(self) -> bool:
@@ -293,6 +317,8 @@ class StatusPoller:
             node.on_outcome(kind, outcome)
             if kind == "counters" and isinstance(outcome, Ok) and node.has_zones:
                 self._send(node, "zones", ZonesRequest)
+        for node in self._nodes.values():
+            node.on_connection(is_accepted=connections.is_accepted(node.endpoint))
         return bool(completed)
 
 
@@ -304,6 +330,9 @@ class _PolledNode:
         self.in_flight: set[str] = set()
         self.polled_at = self.counted_at = self.permitted_at = -NEVER
         self.has_served_read = self.has_rejected_secret = False
+        self.asked_at = NEVER  # of the oldest unanswered poll
+        self.is_reachable = False
+        self._lost_at = -NEVER
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
         self._counters_at = -NEVER
@@ -313,6 +342,15 @@ class _PolledNode:
     @property
     def has_zones(self) -> bool:
         return _ZONED_MEMBERS in self._counters
+
+    def on_connection(self, *, is_accepted: bool) -> None:
+        now = time.monotonic()
+        if is_accepted:
+            self._lost_at = NEVER
+        else:
+            self._lost_at = min(self._lost_at, now)
+        # A connection whose handshake times out is replaced, which leaves a short gap.
+        self.is_reachable = now - self._lost_at < UNREACHABLE_S
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
@@ -338,6 +376,7 @@ class _PolledNode:
             if self.report:
                 self.report = self.report._replace(zones=self._zones)
         elif isinstance(response, Status):
+            self.asked_at = NEVER
             self.patience.on_response(now)
             self.report = NodeReport(
                 response, now, self._members, self._counters, self._rates, self._zones
@@ -348,12 +387,10 @@ def poll_once(
     endpoints: Mapping[str, str],
     timeout_s: float,
     encryption: Encryption = WITHOUT_KEY,
-    incompatible: dict[str, str] | None = None,
 ) -> dict[str, NodeReport]:
     """Request each node's status once, and return a dict from node name to response.
 
-    Nodes that do not respond within the timeout are omitted. So are those with an incompatible
-    version, which are added to `incompatible`; see `StatusPoller.incompatibilities`.
+    Nodes that do not respond within the timeout are omitted, as are incompatible ones.
     """
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption)
@@ -361,8 +398,6 @@ def poll_once(
     try:
         while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:
             poller.turn(wait_s=interval_s)
-        if incompatible is not None:
-            incompatible.update(poller.incompatibilities())
         return poller.reports()
     finally:
         poller.close()

@@ -37,7 +37,7 @@ This exceeds `GROWTH_BYTES_MAX`, so that clients are disconnected before nodes a
 DESCRIPTORS_LEFT_MIN = DESCRIPTORS_RESERVED // 2
 """All clients are disconnected when fewer file descriptors than this are free.
 
-Refusing new clients is not enough, because a stalled handshake holds its descriptor for 2 s.
+Refusing new clients is not enough, because a stalled handshake holds its descriptor for 5 s.
 """
 
 PEERS_DESCRIPTORS_LEFT_MIN = DESCRIPTORS_LEFT_MIN // 4

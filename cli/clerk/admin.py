@@ -7,20 +7,19 @@ from typing import Any
 import click
 
 from ...client import Consistency, SpaceInfo, leadership, op
+from ...client.admin.monitor import SILENT, identify
 from ...client.admin.status import status_fields
 from ...client.spaces import check_same_options
 from ...kv.clerk.op.admin import compact as compact_request
 from ...kv.clerk.op.admin import list_regions, transfer_leadership
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
-from ..commands import Command, Group
+from ..commands import Command, CommandError, Group
 from ..output import ExitCode, format_table
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 from .writes import rejected, write
-
-STATUS_TIMEOUT_S = 1.0
 
 
 @click.group(cls=Group)
@@ -146,9 +145,15 @@ def status(session: CliSession) -> None:
 
 
 def print_status(session: CliSession, endpoints: list[str] | None = None) -> None:
-    """Print the status of these nodes, or of all known nodes. Exit with 1 if there is no leader."""
-    timeout = min(session.timeout, STATUS_TIMEOUT_S)
-    statuses = session.clerk.admin.statuses(endpoints, timeout=timeout)
+    """Print the status of these nodes, or the configured ones. Exit with 1 without a leader."""
+    target = session.clerk.target
+    found = identify(
+        endpoints or target.endpoints, target.encryption, session.timeout, others_s=session.timeout
+    )
+    if versions := [node.incompatibility for node in found if node.incompatibility]:
+        raise CommandError("; ".join(versions), ExitCode.FAILED)
+    statuses = {node.endpoint: node.report.status if node.report else None for node in found}
+    silent = {node.endpoint for node in found if node.is_silent}
     reachable = [node for node in statuses.values() if node]
     leader, term = leadership(reachable)
     numbers = ("term", "commit", "applied", "pid")
@@ -156,6 +161,8 @@ def print_status(session: CliSession, endpoints: list[str] | None = None) -> Non
     for address, node in statuses.items():
         name, node_id, role = (node.name, node.node, node.role) if node else (None, None, None)
         fields = status_fields(node)
+        if address in silent:
+            role = fields["reason"] = SILENT
         nodes.append({"name": name, "id": node_id, **fields, "client": address})
         cells = [str(fields[number] or "") for number in numbers]
         rows.append((name or "?", role or "unreachable", *cells, address))

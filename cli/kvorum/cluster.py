@@ -33,7 +33,7 @@ from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
 from . import screen
 from .actions import select_local
-from .connection import client_target, cluster_monitor
+from .connection import client_target, cluster_monitor, node_timeout_option
 from .selection import (
     cluster_options,
     node_argument,
@@ -139,14 +139,17 @@ def down(selector: Selector) -> None:
     },
 )
 @click.option("-w", "--watch", is_flag=True, help="Refresh until Ctrl-C.")
+@node_timeout_option
 @cluster_options
 @connection_options
-def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) -> None:
+def status(
+    selector: Selector, connection: ConnectionOptions, timeout: float, *, watch: bool
+) -> None:
     """Show cluster status."""
     is_live = watch and sys.stdout.isatty() and not wants_json()
     with (
-        cluster_monitor(selector, connection) as monitor,
-        RegionReader(lambda: client_target(selector, connection)) as reader,
+        cluster_monitor(selector, connection, timeout) as monitor,
+        RegionReader(lambda: client_target(selector, connection), timeout) as reader,
     ):
         if watch:
             _watch(monitor, reader, is_live=is_live)
@@ -154,7 +157,7 @@ def status(selector: Selector, connection: ConnectionOptions, *, watch: bool) ->
         regions = reader.read_steady(view)
     if wants_json():
         print_json(screen.status_object(view, regions))
-    elif any(
+    elif view.silent or any(
         node.state or node.report or node.incompatibility or node.problems for node in view.nodes
     ):
         screen.console().print(
@@ -381,7 +384,7 @@ def _watch(monitor: ClusterMonitor, reader: RegionReader, *, is_live: bool) -> N
         while True:
             for _ in monitor.poll_for(WATCH_INTERVAL_S):
                 pass  # polling keeps the statuses current
-            view = monitor.read(timeout_s=0)
+            view = monitor.read()
             regions = reader.read(view)
             if live:
                 live.on_view(view, regions)

@@ -2,15 +2,27 @@
 
 from contextlib import AbstractContextManager, nullcontext
 
+import click
+
 from ...client import Target
-from ...client.admin.monitor import ClusterMonitor, identify, monitor_of
-from ...client.target import operator_target
+from ...client.admin.monitor import ClusterMonitor, describe_silent, identify, monitor_of
+from ...client.target import TIMEOUT_S, operator_target
 from ...cluster.embedded.commands import keep_running
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...cluster.status.members import LocalMonitor, check_identity
+from ...config import seconds
 from ..files import STANDARD_STREAM
 from ..options import ConnectionOptions
 from .selection import select_existing
+
+node_timeout_option = click.option(
+    "--timeout",
+    default=TIMEOUT_S,
+    show_default=True,
+    callback=lambda _, __, value: seconds("--timeout", value),
+    metavar="SECONDS",
+    help="How long to wait for a node that accepts the connection.",
+)
 
 
 def client_target(selector: Selector, connection: ConnectionOptions) -> Target:
@@ -38,16 +50,22 @@ def keep_node_running(
     return keep_running(ClusterHandle.select(selector), any_member=any_member)
 
 
-def cluster_monitor(selector: Selector, connection: ConnectionOptions) -> ClusterMonitor:
+def cluster_monitor(
+    selector: Selector, connection: ConnectionOptions, timeout: float
+) -> ClusterMonitor:
     """Return a monitor of the cluster's status, which needs no login.
 
     Raises `OperationError` if the user gave endpoints, and none of them responds.
     """
     if not connection.endpoints:
-        return LocalMonitor(ClusterHandle.select(selector))
+        return LocalMonitor(ClusterHandle.select(selector), timeout)
     target = client_target(selector, connection._replace(user=None))
-    nodes = identify(target.endpoints, target.encryption)
+    nodes = identify(target.endpoints, target.encryption, timeout)
     if not any(node.report for node in nodes):
         versions = "; ".join(node.incompatibility for node in nodes if node.incompatibility)
-        raise OperationError(versions or f"no node responded at {', '.join(target.endpoints)}")
-    return monitor_of(nodes, target.encryption, with_counters=True)
+        raise OperationError(
+            versions
+            or describe_silent(nodes)
+            or f"no node responded at {', '.join(target.endpoints)}"
+        )
+    return monitor_of(nodes, target.encryption, with_counters=True, timeout_s=timeout)

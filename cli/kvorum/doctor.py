@@ -14,7 +14,7 @@ from ..durations import parse_duration
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, report, wants_json
 from ..progress import spinner
-from .connection import client_target
+from .connection import client_target, node_timeout_option
 from .selection import cluster_options
 
 COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
@@ -41,10 +41,16 @@ COLOURS = {Result.OK: "green", Result.WARNING: "yellow", Result.FAILED: "red"}
     metavar="DURATION",
     help="The maximum age of the last backup.",
 )
+@node_timeout_option
 @cluster_options
 @connection_options
 def doctor(
-    selector: Selector, connection: ConnectionOptions, backup_age: float, *, strict: bool
+    selector: Selector,
+    connection: ConnectionOptions,
+    backup_age: float,
+    timeout: float,
+    *,
+    strict: bool,
 ) -> None:
     """Check this host and its cluster, and say how to fix any problems.
 
@@ -55,10 +61,10 @@ def doctor(
     target = client_target(selector, connection) if connection.endpoints else None
     with spinner("Checking"):
         if target:
-            survey = survey_remote(target)
+            survey = survey_remote(target, timeout)
         else:
             cluster = ClusterHandle.select(selector)
-            survey = survey_local(cluster)
+            survey = survey_local(cluster, timeout)
             target = operator_target(cluster.config)
         jobs = []
         if survey.leader:

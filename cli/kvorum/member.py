@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from ...client.admin.monitor import NON_MEMBER, ClusterStatus
+from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus
 from ...client.target import operator_target
 from ...cluster.admin.changes import ChangeListener, ChangeResult, MemberChanges, change_members
 from ...cluster.admin.operations import check_directory
@@ -16,7 +16,7 @@ from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options
 from ..output import format_table, report, warn
 from ..progress import status_bar
-from .connection import cluster_monitor
+from .connection import cluster_monitor, node_timeout_option
 from .selection import cluster_options, node_argument, report_node, select_existing
 
 Change = Callable[..., ChangeResult]
@@ -47,6 +47,7 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
     """
 
     def decorate(change: Change) -> Callable[..., None]:
+        @node_timeout_option
         @cluster_options
         @login_options
         @wraps(change)
@@ -59,12 +60,15 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
                 )
             cluster = select_existing(selector)
             force = kwargs.pop("force", False)
+            timeout = kwargs.pop("timeout")
             if needs_directory:
                 check_directory(cluster)
             target = connection.target(lambda: operator_target(cluster.config))
             with status_bar("Checking the members") as update:
                 listener = ChangeListener(update, warn)
-                with change_members(cluster, target, listener, force=force) as changes:
+                with change_members(
+                    cluster, target, listener, force=force, timeout_s=timeout
+                ) as changes:
                     result = change(changes, **kwargs)
             report_node(result.message, result.node, done=result.done)
 
@@ -79,11 +83,12 @@ def member() -> None:
 
 
 @member.command("list", examples=["kvorum member list"])
+@node_timeout_option
 @cluster_options
 @connection_options
-def list_members(selector: Selector, connection: ConnectionOptions) -> None:
+def list_members(selector: Selector, connection: ConnectionOptions, timeout: float) -> None:
     """List the members, with their roles and lag."""
-    with cluster_monitor(selector, connection) as monitor:
+    with cluster_monitor(selector, connection, timeout) as monitor:
         view = monitor.read()
     if not view.listed:
         raise OperationError(view.silence)
@@ -211,6 +216,8 @@ def _rows(view: ClusterStatus) -> list[MemberRow]:
         node_id = node.id
         role = view.kind(node.id)
         note = "" if node.report else "not responding"
+        if node.is_silent:
+            note = f"connected but {SILENT}"
         if node_id in draining:
             note = ", ".join(filter(None, ["draining", note]))
         if role == NON_MEMBER:

@@ -2,15 +2,15 @@
 
 import os
 import time
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from functools import wraps
 from typing import Any, NamedTuple
 
 import click
 
 from ...client import Clerk
-from ...client.admin.monitor import ClusterMonitor
+from ...client.admin.monitor import SILENT, ClusterMonitor, describe_silence
 from ...client.admin.recovery import needs_recovery, surviving_ancestor, survivors
 from ...client.admin.region_admin import REGION_TIMEOUT_S
 from ...client.admin.region_info import PeerInfo, RegionInfo
@@ -19,11 +19,11 @@ from ...cluster.local.handle import OperationError, Selector
 from ...cluster.recovery.region import describe_fencing, describe_loss, log_ends
 from ...cluster.status.members import GRACE_S
 from ...cluster.status.regions import (
+    LOST_QUORUM_ADVICE,
     READ_INTERVAL_S,
     RegionMap,
     RegionReader,
     describe_copies,
-    has_lost_quorum,
     show_key,
 )
 from ...config import ConfigError, seconds
@@ -33,7 +33,7 @@ from ..commands import Group, as_invalid_input
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_table, report, warn
 from ..progress import spinner
-from .connection import client_target, cluster_monitor
+from .connection import client_target, cluster_monitor, node_timeout_option
 from .selection import cluster_options, node_argument
 
 KEY_COLUMNS_MAX = 24
@@ -93,10 +93,23 @@ class Regions(NamedTuple):
         regions = self.read()
         if not regions.members.leader:
             raise OperationError(
-                "cannot change a region while the cluster has no leader: start a majority of the"
-                " voters, or run `kvorum recover` if they are permanently lost"
+                "cannot change a region while the cluster has no leader: "
+                + regions.members.no_leader_advice
             )
         return regions
+
+
+@contextmanager
+def _connect(
+    selector: Selector, connection: ConnectionOptions, timeout: float
+) -> Iterator[Regions]:
+    target = client_target(selector, connection)
+    with (
+        Clerk(target, timeout=timeout) as clerk,
+        cluster_monitor(selector, connection, timeout) as monitor,
+        RegionReader(lambda: target, timeout) as reader,
+    ):
+        yield Regions(clerk, monitor, reader)
 
 
 def with_regions(command: Callable[..., None]) -> Callable[..., None]:
@@ -109,13 +122,8 @@ def with_regions(command: Callable[..., None]) -> Callable[..., None]:
     @connection_options
     @wraps(command)
     def wrapper(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
-        target = client_target(selector, connection)
-        with (
-            Clerk(target) as clerk,
-            cluster_monitor(selector, connection) as monitor,
-            RegionReader(lambda: target) as reader,
-        ):
-            command(Regions(clerk, monitor, reader), **kwargs)
+        with _connect(selector, connection, TIMEOUT_S) as cluster:
+            command(cluster, **kwargs)
 
     return wrapper
 
@@ -129,15 +137,22 @@ def region() -> None:
     "list", examples=["kvorum region list", "kvorum region list --json | jq '.regions[].leader'"]
 )
 @click.option("--all", "show_all", is_flag=True, help="Include sealed and pending regions.")
-@with_regions
-def list_regions(cluster: Regions, *, show_all: bool) -> None:
+@node_timeout_option
+@cluster_options
+@connection_options
+def list_regions(
+    selector: Selector, connection: ConnectionOptions, timeout: float, *, show_all: bool
+) -> None:
     """List the regions, with their ranges, leaders, peers and sizes.
 
     Region 0 is the system region, which holds everything except the sharded spaces.
     """
-    regions = cluster.read()
+    with _connect(selector, connection, timeout) as cluster:
+        regions = cluster.read()
+    if silent := regions.silent:
+        warn(describe_silence([regions.name(node) for node in sorted(silent)]))
     if not regions.members.leader or regions.is_stale:
-        warn("the system region has no leader, so this list may be out of date")
+        warn("no leader of the system region has answered, so this list may be out of date")
     listed = [_system_region(regions), *(regions.regions if show_all else regions.serving)]
     header = ("ID", "SPACE", "START", "END", "STATE", "LEADER", "PEERS", "KEYS", "SIZE", "")
     report(
@@ -163,7 +178,7 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float | None) -> No
     if not key:
         raise ConfigError("KEY must not be empty")
     if (parent := _region_with(regions, space, key)) is not None:
-        _check_has_quorum(parent)
+        _check_has_quorum(regions, parent)
     with (
         cluster.spinner(f"Splitting {space}", parent.id if parent else 0),
         as_invalid_input(ValueError),
@@ -196,8 +211,8 @@ def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> N
                 f"regions {first} and {second} are not neighbors in one space: see `kvorum region"
                 " list`"
             )
-        _check_has_quorum(left)
-        _check_has_quorum(right)
+        _check_has_quorum(regions, left)
+        _check_has_quorum(regions, right)
     with cluster.spinner(f"Merging regions {first} and {second}", first, second):
         child = cluster.clerk.admin.merge_regions(first, second, timeout=timeout)
     report(f"merged regions {first} and {second} into region {child}", region=child)
@@ -224,7 +239,7 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
         raise ConfigError(f"{target} already has a replica of region {region_id}")
     if not nodes & {old, new}:
         raise ConfigError(f"{source} has no replica of region {region_id}: {_where(regions, info)}")
-    _check_has_quorum(info)
+    _check_has_quorum(regions, info)
     _check_can_host(regions, new)
     if new not in nodes:
         _check_has_room(cluster.clerk, regions, info, new)
@@ -249,7 +264,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None)
     node = _node_id(regions, name)
     if all(peer.node != node for peer in info.peers):
         raise ConfigError(f"{name} has no replica of region {region_id}: {_where(regions, info)}")
-    _check_has_quorum(info)
+    _check_has_quorum(regions, info)
     _check_can_host(regions, node)
     with spinner(f"Transferring region {region_id} to {name}"):
         cluster.clerk.admin.transfer_region(region_id, node, timeout=timeout)
@@ -372,17 +387,16 @@ def _check_splittable(clerk: Clerk, name: str) -> None:
         raise ConfigError(f"space {name} was created with --no-split, so it has one region")
 
 
-def _check_has_quorum(info: RegionInfo) -> None:
-    if has_lost_quorum(info):
-        raise OperationError(
-            f"region {info.id} has no quorum: start the nodes of its peers, or see `kvorum region"
-            " recover`"
-        )
+def _check_has_quorum(regions: RegionMap, info: RegionInfo) -> None:
+    if regions.has_lost_quorum(info):
+        raise OperationError(f"region {info.id} has no quorum: {LOST_QUORUM_ADVICE}")
 
 
 def _check_can_host(regions: RegionMap, node: int) -> None:
     if node in regions.members.draining:
         raise ConfigError(f"{regions.name(node)} is being removed: choose another node")
+    if node in regions.silent:
+        raise OperationError(describe_silence([regions.name(node)]))
     if node not in regions.reporting:
         raise ConfigError(f"{regions.name(node)} is not responding: start it first")
 
@@ -428,6 +442,7 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
         f"{regions.name(peer.node)}({_peer_state(regions, info, peer)})".removesuffix("(voter)")
         for peer in sorted(info.peers)
     ]
+    no_leader = "?" if regions.silent_peers(info) else "-"
     notes = ["hot"] * info.is_hot + ["too large, but one shard key"] * info.is_indivisible
     if info.progress is not None:
         notes.append(f"{info.progress}% copied")
@@ -437,7 +452,7 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
         _cell(info.start),
         _cell(info.end),
         info.state,
-        regions.name(info.leader) if info.leader else "-",
+        regions.name(info.leader) if info.leader else no_leader,
         ",".join(peers) or "-",
         info.keys if _is_measured(info) else "-",
         format_bytes(info.size) if _is_measured(info) else "-",
@@ -448,6 +463,8 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
 def _peer_state(regions: RegionMap, info: RegionInfo, peer: PeerInfo) -> str:
     if info.id == SYSTEM_REGION and peer.state != "down":
         return regions.members.kind(peer.node)
+    if peer.state == "down" and peer.node in regions.silent:
+        return SILENT
     return "missing" if peer.state == "down" and regions.is_lost(peer) else peer.state
 
 

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from rich.text import Text
 
-from ...client.admin.monitor import ClusterStatus
+from ...client.admin.monitor import SILENT, ClusterStatus
 from ...client.admin.region_info import RegionInfo
-from ...cluster.status.regions import RegionMap, has_lost_quorum, name_regions
+from ...cluster.status.regions import LOST_QUORUM_ADVICE, RegionMap, name_regions
 from ..output import format_bytes
 
 COLUMNS = ("regions", "leaders", "size")
@@ -27,6 +27,8 @@ def summary(view: ClusterStatus, regions: RegionMap | None) -> Text | None:
     if not total:
         return None
     count = f"{total:,} region{'s' * (total != 1)}"
+    if leaderless and regions and len(_silent(regions)) == leaderless:
+        return Text(f"{leaderless:,} of {count} {SILENT}", "yellow")
     return Text(f"{leaderless:,} of {count} unavailable", "red") if leaderless else Text(count)
 
 
@@ -38,11 +40,17 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
     """
     if regions.error:
         yield Text(f"the regions are unknown: {regions.error}", "yellow")
-    lost = list(filter(has_lost_quorum, regions.leaderless))
+    lost = list(filter(regions.has_lost_quorum, regions.leaderless))
+    silent = _silent(regions)
+    electing = [each for each in regions.leaderless if each not in lost and each not in silent]
+    unconfirmed = list(filter(regions.silent_peers, regions.under_replicated))
+    short = [each for each in regions.under_replicated if each not in unconfirmed]
     problems = (
-        ("no quorum", lost, "start the nodes that are down, or see `kvorum region recover`"),
-        ("no leader", [each for each in regions.leaderless if each not in lost], ""),
-        ("too few replicas", regions.under_replicated, "see `kvorum region list`"),
+        ("no quorum", lost, LOST_QUORUM_ADVICE),
+        ("leader unknown", silent, f"some replicas are {SILENT}"),
+        ("no leader", electing, ""),
+        (f"some replicas are {SILENT}", unconfirmed, "see `kvorum region list`"),
+        ("too few replicas", short, "see `kvorum region list`"),
         ("too large", _indivisible(regions), "a single shard key cannot be split"),
     )
     for problem, affected, advice in problems:
@@ -90,6 +98,12 @@ def summary_fields(regions: RegionMap) -> dict[str, object] | None:
         "under_replicated": [each.id for each in regions.under_replicated],
         "indivisible": [each.id for each in _indivisible(regions)],
     }
+
+
+def _silent(regions: RegionMap) -> list[RegionInfo]:
+    """Return the regions whose leader may be on a silent node."""
+    candidates = filter(regions.silent_peers, regions.leaderless)
+    return [each for each in candidates if not regions.has_lost_quorum(each)]
 
 
 def _indivisible(regions: RegionMap) -> list[RegionInfo]:

@@ -16,7 +16,7 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from ...client.admin.monitor import NON_MEMBER, ClusterStatus, NodeStatus
+from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus, NodeStatus, describe_silent
 from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
@@ -161,7 +161,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         for node in view.nodes
         if node.report and node.report.status.slowness
     ]
-    lines = (*reasons, *slow, *config_differences(view))
+    lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
     warnings = list(_problem_lines(view))
     warnings += [Text(line, "yellow") for line in lines]
     if view.is_importing:
@@ -235,9 +235,12 @@ def headline(view: ClusterStatus, regions: RegionMap | None = None) -> Text:
     if all(node.state is ChildState.STOPPED for node in view.nodes):
         return Text.assemble((view.name, "bold"), "   ", "stopped")
     leader, term = view.leadership
-    state = (f"leader {leader}, term {term}", "green") if leader else ("no leader", "yellow")
+    no_leader = "leader unknown" if view.silent else "no leader"
+    state = (f"leader {leader}, term {term}", "green") if leader else (no_leader, "yellow")
     up = sum(1 for node in view.members if node.report)
     count = f"{up} of {len(view.members)} nodes up"
+    if view.silent:
+        count += f", {len(view.silent)} {SILENT}"
     parts = Text(view.name, "bold"), Text(*state), Text(count), region_status.summary(view, regions)
     return Text("   ").join(filter(None, parts))
 
@@ -317,6 +320,8 @@ def _role(node: NodeStatus, membership: str) -> Text:
         return Text(role, ROLE_STYLES.get(role, "default"))
     if node.incompatibility:
         return Text("incompatible", "yellow")
+    if node.is_silent and node.state in {None, ChildState.RUNNING}:
+        return Text(SILENT, "yellow")
     if node.state is ChildState.RUNNING:
         return Text("no response", "yellow")
     return Text(node.state.value if node.state else "unreachable", STATE_STYLES[node.state])
@@ -342,7 +347,7 @@ def _event_style(event: str) -> str:
 def _node_object(node: NodeStatus, membership: str) -> dict[str, object]:
     address = node.address
     status = status_fields(node.report.status if node.report else None) | {"pid": node.pid}
-    status["reason"] = node.reason or None
+    status["reason"] = SILENT if node.is_silent else node.reason or None
     if node.report and node.report.status.slowness:
         status["slowness"] = node.report.status.slowness
     if node.problems:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
@@ -14,7 +14,7 @@ from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
-from ..target import parse_endpoints
+from ..target import TIMEOUT_S, parse_endpoints
 from .problems import DISK_HUNG, Problem, failed_entry_problem, node_problems
 from .status import (
     Leadership,
@@ -24,13 +24,15 @@ from .status import (
     is_from,
     latest_members,
     leadership,
-    poll_once,
 )
 
 POLL_INTERVAL_S = 0.1
 
 READ_TIMEOUT_S = 1.0
-"""How long a node has to report its status before it counts as down."""
+"""How long a check that needs only one node's status waits for those of the others."""
+
+SILENT = "not answering"
+"""How commands describe a node that accepts connections, but has not responded in time."""
 
 NON_MEMBER = "non-member"
 """The membership of a node that is configured, but is not in the member list."""
@@ -55,6 +57,7 @@ class NodeStatus:
     incompatibility: str = ""  # names both versions if they keep its report from being read
     is_foreign: bool = False  # another cluster or node responded at its address
     failed_entry: FailedEntry | None = None  # known only on the node's own host
+    is_silent: bool = False  # it accepts connections, but has not responded in time
 
     @property
     def name(self) -> str:
@@ -130,6 +133,11 @@ class ClusterStatus(NamedTuple):
         return {node.id for node in self.nodes if node.is_up}
 
     @property
+    def silent(self) -> set[int]:
+        """The IDs of the members that accept connections, but have not responded in time."""
+        return {node.id for node in self.members if node.is_silent}
+
+    @property
     def voters(self) -> set[int]:
         """The IDs of the voting members."""
         return {node for node, member in self.listed.items() if member.kind == "voter"}
@@ -203,7 +211,22 @@ class ClusterStatus(NamedTuple):
     def silence(self) -> str:
         """The error message for when no node has reported the member list."""
         versions = "; ".join(node.incompatibility for node in self.nodes if node.incompatibility)
-        return versions or "no node is responding: see `kvorum status`"
+        fallback = "no node is responding: see `kvorum status`"
+        return versions or describe_silent(self.nodes) or fallback
+
+    @property
+    def no_leader_advice(self) -> str:
+        """What to do if no leader responds. Only a lost majority can call for a recovery."""
+        running = self.silent | (self.statuses.keys() - self.waiting)
+        may_have_quorum = len(self.voters & running) >= self.quorum if self.listed else self.silent
+        if may_have_quorum:
+            return describe_silent(self.members) or (
+                "a majority of the voters is running, so check their load and the network between"
+                " them, and try again"
+            )
+        return (
+            "start a majority of the voters, or run `kvorum recover` if they are permanently lost"
+        )
 
     def kind(self, node: int) -> str:
         """Return "voter", "learner", "joining", "removed" or `NON_MEMBER`.
@@ -244,6 +267,7 @@ class ClusterMonitor:
         operator: The operator's login, for the requests of `poller` that need one.
         with_counters: Whether reports include the nodes' counters, and the status has the zones.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
+        timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
 
     Attributes:
         known: The changes of the membership, including those that polling has discovered.
@@ -260,10 +284,16 @@ class ClusterMonitor:
         *,
         with_counters: bool = False,
         has_config: bool = True,
+        timeout_s: float = 0,
     ) -> None:
         self.known = known or KnownMembers("")
         self.poller = StatusPoller(
-            {}, POLL_INTERVAL_S, encryption, operator, with_counters=with_counters
+            {},
+            POLL_INTERVAL_S,
+            encryption,
+            operator,
+            with_counters=with_counters,
+            timeout_s=timeout_s,
         )
         self._name = name
         self._configured = self._nodes = nodes
@@ -301,6 +331,9 @@ class ClusterMonitor:
                 node.since_ms = process.get("since_ms", 0)
                 if node.state in {ChildState.WAITING, ChildState.REFUSED}:
                     node.exit_reason = process["reason"]
+            is_reachable = self.poller.is_reachable(address.client)
+            if address.client not in reports and not node.incompatibility:
+                node.is_silent = is_reachable or node.state is ChildState.PAUSED
             nodes.append(node)
         index, members = latest_members(node.report for node in nodes if node.report)
         configured = self._configured if self._has_config else ()
@@ -334,26 +367,25 @@ class ClusterMonitor:
         while time.monotonic() < deadline:
             yield self.poll()
 
-    def read(self, timeout_s: float = READ_TIMEOUT_S) -> ClusterStatus:
-        """Poll until every node that may be running has responded, or has had `timeout_s`."""
+    def read(self) -> ClusterStatus:
+        """Poll until every node that may be running has responded, or is overdue."""
         processes = self._processes()
+        timeout_s = max(self.poller.timeout_s, READ_TIMEOUT_S)
         deadline = time.monotonic() + timeout_s
-        status = self.status(processes)
+        polled = len(self._nodes)
         may_extend = True
+        status = self.poll(0, processes)
         while any(map(self._is_awaited, status.nodes)) and time.monotonic() < deadline:
-            polled = len(self._nodes)
-            status = self.poll(processes=processes)
             if may_extend and len(self._nodes) > polled:
                 deadline = time.monotonic() + timeout_s
                 may_extend = False
                 self.discard_responses()  # so that all of them are from the same moment
-                status = self.status(processes)
+            status = self.poll(processes=processes)
         return status
 
     def discard_responses(self) -> None:
         """Forget the nodes' cached statuses, which may be outdated after a change."""
-        self.poller.set_endpoints({})
-        self._update_endpoints()
+        self.poller.discard_responses()
 
     def can_connect(self, node: NodeAddress) -> bool:
         """Return whether the public key is known, or is not needed for this node."""
@@ -366,7 +398,9 @@ class ClusterMonitor:
         if node.report:
             return node.report.awaits_zones
         may_respond = node.state in {None, *SERVING_STATES} and self.can_connect(node.address)
-        return may_respond and not node.is_foreign
+        if not may_respond or node.is_foreign or node.incompatibility:
+            return False
+        return not self.poller.is_overdue(node.endpoint)
 
     def _identify(self, address: NodeAddress, report: NodeReport | None) -> NodeStatus:
         if report is None:
@@ -413,17 +447,47 @@ class ClusterMonitor:
         self.poller.set_endpoints({n.client: n.client for n in nodes if self.can_connect(n)})
 
 
+def describe_silent(nodes: Iterable[NodeStatus]) -> str:
+    """Say which of these nodes are silent and what to do, or return "" if none is."""
+    return describe_silence([node.name for node in nodes if node.is_silent])
+
+
+def describe_silence(names: list[str]) -> str:
+    """Like `describe_silent`, for the names of nodes that are known to be silent."""
+    if not names:
+        return ""
+    return (
+        f"{', '.join(names)} {'are' if names[1:] else 'is'} connected but {SILENT}: check for an"
+        " overloaded or paused host, and try again"
+    )
+
+
 def identify(
-    endpoints: Iterable[str], encryption: Encryption, timeout_s: float = READ_TIMEOUT_S
+    endpoints: Iterable[str],
+    encryption: Encryption,
+    timeout_s: float = TIMEOUT_S,
+    *,
+    others_s: float = READ_TIMEOUT_S,
 ) -> list[NodeStatus]:
     """Ask each `host:port` which node it is. Those that do not say get a placeholder name and ID.
+
+    A node that accepts the connection gets `timeout_s`, but only `others_s` if another responds.
 
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
     """
     unique = {each: each for each in endpoints}
-    versions = dict[str, str]()
-    reports = poll_once(unique, timeout_s, encryption, versions)
+    with closing(StatusPoller(unique, POLL_INTERVAL_S, encryption, timeout_s=timeout_s)) as poller:
+        started = time.monotonic()
+        while True:
+            poller.turn(POLL_INTERVAL_S)
+            reports = poller.reports()
+            versions = poller.incompatibilities()
+            missing = unique.keys() - reports.keys() - versions.keys()
+            has_enough = reports and time.monotonic() - started >= others_s
+            if has_enough or all(map(poller.is_overdue, missing)):
+                break
+        silent = set(filter(poller.is_reachable, missing))
     nodes = []
     for index, endpoint in enumerate(unique):
         report = reports.get(endpoint)
@@ -431,12 +495,19 @@ def identify(
             address = _client_address(report.status.name, report.status.node, endpoint)
         else:
             address = _client_address(endpoint, -index, endpoint)
-        nodes.append(NodeStatus(address, report, incompatibility=versions.get(endpoint, "")))
+        version = versions.get(endpoint, "")
+        nodes.append(
+            NodeStatus(address, report, incompatibility=version, is_silent=endpoint in silent)
+        )
     return nodes
 
 
 def monitor_of(
-    nodes: list[NodeStatus], encryption: Encryption, *, with_counters: bool = False
+    nodes: list[NodeStatus],
+    encryption: Encryption,
+    *,
+    with_counters: bool = False,
+    timeout_s: float = TIMEOUT_S,
 ) -> ClusterMonitor:
     """Return a monitor of the cluster that most of the nodes from `identify` belong to."""
     seen = [(node.report.status, node.address) for node in nodes if node.report]
@@ -447,7 +518,13 @@ def monitor_of(
     addresses = tuple(own.values())
     known = KnownMembers(cluster_id)
     return ClusterMonitor(
-        name, addresses, known, encryption, with_counters=with_counters, has_config=False
+        name,
+        addresses,
+        known,
+        encryption,
+        with_counters=with_counters,
+        has_config=False,
+        timeout_s=timeout_s,
     )
 
 

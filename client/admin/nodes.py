@@ -1,17 +1,19 @@
 """Requests for the status of specific nodes. They work without a leader."""
 
+import math
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
 from ...kv.clerk import op
-from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, NotApplied, WrongVersion
 from ..steps import Steps, call, call_all, current_transport
+from ..target import TIMEOUT_S
 
 STATUS_TIMEOUT_S = 1.0
 
@@ -22,15 +24,14 @@ Node = str | int
 
 
 def read_statuses(
-    endpoints: Iterable[str] | None = None, *, timeout: float = STATUS_TIMEOUT_S
+    endpoints: Iterable[str] | None = None, *, timeout: float | None = None
 ) -> Steps[dict[str, Status | None]]:
     transport = yield from current_transport()
     if endpoints is None:
         endpoints = transport.router.endpoints if transport.router else transport.target.endpoints
-    requests = {each: NodeRequest[Status](each, wire.StatusRequest, timeout) for each in endpoints}
     statuses: dict[str, Status | None] = {}
-    results = yield from call_all(list(requests.values()))
-    for endpoint, result in zip(requests, results, strict=True):
+    results = yield from ask_all(endpoints, wire.StatusRequest, timeout)
+    for endpoint, result in results.items():
         if isinstance(result, WrongVersion):
             raise result
         statuses[endpoint] = None if isinstance(result, NotApplied) else result
@@ -143,13 +144,8 @@ def peer_reports(nodes: set[int]) -> Steps[dict[int, PeerReport]]:
     """Fetch the status of every region replica (peer) hosted on `nodes`, keyed by peer ID."""
     members = (yield from known_members()) if nodes else []
     endpoints = [each.client for each in members if each.node in nodes and each.client]
-    responses = yield from call_all(
-        [
-            NodeRequest[wire.PeerList](each, wire.PeersRequest, STATUS_TIMEOUT_S)
-            for each in endpoints
-        ]
-    )
-    lists = (each for each in responses if isinstance(each, wire.PeerList))
+    responses = yield from ask_all(endpoints, wire.PeersRequest, None)
+    lists = (each for each in responses.values() if isinstance(each, wire.PeerList))
     return {report.peer: report for each in lists for report in _peer_reports(each)}
 
 
@@ -157,10 +153,10 @@ def known_members() -> Steps[list[ListedMember]]:
     """Fetch the member list from the node that served this client's last request."""
     while True:
         endpoint = yield from _current_server()
-        try:
-            return (yield from list_members(endpoint, timeout=STATUS_TIMEOUT_S))
-        except NotApplied:
-            yield from call(op.spaces(consistency="stale"))  # finds a node that is up
+        (response,) = (yield from ask_all([endpoint], wire.MembersRequest, None)).values()
+        if isinstance(response, wire.MemberList):
+            return list(response.members)
+        yield from call(op.spaces(consistency="stale"))  # finds a node that is up
 
 
 def node_id(node: Node) -> Steps[int]:
@@ -176,10 +172,28 @@ def ask(node: Node, build: Callable[[int], ClientRequest], timeout: float | None
     return (yield from call(NodeRequest[Any](endpoint, build, timeout)))
 
 
+def ask_all(
+    endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: float | None
+) -> Steps[dict[str, Any]]:
+    """Send a request to several nodes at once. Return each one's response or error, by endpoint.
+
+    Without `timeout`, a connected node gets the clerk's timeout, but at most the default one, so
+    that a hung node cannot hold up a patient clerk. An unreachable node gets `UNREACHABLE_S`.
+    """
+    connect_s = math.inf
+    if timeout is None:
+        transport = yield from current_transport()
+        timeout = min(transport.timeout, TIMEOUT_S)
+        connect_s = UNREACHABLE_S
+    requests = {each: NodeRequest[Any](each, build, timeout, connect_s) for each in endpoints}
+    results = yield from call_all(list(requests.values()))
+    return dict(zip(requests, results, strict=True))
+
+
 def _resolve(node: Node, timeout: float | None) -> Steps[str]:
     if isinstance(node, str) and ":" in node:
         return node
-    statuses = yield from read_statuses(timeout=timeout or STATUS_TIMEOUT_S)
+    statuses = yield from read_statuses(timeout=timeout)
     for endpoint, status in statuses.items():
         if status and node in (status.name, status.node):
             return endpoint

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 
 from ...client import Target, op
 from ...client._sync.clerk import Clerk
-from ...client.admin.monitor import ClusterStatus
+from ...client.admin.monitor import ClusterStatus, describe_silent
 from ...client.admin.region_info import RegionInfo
 from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable, WrongVersion
-from ...client.target import operator_target
+from ...client.target import TIMEOUT_S, operator_target
 from ...config import (
     DAMAGED,
     LAG_MAX,
@@ -37,7 +37,7 @@ from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import GRACE_S, LocalMonitor, OnProgress
+from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
 from . import safety
 from .operations import apply_action
@@ -95,7 +95,12 @@ class ChangeListener(NamedTuple):
 
 @contextmanager
 def change_members(
-    cluster: ClusterHandle, target: Target, listener: ChangeListener, *, force: bool = False
+    cluster: ClusterHandle,
+    target: Target,
+    listener: ChangeListener,
+    *,
+    force: bool = False,
+    timeout_s: float = TIMEOUT_S,
 ) -> Iterator["MemberChanges"]:
     """Yield an object that adds and removes a running cluster's nodes, or changes their addresses.
 
@@ -107,6 +112,7 @@ def change_members(
         target: The credentials and encryption for requests. Its endpoints are ignored.
         listener: Receives progress updates.
         force: Skip the checks that protect the quorum.
+        timeout_s: How long to wait for a node that accepts the connection.
 
     Raises:
         ConfigError: The change is invalid or unsafe.
@@ -114,15 +120,15 @@ def change_members(
     """
     operator = operator_target(cluster.config)  # another login might see only some of the regions
     with (
-        LocalMonitor(cluster) as monitor,
-        RegionReader(lambda: operator if operator.credentials else target) as regions,
+        LocalMonitor(cluster, timeout_s) as monitor,
+        RegionReader(lambda: operator if operator.credentials else target, timeout_s) as regions,
     ):
         try:
             yield MemberChanges(cluster, target, monitor, regions, listener, force=force)
         except Unavailable:
             raise OperationError(
-                "cannot change the membership without a leader, even with --force: start a"
-                " majority of the voters, or run `kvorum recover` if they are permanently lost"
+                "cannot change the membership without a leader, even with --force: "
+                + monitor.read().no_leader_advice
             ) from None
 
 
@@ -181,7 +187,8 @@ class MemberChanges:
             return ChangeResult(message, node, done=False)
         for snapshot in self._monitor.poll_for(REMOVAL_TIMEOUT_S):
             # Also wait for the supervisor to release the node, so that its data can be deleted.
-            if not (snapshot.is_member(node_id) or (node and node.name in self._cluster.reports())):
+            is_removed = snapshot.listed and not snapshot.is_member(node_id)
+            if is_removed and not (node and node.name in self._cluster.reports()):
                 self._snapshot = snapshot
                 return ChangeResult(f"removed {name}", node)
         return ChangeResult(
@@ -358,7 +365,7 @@ class MemberChanges:
 
         `risk` is the error message for a change that could cost the quorum.
         """
-        deadline = time.monotonic() + GRACE_S
+        started = time.monotonic()
         with self._clerk(excluding=node_id) as clerk:
             while True:
                 try:
@@ -368,15 +375,34 @@ class MemberChanges:
                         raise
                     raise ConfigError(_NOT_UPGRADED.format(name=name)) from None
                 except MembershipRejected as error:
-                    if error.code not in _TRANSIENT or time.monotonic() >= deadline:
+                    if time.monotonic() - started >= self._patience_s(error, risk):
                         voters = self._snapshot.voters
                         counts = {"total": len(voters), "others": len(voters - {node_id})}
                         text = _REJECTIONS.get(error.code, risk)
                         message = text.format(name=name, limit=error.limit, **counts)
+                        if silence := describe_silent(self._snapshot.members):
+                            message += f". {silence}"
                         raise ConfigError(message) from None
                 else:
                     return
-                *_, self._snapshot = self._monitor.poll_for(RETRY_S)
+                for _ in self._monitor.poll_for(RETRY_S):
+                    pass  # keeps the statuses current
+                self._refresh()
+
+    def _patience_s(self, rejection: MembershipRejected, risk: str) -> float:
+        """Return for how long to repeat a change that the cluster has rejected."""
+        if rejection.code not in _TRANSIENT:
+            return 0
+        # The leader does not count a lagging voter as healthy, but a running one will catch up.
+        needs_healthy_voters = risk in (_PROMOTION_RISK, _REMOVAL_RISK)
+        is_lag = needs_healthy_voters and self._snapshot.voters <= self._snapshot.active
+        return STALL_TIMEOUT_S if is_lag and rejection.code != ErrorCode.MEMBER_BUSY else GRACE_S
+
+    def _refresh(self) -> None:
+        """Read the cluster's status again. If no node answers, keep the previous one."""
+        snapshot = self._monitor.read()
+        if snapshot.listed:
+            self._snapshot = snapshot
 
     def _clerk(self, excluding: int = 0) -> Clerk:
         """Create a client that connects to the nodes that are responding.
@@ -386,7 +412,12 @@ class MemberChanges:
         responding = self._snapshot.statuses.keys()
         node_ids = responding - {excluding} or responding
         endpoints = [self._snapshot.endpoint(node_id) for node_id in node_ids]
-        return Clerk(self._target._replace(endpoints=endpoints))
+        timeout_s = self._monitor.poller.timeout_s
+        if (
+            len(self._snapshot.voters & self._snapshot.active) >= self._snapshot.quorum
+        ):  # a slow spell must not end a change halfway
+            timeout_s = max(timeout_s, STALL_TIMEOUT_S)
+        return Clerk(self._target._replace(endpoints=endpoints), timeout=timeout_s)
 
     def _wait(self, node: NodeAddress, condition: Callable[[ClusterStatus], bool]) -> bool:
         snapshot = self._snapshot
@@ -401,7 +432,7 @@ class MemberChanges:
             )
         listener = self._listener
         is_done = self._monitor.wait_for(node, condition, listener.on_progress, listener.on_notice)
-        self._snapshot = self._monitor.poll()
+        self._refresh()
         return is_done
 
     def _pending(self, node: NodeAddress) -> ChangeResult:

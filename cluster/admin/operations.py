@@ -7,7 +7,7 @@ from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from ...client.admin.monitor import READ_TIMEOUT_S, ClusterStatus
+from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
@@ -147,7 +147,7 @@ def rolling_restart(
                     f"{name} is not catching up, so the remaining nodes were not restarted:"
                     f" see `kvorum logs {name}`"
                 )
-            lagging = partial(_lagging, node.node_id, regions.read(monitor.poll()))
+            lagging = partial(_lagging, node.node_id, regions.read(monitor.read()))
             maps = poll_regions(monitor, regions)
             if obstacle := wait_for_regions(maps, name, lagging, on_progress):
                 raise OperationError(f"the rolling restart stopped after {name}: {obstacle}")
@@ -230,7 +230,7 @@ def check_stopped(cluster: ClusterHandle) -> None:
     if data_directory.has_supervisor(cluster.data):
         raise ConfigError(f"the cluster in {cluster.data} is running: stop it with `kvorum down`")
     with suppress(NoPublicKey):  # cluster.key is missing, so no node can be running
-        if running := query_nodes(cluster, READ_TIMEOUT_S / 2):
+        if running := query_nodes(cluster):
             raise ConfigError(f"these nodes are still running: {', '.join(running)}; stop them")
 
 

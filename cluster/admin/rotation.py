@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Clerk, KvorumError
+from ...client._sync.link import perform
 from ...client.admin.auth import UserInfo
+from ...client.admin.nodes import read_statuses
 from ...client.admin.region_info import has_quorum
 from ...client.target import operator_target
 from ...config import ConfigError, NodeAddress
@@ -55,7 +57,8 @@ def poll_nodes(
     started_at = time.monotonic()
     with LocalMonitor(cluster) as monitor:
         while True:
-            snapshot = monitor.poll()
+            monitor.poll()
+            snapshot = monitor.read()
             waited_s = time.monotonic() - started_at
             statuses = {
                 node: snapshot.statuses.get(node_id)
@@ -117,7 +120,8 @@ def _quorum_problem(cluster: ClusterHandle, key: ClusterKey) -> str:
     try:
         with _connect(cluster, key) as clerk:
             members, regions = clerk.admin.members(), clerk.admin.regions()
-            statuses = clerk.admin.statuses(member.client for member in members if member.client)
+            endpoints = [member.client for member in members if member.client]
+            statuses = perform(clerk, read_statuses(endpoints))
     except KvorumError as error:
         return f"the cluster cannot be queried ({error})"
     ready = {status.node for status in statuses.values() if status and has_key(status, key)}

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...client import Status
+from ...client.admin.monitor import SILENT
 from ...client.admin.problems import DISK_FULL, describe_expiry, failed_entry_problem
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
@@ -114,6 +115,12 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
         return finding(FAILED, node.reason, fix)
     if not survey.can_connect and not (node.is_local and survey.is_new):
         return finding(SKIPPED, f"cannot connect without {KEY_FILE} or security.public_key")
+    if node.is_silent and (node.is_member or node.has_data or not node.is_local):
+        fix = (
+            "Check whether its host is overloaded or paused, or its file system is frozen. To wait"
+            " longer, use --timeout."
+        )
+        return finding(FAILED, f"connected but {SILENT} at {node.endpoint}", fix)
     if node.busy_ports:
         return finding(
             FAILED,
@@ -153,11 +160,10 @@ def _leader(survey: Survey) -> Finding:
         if node.failed_entry:
             fix = failed_entry_problem(node.failed_entry).fix
             return finding(FAILED, "none, because a log entry stops the nodes", fix)
-    return finding(
-        FAILED,
-        "no node that responded is the leader",
-        "Start a majority of the nodes, and let them reach each other's peer ports.",
-    )
+    fix = "Start a majority of the nodes, and let them reach each other's peer ports."
+    if any(node.is_silent for node in survey.nodes):
+        fix = f"Check the nodes that are {SILENT}, because one of them may be the leader."
+    return finding(FAILED, "no node that responded is the leader", fix)
 
 
 def _import(survey: Survey) -> Iterator[Finding]:
@@ -175,10 +181,12 @@ def _regions(survey: Survey) -> Iterator[Finding]:
     if "regions_without_leader" not in counters:
         yield finding(SKIPPED, "needs a leader that has had reports from the nodes")
     elif count := counters["regions_without_leader"]:
-        fix = (
-            "Start the nodes that `kvorum region list` shows as down. If their data is permanently"
-            " lost, run `kvorum region recover`."
-        )
+        fix = "Run `kvorum status`, which tells slow replicas from lost ones."
+        if any(node.is_member and not (node.report or node.is_silent) for node in survey.nodes):
+            fix = (
+                "Start the nodes that `kvorum region list` shows as down. If their data is"
+                " permanently lost, run `kvorum region recover`."
+            )
         yield finding(FAILED, f"{count:,} of {total:,} without a leader", fix)
     elif count := counters["regions_short_of_replicas"]:
         fix = "Start the nodes that are down, and follow the repair in `kvorum region list`."

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 
-from ...client.admin.monitor import ClusterStatus
+from ...client.admin.monitor import ClusterStatus, describe_silent
 from ...messages.domains import Domain, domains_of, fatal_domains
 from ..status.survival import down_members, member_hosts, node_names
 
@@ -37,8 +37,10 @@ class Layout:
 
     def fixes(self) -> Iterator[str]:
         """Yield the steps after which no zone or host is fatal, as sentences."""
-        if self._down:
-            yield FIX_DOWN.format(names=node_names(self._view, self._down))
+        if silence := describe_silent(self._view.members):
+            yield f"{silence}."
+        if down := self._down - self._view.silent:
+            yield FIX_DOWN.format(names=node_names(self._view, down))
         voters = self._safe_voters()
         if voters:
             yield from self._change_voters(voters)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
+from ...client.target import TIMEOUT_S
 from ...config import Config, NodeAddress
 from ...host.failed_entry import FailedEntryFile
 from ...host.settings import reported_settings
@@ -19,8 +20,8 @@ from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limi
 from ..local.handle import ClusterHandle
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
 
-POLL_S = 2.0
-"""How long a node has to report its status."""
+CONNECT_S = 2.0
+"""How long the connections to a node's peer port may take."""
 
 LOOKUP_S = 1.0
 
@@ -58,11 +59,11 @@ class Survey:
         return not has_run and any(node.is_local or node.report for node in self.nodes)
 
 
-def survey_remote(target: Target) -> Survey:
+def survey_remote(target: Target, timeout_s: float = TIMEOUT_S) -> Survey:
     """Survey the cluster at the target's endpoints, using only what its nodes report."""
-    given = identify(target.endpoints, target.encryption, POLL_S)
-    with monitor_of(given, target.encryption, with_counters=True) as monitor:
-        survey = _survey(monitor.read(POLL_S), target.encryption)
+    given = identify(target.endpoints, target.encryption, timeout_s)
+    with monitor_of(given, target.encryption, with_counters=True, timeout_s=timeout_s) as monitor:
+        survey = _survey(monitor.read(), target.encryption)
     found = {node.endpoint for node in survey.nodes}
     for node in given:
         endpoint = node.endpoint
@@ -76,23 +77,23 @@ def survey_remote(target: Target) -> Survey:
     return survey
 
 
-def survey_local(cluster: ClusterHandle) -> Survey:
+def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey:
     """Survey this host and the cluster that its config describes. No node needs to be running."""
     config, encryption = cluster.config, configured_encryption(cluster.config)
     lookups = {
         each.name: in_background(partial(is_local, each.host), LOOKUP_S) for each in config.nodes
     }
     connections = {
-        each.name: in_background(partial(connect_time_ms, each.host, each.peer_port), POLL_S)
+        each.name: in_background(partial(connect_time_ms, each.host, each.peer_port), CONNECT_S)
         for each in config.nodes
     }
     directory = next(filter(os.path.exists, (cluster.data, *cluster.data.parents)))
     syncs = in_background(partial(sync_times_ms, directory), 2 * PROBE_S)
     known = cluster.known_members()
     with ClusterMonitor(
-        config.cluster, config.nodes, known, encryption, with_counters=True
+        config.cluster, config.nodes, known, encryption, with_counters=True, timeout_s=timeout_s
     ) as monitor:
-        survey = _survey(monitor.read(POLL_S), encryption)
+        survey = _survey(monitor.read(), encryption)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
     for node in survey.nodes:

@@ -5,9 +5,15 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...client.admin.monitor import READ_TIMEOUT_S, ClusterMonitor, ClusterStatus, Processes
+from ...client.admin.monitor import (
+    ClusterMonitor,
+    ClusterStatus,
+    Processes,
+    identify,
+)
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
-from ...client.admin.status import NodeReport, poll_once
+from ...client.admin.status import NodeReport
+from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
 from ...host.failed_entry import FailedEntryFile
 from ...host.members_file import write_members_file
@@ -17,10 +23,7 @@ from ...net.curve import configured_encryption
 from ..local.handle import ClusterHandle
 
 GRACE_S = 3.0
-"""How long a problem, such as an unresponsive node, must persist before it is reported.
-
-The delay avoids false alarms for busy nodes that respond late.
-"""
+"""How long a problem must persist before it is reported. A node may be restarting, for example."""
 
 STALL_TIMEOUT_S = 60.0
 """Stop waiting for a node to catch up once it has made no progress for this long."""
@@ -41,7 +44,7 @@ class LocalMonitor(ClusterMonitor):
         NoPublicKey: A node requires encryption, and the public key is unknown.
     """
 
-    def __init__(self, cluster: ClusterHandle) -> None:
+    def __init__(self, cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> None:
         self.obstacle = ""
         self._cluster = cluster
         config = cluster.config
@@ -49,7 +52,9 @@ class LocalMonitor(ClusterMonitor):
         known = cluster.known_members()
         for node in config.nodes:
             encryption.check(node.client)
-        super().__init__(config.cluster, config.nodes, known, encryption, with_counters=True)
+        super().__init__(
+            config.cluster, config.nodes, known, encryption, with_counters=True, timeout_s=timeout_s
+        )
 
     def persistent(self, problem: Callable[[ClusterStatus], str]) -> str:
         """Run a check for a few seconds, and report a problem only if it persists throughout.
@@ -61,8 +66,8 @@ class LocalMonitor(ClusterMonitor):
             The last description, or "" as soon as the check passes once.
         """
         description = ""
-        for snapshot in self.poll_for(GRACE_S):
-            description = problem(snapshot)
+        for _ in self.poll_for(GRACE_S):
+            description = problem(self.read())
             if not description:
                 break
         return description
@@ -160,13 +165,16 @@ class LocalMonitor(ClusterMonitor):
             raise ConfigError(f"{node.name} refused to start: {report['reason']}")
 
 
-def query_nodes(cluster: ClusterHandle, timeout_s: float = READ_TIMEOUT_S) -> dict[str, NodeReport]:
+def query_nodes(cluster: ClusterHandle) -> dict[str, NodeReport]:
     """Request every node's status. Return a dict from node name to that node's response.
 
     This does not check that the process that responded belongs to this cluster.
     """
-    endpoints = {node.name: node.client for node in cluster.config.nodes}
-    return poll_once(endpoints, timeout_s, configured_encryption(cluster.config))
+    names = {node.client: node.name for node in cluster.config.nodes}
+    nodes = identify(names, configured_encryption(cluster.config))
+    return {
+        name: node.report for name, node in zip(names.values(), nodes, strict=True) if node.report
+    }
 
 
 def check_identity(cluster: ClusterHandle) -> None:

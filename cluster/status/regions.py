@@ -7,8 +7,8 @@ from typing import NamedTuple, Self
 
 from ...client import Clerk, NotApplied, PermissionDenied, Target
 from ...client._sync.link import perform
-from ...client.admin.monitor import ClusterStatus
-from ...client.admin.nodes import read_peers
+from ...client.admin.monitor import ClusterStatus, describe_silence
+from ...client.admin.nodes import ask_all, read_statuses
 from ...client.admin.recovery import recovery_obstacle
 from ...client.admin.region_admin import REGION_TIMEOUT_S, read_catalog
 from ...client.admin.region_info import (
@@ -16,15 +16,16 @@ from ...client.admin.region_info import (
     PeerInfo,
     RegionInfo,
     describe_region,
-    has_quorum,
+    is_running,
     is_short_of_replicas,
+    quorum,
 )
+from ...client.target import TIMEOUT_S
 from ...config import ConfigError
+from ...messages.client import PeerList, PeersRequest
 from ...messages.errors import ErrorCode
-from ...messages.regions import PeerReport, RegionRecord, ShardedSpace
+from ...messages.regions import PeerReport, RegionRecord, ShardedSpace, decode_row
 from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
-
-CATALOG_TIMEOUT_S = 2.0
 
 READ_INTERVAL_S = 0.2
 
@@ -33,6 +34,11 @@ ELECTION_WAIT_S = 2.0
 
 NAMED_MAX = 5
 """The maximum number of region IDs to list in one message."""
+
+LOST_QUORUM_ADVICE = (
+    "start the nodes that `kvorum region list` shows as down or, only if they are permanently lost,"
+    " run `kvorum region recover`"
+)
 
 NO_ACCESS = "this login may not list the regions: pass --user or --login"
 
@@ -48,6 +54,8 @@ class RegionMap(NamedTuple):
             is "down" on such a node does not exist, for example because the node was wiped.
         is_stale: Whether the list of regions may be outdated, because it was read without a quorum.
         error: Why the regions are unknown, or "".
+        silent: The IDs of the nodes that accept connections, but have not listed their replicas in
+            time. A replica that is "down" on such a node may well be running.
     """
 
     members: ClusterStatus
@@ -55,6 +63,7 @@ class RegionMap(NamedTuple):
     reporting: frozenset[int] = frozenset()
     is_stale: bool = False
     error: str = ""
+    silent: frozenset[int] = frozenset()
 
     @property
     def serving(self) -> list[RegionInfo]:
@@ -66,7 +75,7 @@ class RegionMap(NamedTuple):
 
     @property
     def leaderless(self) -> list[RegionInfo]:
-        """The regions that have no Raft leader, so that their keys are unavailable."""
+        """The regions for which no Raft leader has responded."""
         return [each for each in self.serving if not each.leader]
 
     @property
@@ -93,6 +102,33 @@ class RegionMap(NamedTuple):
         """Return whether a region replica's data is known to be damaged or missing."""
         return peer.state == "damaged" or (peer.state == "down" and peer.node in self.reporting)
 
+    def silent_peers(self, region: RegionInfo) -> list[int]:
+        """Return the IDs of the silent nodes that have a replica of a region."""
+        return [peer.node for peer in region.peers if peer.node in self.silent]
+
+    def describe_silent(self, regions: Iterable[RegionInfo]) -> str:
+        """Say which nodes of these regions are silent and what to do, or return "" if none is."""
+        nodes = {node for each in regions for node in self.silent_peers(each)}
+        return describe_silence([self.name(node) for node in sorted(nodes)])
+
+    def has_lost_quorum(self, region: RegionInfo) -> bool:
+        """Return whether a serving region has no leader, and too few voters to elect one.
+
+        Replicas that may only be slow count as voters. Those are the ones on silent nodes, and the
+        ones that a node has yet to create from its replica of the region's parent.
+        """
+        if not region.is_serving or region.leader:
+            return False
+        parents = filter(None, map(self.find, region.parents))
+        creating = {peer.node for each in parents for peer in each.peers if is_running(peer)}
+        slow = self.silent | creating
+        voters = [
+            peer
+            for peer in region.peers
+            if peer.votes or (peer.state == "down" and peer.node in slow)
+        ]
+        return len(voters) < quorum(region.peers)
+
     def recovery_obstacle(self, region: RegionInfo, node: int, *, is_empty: bool) -> str:
         """Return why a region must not be recovered on `node`, or "" if it may be."""
         return recovery_obstacle(
@@ -108,11 +144,6 @@ class RegionMap(NamedTuple):
 
 def _is_related(region: RegionInfo) -> bool:
     return bool(region.parents or region.children or region.state == "sealed")
-
-
-def has_lost_quorum(region: RegionInfo) -> bool:
-    """Return whether a serving region has no leader, and too few running voters to elect one."""
-    return region.is_serving and not region.leader and not has_quorum(region)
 
 
 def name_regions(regions: Collection[RegionInfo]) -> str:
@@ -151,9 +182,11 @@ class RegionReader:
     Args:
         target: A function that returns the login and encryption settings. The endpoints in those
             settings are ignored, because the members' addresses are used.
+        timeout_s: How long to wait for each response.
     """
 
-    def __init__(self, target: Callable[[], Target]) -> None:
+    def __init__(self, target: Callable[[], Target], timeout_s: float = TIMEOUT_S) -> None:
+        self._timeout_s = timeout_s
         self._new_target = target
         self._target: Target | None = None
         self._clerk: Clerk | None = None
@@ -168,7 +201,7 @@ class RegionReader:
     def read(self, members: ClusterStatus) -> RegionMap:
         """Fetch the cluster's list of regions, and each running node's report on its replicas."""
         if not members.has_regions:
-            return RegionMap(members)
+            return RegionMap(members, silent=frozenset(members.silent))
         try:
             clerk = self._connect(members)
             spaces, records, is_stale = _read_catalog(clerk, has_leader=bool(members.leader))
@@ -180,14 +213,11 @@ class RegionReader:
             return RegionMap(members, error=NO_ACCESS if needs_login else str(error))
         if not records and _has_regions_now(clerk, members):
             return RegionMap(members, error=NO_ACCESS)
-        reports: dict[int, list[PeerReport]] = {}
-        for node in members.statuses:
-            with suppress(NotApplied):
-                reports[node] = perform(clerk, read_peers(members.endpoint(node)))
+        reports, silent = self._read_peers(clerk, members)
         by_peer = {report.peer: report for each in reports.values() for report in each}
         regions = [describe_region(each, spaces[each.space], by_peer) for each in records]
         regions.sort(key=lambda region: (region.space, region.start, region.id))
-        return RegionMap(members, tuple(regions), frozenset(reports), is_stale)
+        return RegionMap(members, tuple(regions), frozenset(reports), is_stale, silent=silent)
 
     def read_steady(self, members: ClusterStatus) -> RegionMap:
         """Read the regions, retrying briefly while any of them is electing a leader.
@@ -206,6 +236,22 @@ class RegionReader:
                 return regions
             time.sleep(READ_INTERVAL_S)
 
+    def _read_peers(
+        self, clerk: Clerk, members: ClusterStatus
+    ) -> tuple[dict[int, list[PeerReport]], frozenset[int]]:
+        """Return the reports on each node's replicas, and the IDs of the silent nodes."""
+        nodes = {members.endpoint(node): node for node in members.statuses}
+        responses = perform(clerk, ask_all(nodes, PeersRequest, self._timeout_s))
+        reports = {}
+        silent = members.silent
+        for endpoint, node in nodes.items():
+            response = responses[endpoint]
+            if isinstance(response, PeerList):
+                reports[node] = list(map(decode_row, response.rows))
+            elif node not in members.waiting:  # such a node refuses the request
+                silent.add(node)
+        return reports, frozenset(silent)
+
     def _connect(self, members: ClusterStatus) -> Clerk:
         # Without a leader, read the catalog from the node with the highest applied index.
         statuses = members.statuses
@@ -214,7 +260,7 @@ class RegionReader:
         if self._clerk is None or self._target is None or self._target.endpoints != endpoints:
             self.__exit__()
             self._target = (self._target or self._new_target())._replace(endpoints=endpoints)
-            self._clerk = Clerk(self._target, timeout=CATALOG_TIMEOUT_S)
+            self._clerk = Clerk(self._target, timeout=self._timeout_s)
         return self._clerk
 
 
@@ -224,7 +270,7 @@ def _has_regions_now(clerk: Clerk, members: ClusterStatus) -> bool:
     Call this when listing the regions returned none. True means that the user lacks permission to
     see them, and False that there really are none.
     """
-    statuses = clerk.admin.statuses(clerk.target.endpoints).values()
+    statuses = perform(clerk, read_statuses(clerk.target.endpoints)).values()
     return all(status.regions if status else members.has_regions for status in statuses)
 
 
@@ -240,7 +286,8 @@ def _read_catalog(
 def poll_regions(monitor: LocalMonitor, reader: RegionReader) -> Iterator[RegionMap]:
     """Yield the current regions a few times per second, forever."""
     while True:
-        yield reader.read(monitor.poll())
+        members = monitor.read()
+        yield reader.read(members) if members.listed else RegionMap(members, error=members.silence)
         for _ in monitor.poll_for(READ_INTERVAL_S):
             pass  # keeps the statuses current
 
@@ -274,24 +321,21 @@ def wait_for_regions(
         peers = [peer[:2] if peer.votes else peer for each in pending for peer in each.peers]
         if copies.has_advanced(pending) or peers != seen:
             seen, progressed_at = peers, now
-        stuck = list(filter(has_lost_quorum, pending))
+        stuck = list(filter(regions.has_lost_quorum, pending))
         is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)
         # One percent of a large region may take long, and so may the copies that are ahead in line.
         if any(each.progress is not None for each in regions.regions):
             copying_at = now
         patience_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
         if now - progressed_at >= (GRACE_S if is_stuck else patience_s):
-            return regions.error or _explain_stall(pending, stuck)
+            return regions.error or _explain_stall(regions, pending, stuck)
     return ""
 
 
-def _explain_stall(pending: list[RegionInfo], stuck: list[RegionInfo]) -> str:
+def _explain_stall(regions: RegionMap, pending: list[RegionInfo], stuck: list[RegionInfo]) -> str:
     if stuck:
-        return (
-            f"{name_regions(stuck)} lost the quorum. Start the nodes that `kvorum region list`"
-            " shows as down or, if they are permanently lost, run `kvorum region recover`"
-        )
-    return (
-        f"{name_regions(pending)} made no progress for {STALL_TIMEOUT_S:g} s. A new peer needs a"
-        " running node with free disk space: see `kvorum region list --all`"
+        return f"{name_regions(stuck)} lost the quorum: {LOST_QUORUM_ADVICE}"
+    cause = regions.describe_silent(pending) or (
+        "A new peer needs a running node with free disk space: see `kvorum region list --all`"
     )
+    return f"{name_regions(pending)} made no progress for {STALL_TIMEOUT_S:g} s. {cause}"

@@ -7,7 +7,7 @@ every space.
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ...client.admin.monitor import ClusterStatus
+from ...client.admin.monitor import SILENT, ClusterStatus
 from ...config import split_endpoint
 from ...messages.domains import Domain, fatal_domains, machine_of, reported_domains, zones_first
 
@@ -49,8 +49,10 @@ def survival(view: ClusterStatus) -> Survival | None:
             groups.append(f"{exposed:,} of {counters['regions']:,} regions")
         loss = " or ".join(map(str, _without_implied_hosts(view, fatal))) or "any host"
         summary = f"does not survive the loss of {loss}"
-        if down:
-            summary += f" with {node_names(view, down)} down"
+        absent = {"down": down - view.silent, SILENT: down & view.silent}
+        states = [f"{node_names(view, nodes)} {state}" for state, nodes in absent.items() if nodes]
+        if states:
+            summary += f" with {' and '.join(states)}"
         summary += f": {' and '.join(groups)} would have no quorum"
         return Survival(survives=False, summary=summary, fatal=fatal)
 

@@ -53,7 +53,8 @@ def cluster_at(endpoints: list[str], url: str, encryption: Encryption) -> Served
     `url` is the gateway's own URL, which etcd clients are given for every member. Nodes that do not
     respond get a placeholder name and ID.
     """
-    nodes = (node.address for node in identify(endpoints, encryption, DISCOVERY_TIMEOUT_S))
+    found = identify(endpoints, encryption, others_s=DISCOVERY_TIMEOUT_S)
+    nodes = (node.address for node in found)
     return ServedCluster(tuple(nodes), lambda _: url, None)
 
 

@@ -16,6 +16,9 @@ T = TypeVar("T")
 RETRY_S = 0.05
 """How long to wait before resending to a node that was unreachable."""
 
+UNREACHABLE_S = 1.0
+"""A survey of several nodes waits only this long for one that cannot be connected to."""
+
 CHECK_S = 0.1
 """How often the transport checks its connections while a request is pending."""
 
@@ -26,6 +29,7 @@ class NodeRequest(NamedTuple, Generic[T]):
     endpoint: str
     build: Callable[[int], ClientRequest]  # takes the request ID
     timeout: float | None = None
+    connect_s: float = NEVER  # after this long, it fails as soon as the node is unreachable
 
     def returns(self, response: ClientReply, _revision: int = 0) -> T:
         return cast("T", response)
@@ -37,6 +41,8 @@ class _Call:
     endpoint: str
     message: ClientRequest
     deadline: float
+    connect_s: float
+    first_sent_at: float = NEVER
     send_at: float = -NEVER  # NEVER while it is in flight
 
 
@@ -51,7 +57,9 @@ class NodeCalls:
     def submit(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
         self._request_id += 1
         message = request.build(self._request_id)
-        self.pending[self._request_id] = _Call(token, request.endpoint, message, deadline)
+        self.pending[self._request_id] = _Call(
+            token, request.endpoint, message, deadline, request.connect_s
+        )
 
     def turn(self, now: float) -> tuple[list[tuple[str, ClientRequest]], list[Completion]]:
         """Return the messages to send, and the calls that have timed out."""
@@ -63,6 +71,7 @@ class NodeCalls:
                 expired.append((call.token, Failed(ErrorCode.UNAVAILABLE)))
             elif now >= call.send_at:
                 call.send_at = NEVER
+                call.first_sent_at = min(call.first_sent_at, now)
                 messages.append((call.endpoint, call.message))
         return messages, expired
 
@@ -87,6 +96,8 @@ class NodeCalls:
         for call in self.pending.values():
             if call.endpoint == endpoint:
                 call.send_at = now + RETRY_S
+                if now - call.first_sent_at >= call.connect_s:
+                    call.deadline = now
 
     def fail(self, code: ErrorCode, endpoint: str | None = None) -> list[Completion]:
         """Fail the pending calls to `endpoint` with `code`, or all calls if `endpoint` is None."""

@@ -199,7 +199,12 @@ def test_node_that_responds_late_is_not_considered_down():
             self._seen = seen
 
         def poll_for(self, _: float) -> Iterator[ClusterStatus]:
-            yield from self._seen
+            for status in self._seen:
+                self._latest = status
+                yield status
+
+        def read(self) -> ClusterStatus:
+            return self._latest
 
     risk = partial(safety.restart_risk, node_id=1, name="node1")
     assert Late(snapshot(3, 1, 2), snapshot(3, 1, 2, 3)).persistent(risk) == ""

@@ -92,14 +92,14 @@ def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
     remote = "--endpoints", cluster.nodes[first].endpoint.replace("127.0.0.1", "localhost")
     cluster.pause(second)
 
-    assert launcher.main(["member", "list", "--json", *remote]) == 0
+    assert launcher.main(["member", "list", "--json", "--timeout=2", *remote]) == 0
     rows = json.loads(capsys.readouterr().out)["members"]
     assert {row["id"]: (row["name"], row["role"], row["note"]) for row in rows} == {
         leader: (f"node{leader}", "leader", ""),
         first: (f"node{first}", "voter", ""),
-        second: (f"node{second}", "voter", "not responding"),
+        second: (f"node{second}", "voter", "connected but not answering"),
     }
-    assert launcher.main(["status", *remote]) == 0
+    assert launcher.main(["status", "--timeout=2", *remote]) == 0
     output = capsys.readouterr().out
     assert "2 of 3 nodes up" in output and "config" not in output
 

@@ -1,0 +1,235 @@
+"""The commands tell a slow node from one that is down, and bulk work outlasts a slow spell."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from kvorum import Clerk, KvorumError, op
+from kvorum.client.target import TIMEOUT_S
+from kvorum.cluster.local.handle import ClusterHandle, Selector
+from tests.cluster.harness.cluster import pause, until
+from tests.cluster.members.test_commands import COMMAND_S, Deployment
+
+pytestmark = pytest.mark.exhaustive
+
+SPACE = "--space", "orders"
+
+PERIOD_S, CPU_SHARE = 0.1, 0.2
+"""A starved node runs for this share of each period, like a container with a CPU limit."""
+
+
+class Site(Deployment):
+    """Three nodes with the default settings, and a sharded space."""
+
+    def up(self) -> None:
+        self.configure(1, 2, 3)
+        self.run("up", "--detach")
+        with self.clerk() as clerk:
+            clerk.create_space("orders", sharded=True)
+            clerk.space("orders").count()
+
+    def clerk(self, timeout: float = COMMAND_S) -> Clerk:
+        return Clerk([f"127.0.0.1:{self.base_port + node}" for node in (1, 2, 3)], timeout=timeout)
+
+    def pids(self) -> list[int]:
+        reports = ClusterHandle.select(Selector(data=self.directory / "data")).reports()
+        return [report["pid"] for report in reports.values() if report["pid"]]
+
+    def spawn(self, program: str, *words: str) -> subprocess.Popen[str]:
+        """Start `kvorum` or `clerk`. Its standard error goes to its standard output."""
+        command = [str(Path(sys.executable).with_name(program)), *words]
+        return subprocess.Popen(
+            command, cwd=self.directory, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        )
+
+    def output(self, program: str, *words: str) -> tuple[int, str]:
+        process = self.spawn(program, *words)
+        text, _ = process.communicate()
+        return process.returncode, text
+
+    def write_export(self, keys: int) -> None:
+        random = Random(1)
+        with (self.directory / "keys.jsonl").open("w") as file:
+            for _ in range(keys):
+                line = {"key": random.randbytes(8).hex(), "value": random.randbytes(128).hex()}
+                print(json.dumps(line), file=file)
+
+
+@pytest.fixture
+def site(tmp_path) -> Iterator[Site]:
+    site = Site(tmp_path)
+    try:
+        site.up()
+        yield site
+    finally:
+        site.run("down")
+
+
+def send_signal(pids: list[int], number: signal.Signals) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+@contextmanager
+def frozen(pids: list[int]) -> Iterator[None]:
+    """Stop processes without their supervisor's knowledge. Their ports still accept connections."""
+    send_signal(pids, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send_signal(pids, signal.SIGCONT)
+
+
+@contextmanager
+def repeating(action: Callable[[], object], interval_s: float) -> Iterator[None]:
+    is_done = threading.Event()
+
+    def repeat() -> None:
+        while not is_done.wait(interval_s):
+            action()
+
+    with ThreadPoolExecutor(1) as pool:
+        repetitions = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            is_done.set()
+        repetitions.result()
+
+
+@contextmanager
+def starved(site: Site, period_s: float = PERIOD_S) -> Iterator[None]:
+    """Limit the processor time of all nodes, including those that start meanwhile."""
+    pids = site.pids()
+
+    def find_nodes() -> None:
+        nonlocal pids
+        pids = site.pids()
+
+    def stop_nodes() -> None:
+        with frozen(pids):
+            pause(period_s * (1 - CPU_SHARE))
+
+    with repeating(find_nodes, 1), repeating(stop_nodes, period_s * CPU_SHARE):
+        yield
+
+
+def test_the_commands_wait_for_nodes_that_answer_seconds_late(site):
+    endpoint = f"--endpoints=127.0.0.1:{site.base_port + 1}"
+    with starved(site, period_s=3):
+        assert "3 of 3 nodes up" in site.output("kvorum", "status")[1]
+        assert "3 of 3 nodes up" in site.output("kvorum", "status", endpoint)[1]
+        assert "unreachable" not in site.output("clerk", "status")[1]
+        for region in json.loads(site.run("region", "list", "--json"))["regions"]:
+            assert region["peer_states"] == ["voter"] * 3
+
+
+def test_nodes_that_accept_connections_prompt_no_advice_to_recover(site):
+    commands = ["kvorum status", "kvorum region list", "kvorum member list", "kvorum doctor"]
+    commands += ["kvorum member replace node1 node4", "clerk status"]
+    for count in 2, 3:
+        with frozen(site.pids()[:count]):
+            until(lambda: site.output("kvorum", "status", "--timeout=1")[0])
+            for command in commands:
+                _, text = site.output(*command.split(), "--timeout=1")
+                assert "not answering" in text, command
+                assert not re.search("recover|replace|no quorum|unreachable", text), text
+
+    site.run("node", "stop", "node1", "--force")
+    site.run("node", "stop", "node2", "--force")
+    until(lambda: "no quorum" in site.output("kvorum", "status")[1])
+    started = time.monotonic()
+    endpoint = f"--endpoints=127.0.0.1:{site.base_port + 3}"
+    _, text = site.output("kvorum", "status", "--timeout=100", endpoint)
+    assert "only if they are permanently lost" in text and "not answering" not in text
+    assert time.monotonic() - started < 50
+
+
+def test_bulk_commands_outlast_a_pause_of_all_nodes_and_say_that_they_wait(site):
+    keys = 60_000
+    site.write_export(keys)
+
+    def run_with_pause(has_begun: Callable[[], object], *command: str) -> None:
+        pids = site.pids()
+        with site.spawn(*command) as process:
+            assert process.stdout
+            until(has_begun)
+            with frozen(pids):
+                for _ in range(2):  # the second notice comes well after the ordinary timeout
+                    assert "waiting for the cluster" in process.stdout.readline()
+            text = process.stdout.read()
+        assert process.returncode == 0 and f"{keys:,} keys" in text, text
+
+    def has_output() -> bool:
+        return any(file.stat().st_size for file in site.directory.glob("*.part"))
+
+    with site.clerk() as clerk:
+        run_with_pause(clerk.count, "clerk", "import", "keys.jsonl")
+        run_with_pause(has_output, "clerk", "export", "--output", "copy.jsonl")
+        run_with_pause(has_output, "kvorum", "backup", "create", "backup")
+    site.run("down")
+    site.run("wipe", "--yes")
+    site.run("up", "--detach")
+    with site.clerk() as clerk:
+        run_with_pause(clerk.count, "kvorum", "backup", "restore", "backup")
+        assert clerk.count() == keys
+
+
+def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
+    site.write_export(200_000)
+    waits: list[float] = []
+    failures: list[str] = []
+    outputs: list[str] = []
+
+    def use(clerk: Clerk) -> None:
+        for request in op.put("light", "value"), op.get("light"):
+            started = time.monotonic()
+            try:
+                clerk.call(request)
+            except KvorumError as error:
+                failures.append(f"the light client: {error}")
+            waits.append(time.monotonic() - started)
+
+    def run(*command: str) -> None:
+        started = time.monotonic()
+        code, text = site.output(*command)
+        print(f"{' '.join(command)}: {time.monotonic() - started:.0f} s\n{text}")
+        outputs.append(text)
+        if code:
+            failures.append(text)
+
+    def check_status() -> None:
+        outputs.append(site.output("kvorum", "status")[1])
+
+    with (
+        site.clerk(TIMEOUT_S) as light,
+        starved(site),
+        repeating(lambda: use(light), 0.05),
+        repeating(check_status, 5),
+    ):
+        run("clerk", "import", "keys.jsonl", *SPACE)
+        run("kvorum", "backup", "create", "backup")
+        run("kvorum", "member", "replace", "node1", "node4")
+        run("kvorum", "region", "list")
+        run("clerk", "delete", "", "--from-key", *SPACE)
+
+    print(f"{len(failures)} failures; the longest of {len(waits)} waits took {max(waits):.2f} s")
+    assert failures == []
+    assert [text for text in outputs if "recover" in text] == []
+    assert "200,000 keys" in site.run("backup", "verify", "backup")
+    with site.clerk() as clerk:
+        assert len(clerk.admin.regions("orders", include_sealed=True)) > 1
+        assert clerk.space("orders").count() == 0
