@@ -3,8 +3,10 @@
 import threading
 import time
 
+from ..storage.progress import set_progress_listener
+
 LOG_HUNG_S = 10.0
-"""A disk counts as hung once an operation on the Raft log has taken this long."""
+"""A disk counts as hung once an operation on the Raft log has made no progress for this long."""
 
 STATE_HUNG_S = 40.0
 """The same limit for the state, whose flushes are much larger than the writes to the log."""
@@ -19,6 +21,7 @@ class DiskWatchdog:
         self._deadline: float | None = None  # None between operations
 
     def __enter__(self) -> None:
+        set_progress_listener(self.on_progress)
         self.on_progress()
 
     def on_progress(self) -> None:
@@ -27,6 +30,7 @@ class DiskWatchdog:
             self._deadline = time.monotonic() + self._limit_s
 
     def __exit__(self, *_: object) -> None:
+        set_progress_listener(None)
         with self._lock:
             self._deadline = None
 

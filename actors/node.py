@@ -214,7 +214,7 @@ class Node:
             config.storage.verify_interval_ms / 1000,
             states,
         )
-        setup = self._defragmentation(self._state_watchdog)
+        setup = self._defragmentation()
         self._defragmenter = StateDefragmenter(self._writer, setup)
 
     def run(self) -> int:
@@ -341,7 +341,7 @@ class Node:
         self._log_store = log
         reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
         writer = LogWriter(log, reserve, time.monotonic, self._log.event)
-        defragmenter = LogDefragmenter(log, self._defragmentation(self._log_watchdog))
+        defragmenter = LogDefragmenter(log, self._defragmentation())
         return LogWriterActor(self._context, writer, defragmenter, self._log_watchdog)
 
     def _state_writer(self) -> StateWriterActor:
@@ -349,7 +349,7 @@ class Node:
             self._context, self._writer, self._defragmenter, self._state_watchdog
         )
 
-    def _defragmentation(self, watchdog: DiskWatchdog) -> Setup:
+    def _defragmentation(self) -> Setup:
         storage = self._config.storage
         delay_s = storage.defragment_delay_ms / 1000
         return Setup(
@@ -358,7 +358,6 @@ class Node:
             time.monotonic,
             self._log.event,
             self._address.node_id,
-            watchdog.on_progress,
         )
 
     def _raft(self) -> RaftActor:

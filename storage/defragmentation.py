@@ -51,7 +51,6 @@ class Setup(NamedTuple):
     clock: Callable[[], float]  # monotonic seconds
     log_event: Callable[..., None]
     node: int = 1  # its ID
-    on_progress: Callable[[], None] = lambda: None  # called whenever a part of a copy is durable
 
     @property
     def stagger_s(self) -> float:
@@ -182,7 +181,7 @@ class FileDefragmenter:
             if free_bytes(disk.path) < needed_bytes:
                 raise CopyFailed(disk.path, f"it needs {needed_bytes:,} bytes of free disk space")
             self._schedule.on_copied(usage, now)  # even a failed copy must not be repeated at once
-            disk.write_copy(self._setup.on_progress)
+            disk.write_copy()
             self._copy = _Copy(now, usage, (disk.path / "data.mdb").open("rb"))
         except (OSError, ReadFailed) as error:
             disk.remove_copy()

@@ -5,7 +5,7 @@ import os
 import shutil
 import socket
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -20,6 +20,7 @@ from .identity import Identity, decode_identity
 from .page_check import check_pages, claimed_bytes
 from .page_finder import PageFinder
 from .page_format import META_PAGES
+from .progress import report_progress
 
 MAP_BYTES = 1 << 40
 """The size of the memory map. It reserves address space only, because the files are sparse."""
@@ -166,7 +167,7 @@ class Disk:
         all_pages = self.environment.info()["last_pgno"] + 1
         return Usage(pages * self._page_bytes, all_pages * self._page_bytes)
 
-    def write_copy(self, on_progress: Callable[[], None] = lambda: None) -> None:
+    def write_copy(self) -> None:
         """Durably write a copy of the file without its free pages. Other threads may keep reading.
 
         Call `remove_copy` afterwards, whether or not the copy has replaced the file.
@@ -180,7 +181,7 @@ class Disk:
                 file.flush()
                 sync(descriptor)
                 self.unmap_pages_if_due()
-                on_progress()
+                report_progress()
 
     def switch_to_copy(self) -> None:
         """Atomically replace the file with its copy, and open that as the new `environment`.

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from ...messages.history import position_of
+from ..progress import report_progress
 from .database import Database, DictDatabase
 from .keyspace import Keyspace
 from .memtable import Memtable
@@ -148,6 +149,7 @@ def flush(
         unchanged = Memtable(), tables.status.live_bytes
         for _ in tables.flush(*changes.memtables.get(database, unchanged), compacted):
             after_batch()
+            report_progress()
         has_garbage |= tables.status.compacted < position_of(compacted + 1, 0)
     return has_garbage
 

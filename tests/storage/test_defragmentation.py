@@ -105,6 +105,23 @@ def test_a_new_regions_file_is_not_copied_at_once_on_all_of_its_nodes():
     assert not Schedule(DELAY_S, is_new=True).is_due(Usage(200 * MB, 900 * MB), 0)
 
 
+def test_a_long_flush_is_a_hung_disk_only_once_it_stops_advancing(node, monkeypatch):
+    watchdog = disk_watchdog.DiskWatchdog(limit_s=2)
+    verdicts = []
+
+    def take_a_second_per_batch() -> None:
+        node.now += 1
+        verdicts.append(watchdog.is_hung())
+
+    monkeypatch.setattr(disk_watchdog, "time", Mock(monotonic=lambda: node.now))
+    monkeypatch.setattr(node.states[0].disk, "unmap_pages_if_due", take_a_second_per_batch)
+    with watchdog:
+        fill(node.states[0], 1, {b"%d" % number: b"" for number in range(10_000)})
+        assert len(verdicts) > 2 and not any(verdicts)
+        node.now += 2
+        assert watchdog.is_hung()
+
+
 def test_a_long_copy_that_makes_progress_is_not_a_hung_disk(node, monkeypatch):
     fill(node.states[0], 1, {b"a": bytes(3 * MB)})
     watchdog = disk_watchdog.DiskWatchdog(limit_s=2)
@@ -117,7 +134,7 @@ def test_a_long_copy_that_makes_progress_is_not_a_hung_disk(node, monkeypatch):
     monkeypatch.setattr(disk_watchdog, "time", Mock(monotonic=lambda: node.now))
     monkeypatch.setattr(lmdb_env, "sync", sync_a_megabyte_per_second)
     monkeypatch.setattr(lmdb_env, "COPY_STEP_BYTES", MB)
-    setup = Setup(DELAY_S, 0, lambda: node.now, Mock(), on_progress=watchdog.on_progress)
+    setup = Setup(DELAY_S, 0, lambda: node.now, Mock())
     file = FileDefragmenter(node.states[0].disk, setup, 0)
     with watchdog:
         file.start()
