@@ -134,6 +134,19 @@ def test_a_split_under_load_keeps_every_write_until_the_children_have_them(monke
     assert scenario.outcome(scenario.other.get(b"c/n")).value == b"%d" % (len(calls) // 2)
 
 
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_calls_succeed_in_time_while_the_nodes_respond_in_bursts(monkeypatch, nodes):
+    scenario = Scenario(monkeypatch, nodes, timeouts_s=(5.0,))
+    for node in scenario.cluster.disks:
+        scenario.cluster.client_network.start_bursts(node, 80 * TICK)
+    calls = []
+    for _ in range(20):
+        calls += [scenario.user.get(b"a/log"), scenario.user.write(op.increment("a/n"))]
+        scenario.timeline.run(30 * TICK)
+
+    scenario.succeed(*calls)
+
+
 def test_a_follower_whose_copy_is_slow_limits_the_leaders_writers(monkeypatch):
     scenario = Scenario(monkeypatch)
     leader = scenario.leader(FIRST_REGION).server.regions[FIRST_REGION]

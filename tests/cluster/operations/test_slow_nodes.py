@@ -1,6 +1,7 @@
 """The commands tell a slow node from one that is down, and bulk work outlasts a slow spell."""
 
 import json
+import math
 import os
 import re
 import signal
@@ -19,6 +20,7 @@ import pytest
 from kvorum import Clerk, KvorumError, op
 from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.local.handle import ClusterHandle, Selector
+from kvorum.kv.clerk.op.admin import list_regions
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.members.test_commands import COMMAND_S, Deployment
 
@@ -26,8 +28,8 @@ pytestmark = pytest.mark.exhaustive
 
 SPACE = "--space", "orders"
 
-PERIOD_S, CPU_SHARE = 0.1, 0.2
-"""A starved node runs for this share of each period, like a container with a CPU limit."""
+CPU_SHARE = 0.2
+PERIOD_S = 0.1
 
 
 class Site(Deployment):
@@ -110,26 +112,56 @@ def repeating(action: Callable[[], object], interval_s: float) -> Iterator[None]
         repetitions.result()
 
 
+class CpuLimit:
+    """Stops a process while it has used more than its share of a core, as a container does."""
+
+    def __init__(self, pid: int) -> None:
+        self._pid = pid
+        self._allowed_s = math.inf
+        self._checked_at = time.monotonic()
+
+    def enforce(self) -> None:
+        with suppress(OSError):  # the process has exited
+            fields = Path(f"/proc/{self._pid}/stat").read_text().rpartition(")")[2].split()
+            user_ticks, system_ticks = map(int, fields[11:13])
+            used_s = (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+            now = time.monotonic()
+            earned_s = CPU_SHARE * (now - self._checked_at)
+            self._allowed_s = min(self._allowed_s + earned_s, used_s + CPU_SHARE * PERIOD_S)
+            self._checked_at = now
+            os.kill(self._pid, signal.SIGSTOP if used_s > self._allowed_s else signal.SIGCONT)
+
+
 @contextmanager
-def starved(site: Site, period_s: float = PERIOD_S) -> Iterator[None]:
+def starved(site: Site) -> Iterator[None]:
     """Limit the processor time of all nodes, including those that start meanwhile."""
-    pids = site.pids()
+    limits: dict[int, CpuLimit] = {}
 
     def find_nodes() -> None:
-        nonlocal pids
-        pids = site.pids()
+        nonlocal limits
+        limits = {pid: CpuLimit(pid) for pid in site.pids()} | limits
 
-    def stop_nodes() -> None:
-        with frozen(pids):
-            pause(period_s * (1 - CPU_SHARE))
+    def enforce() -> None:
+        for limit in limits.values():
+            limit.enforce()
 
-    with repeating(find_nodes, 1), repeating(stop_nodes, period_s * CPU_SHARE):
-        yield
+    find_nodes()
+    try:
+        with repeating(find_nodes, 1), repeating(enforce, PERIOD_S / 4):
+            yield
+    finally:
+        send_signal(list(limits), signal.SIGCONT)
 
 
 def test_the_commands_wait_for_nodes_that_answer_seconds_late(site):
     endpoint = f"--endpoints=127.0.0.1:{site.base_port + 1}"
-    with starved(site, period_s=3):
+    pids = site.pids()
+
+    def stall() -> None:
+        with frozen(pids):
+            pause(2.4)
+
+    with repeating(stall, 0.6):
         assert "3 of 3 nodes up" in site.output("kvorum", "status")[1]
         assert "3 of 3 nodes up" in site.output("kvorum", "status", endpoint)[1]
         assert "unreachable" not in site.output("clerk", "status")[1]
@@ -219,17 +251,24 @@ def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
         starved(site),
         repeating(lambda: use(light), 0.05),
         repeating(check_status, 5),
+        site.clerk() as observer,
+        ThreadPoolExecutor() as pool,
     ):
-        run("clerk", "import", "keys.jsonl", *SPACE)
-        run("kvorum", "backup", "create", "backup")
+        load = pool.submit(run, "clerk", "import", "keys.jsonl", *SPACE)
+        while not load.done() and len(observer.call(list_regions("orders")).regions) == 1:
+            pause(1)  # the other commands start with the split
+        backup = pool.submit(run, "kvorum", "backup", "create", "backup")
         run("kvorum", "member", "replace", "node1", "node4")
+        load.result()
+        backup.result()
         run("kvorum", "region", "list")
         run("clerk", "delete", "", "--from-key", *SPACE)
 
     print(f"{len(failures)} failures; the longest of {len(waits)} waits took {max(waits):.2f} s")
     assert failures == []
     assert [text for text in outputs if "recover" in text] == []
-    assert "200,000 keys" in site.run("backup", "verify", "backup")
+    assert "200000\n" in outputs  # the number of deleted keys
+    site.run("backup", "verify", "backup")
     with site.clerk() as clerk:
         assert len(clerk.admin.regions("orders", include_sealed=True)) > 1
         assert clerk.space("orders").count() == 0
