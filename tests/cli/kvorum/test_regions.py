@@ -290,3 +290,12 @@ def test_regions_appear_with_the_first_sharded_space_and_only_to_users_with_acce
         refusal = run("region", "list", "--user", "ann:wrong", code=1)["message"]
         assert "invalid user name or password" in refusal and "--user" not in refusal
         assert run("status", "--user", "ann:secret")["regions"]["count"] == 2
+
+
+def test_a_child_whose_replicas_are_still_being_created_has_not_lost_its_quorum():
+    parent = region("voter", "voter", "voter")._replace(id=6, state="sealed", children=(7,))
+    child = region("voter", "down", "down", leader=0)._replace(parents=(6,))
+    regions = cluster_with(child)
+
+    assert regions.has_lost_quorum(child)
+    assert not regions._replace(regions=(parent, child)).has_lost_quorum(child)

@@ -197,3 +197,17 @@ def test_the_longest_keys_can_be_paged_leased_and_watched(cluster):
     assert cluster.call(op.time_to_live(lease)).keys == keys
     cluster.call(op.revoke(lease))
     assert [event.key for event in cluster.call(read_changes(after=2)).events] == keys
+
+
+def test_a_second_response_for_one_part_is_not_taken_for_the_next_part(cluster):
+    keys = cluster.fill(10)
+    call = cluster.submit(op.sort())
+    reads = cluster.routers["main"].session().reads
+
+    def resend_until_complete():
+        reads.resend_all()
+        return call.outcome
+
+    cluster.run_until(resend_until_complete)
+
+    assert [item.key for item in call.result] == keys
