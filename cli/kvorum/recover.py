@@ -1,5 +1,6 @@
 """`kvorum recover`: build a new cluster from one node after the quorum was lost permanently."""
 
+import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -50,7 +51,8 @@ def _parse_entries(_: click.Context, __: click.Parameter, texts: tuple[str, ...]
     "--into",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="The new data directory. Default: the old path with the suffix -recovered.",
+    help="The new data directory. Default: the old path with the suffix -recovered, or"
+    " NODE.recovered inside it if its parent is not writable.",
 )
 @click.option(
     "--discard-from",
@@ -72,7 +74,7 @@ def recover(
     """
     cluster = ClusterHandle.select(selector)
     node, data = cluster.config.node(name), cluster.data
-    into = (into or data.with_name(f"{data.name}-recovered")).absolute()
+    into = (into or _default_target(data, name)).absolute()
     _check(cluster, name, into, discards=bool(discard_from))
     with spinner(f"Reading the data of {name}"):
         target = into if yes else None
@@ -116,6 +118,13 @@ def _describe_losses(recovery: Recovery) -> str:
         f"{losses} will be lost, with all writes in them. Transactions across regions may be left"
         " partly applied. The old data is not modified."
     )
+
+
+def _default_target(data: Path, name: str) -> Path:
+    beside = data.with_name(f"{data.name}-recovered")
+    if beside.exists() or os.access(data.parent, os.W_OK):
+        return beside
+    return data / f"{name}.recovered"  # a container can write only to its volume
 
 
 def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> Iterator[str]:
