@@ -69,8 +69,9 @@ class BootstrapActor(StandbyActor):
         cluster_id = self._process.key.cluster
         foreign = {name for name, status in statuses.items() if status.cluster_id != cluster_id}
         running = {name for name, status in statuses.items() if status.leader}
+        members = {each.node for each in self._probe.members(cluster_id) if each.kind != "removed"}
         reason = bootstrap_wait_reason(
-            self._bootstrap, self._address.node_id, self._names, foreign, running
+            self._bootstrap, self._address.node_id, self._names, foreign, running, members
         )
         if reason and not foreign and self._connection_probe.rejecting:
             rejecting = self._encrypted[min(self._connection_probe.rejecting)]
@@ -130,6 +131,7 @@ def bootstrap_wait_reason(
     names: Mapping[int, str],
     foreign: Collection[str] = (),
     running: Collection[str] = (),
+    members: Collection[int] = (),
 ) -> str:
     """Explain why a new node cannot form or join a cluster yet, or return "".
 
@@ -141,6 +143,7 @@ def bootstrap_wait_reason(
         names: A mapping from node ID to name, for the configured nodes.
         foreign: The names of the nodes that belong to another cluster.
         running: The names of the nodes that report a leader.
+        members: The IDs of the members that the other nodes list.
     """
     name = names[node]
     if foreign:
@@ -157,7 +160,9 @@ def bootstrap_wait_reason(
     if bootstrap.state.stage is not MemberStage.WAITING:
         return ""
     if any(names[other] in running for other in bootstrap.silent):
-        return f"{name} {NOT_A_MEMBER}: run `kvorum member add {name}`"
+        joins = f"{CLUSTER_EXISTS}: {name} joins by itself once the other members can reach it"
+        must_be_added = f"{name} {NOT_A_MEMBER}: run `kvorum member add {name}`"
+        return joins if node in members else must_be_added
     if not bootstrap.is_permitted:
         return AWAITING_BOOTSTRAP
     if bootstrap.silent:

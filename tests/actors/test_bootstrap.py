@@ -36,6 +36,11 @@ def test_a_node_that_was_never_added_says_how_to_add_it():
     assert bootstrap_wait_reason(bootstrap(), 1, NAMES, running={"node2"}) == expected
 
 
+def test_a_member_that_lost_its_data_says_that_it_joins_by_itself():
+    reason = bootstrap_wait_reason(bootstrap(), 1, NAMES, running={"node2"}, members={1, 2, 3})
+    assert "joins by itself" in reason
+
+
 def test_configuration_errors_are_reported_before_silent_nodes():
     """A node with the wrong cluster key also looks silent, but waiting for it would not help."""
     waiting = bootstrap()
