@@ -2,6 +2,10 @@
 
 libzmq would resolve a name on its I/O thread, where a slow lookup stalls every other connection. It
 would also stay connected to an address that has been reassigned to another node.
+
+A lookup says only where to look for a node. After a node has moved, DNS caches disagree for a
+while, and their answers alternate between its old and its new address. A connection therefore keeps
+its address for as long as the right node answers there.
 """
 
 import math
@@ -70,7 +74,9 @@ _local_endpoints: dict[str, str] = {}
 os.register_at_fork(after_in_child=_names.clear)  # the child has no threads to finish the lookups
 
 
-def resolve(endpoint: str, current: str = "", *, has_failed: bool = False) -> str:
+def resolve(
+    endpoint: str, current: str = "", *, has_failed: bool = False, is_answering: bool = False
+) -> str:
     """Return the numeric `address:port` of an endpoint, or "" if it is not known yet.
 
     Call this periodically to follow changes. If the name has several addresses, they are tried in
@@ -80,6 +86,7 @@ def resolve(endpoint: str, current: str = "", *, has_failed: bool = False) -> st
         endpoint: The `host:port` to resolve.
         current: The result of the previous call.
         has_failed: The caller could not connect to `current`.
+        is_answering: The right node answers at `current`, so keep it whatever the lookups say.
     """
     endpoint = _local_endpoints.get(endpoint, endpoint)
     host, port = split_endpoint(endpoint)
@@ -87,8 +94,15 @@ def resolve(endpoint: str, current: str = "", *, has_failed: bool = False) -> st
         return endpoint
     name = _names.get(host) or _names.setdefault(host, _Name(host))
     name.refresh()
+    if current and is_answering:
+        return current
     address = name.choose(split_endpoint(current)[0], has_failed=has_failed)
     return address and join_endpoint(address, port)
+
+
+def is_omitted(endpoint: str, address: str) -> bool:
+    """Return whether the latest lookup of the endpoint lacks `address`, a result of `resolve`."""
+    return resolve(endpoint, address) != address
 
 
 def is_unknown(endpoint: str) -> bool:

@@ -31,11 +31,15 @@ from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
 from ...messages.client import (
     BootstrapRequest,
+    ClientReply,
     ClientRequest,
     Counters,
     ErrorResponse,
     Forward,
     Login,
+    MemberList,
+    Status,
+    StatusRequest,
     Welcome,
 )
 from ...messages.client_codec import REPLY_BYTES_MAX, decode_reply, encode
@@ -45,7 +49,7 @@ from ...net.addresses import look_up
 from ...net.curve import WITHOUT_KEY, ConnectionProbe, Encryption, NoPublicKey, connection_keys
 from ...net.keys import RELOAD_S
 from ...net.local import short_name
-from ...net.resolver import REFRESH_S, resolve
+from ...net.resolver import REFRESH_S, is_omitted, resolve
 from ...net.sockets import (
     CLIENT_HANDSHAKE_MS,
     Context,
@@ -102,6 +106,11 @@ AnyRequest = Request[Any] | NodeRequest[Any]
 
 _WITH_SECRET = frozenset({Login, Forward, BootstrapRequest})
 """These messages are encoded last, because the operator's secret depends on the server's key."""
+
+_IDENTITY_REQUEST = encode(StatusRequest(0))
+"""Asks which node is at an address. The router's requests never have the ID 0."""
+
+_IDENTIFYING_REPLIES = frozenset({Welcome, Status, MemberList})
 
 _Frame = bytes | ClientRequest
 
@@ -192,6 +201,7 @@ class Connection:
         self.descriptor = get_option(self.socket, zmq.FD)
         self.created_at = now
         self.received_at = -NEVER
+        self.doubted_since = NEVER  # when DNS omitted the address, until the right node answers
         self.is_up = False
         # The server's version is None until it is requested, and "" until the response arrives.
         self.version: str | None = None
@@ -209,14 +219,17 @@ class Connection:
         return get_option(self.socket, EVENTS)
 
     def has_moved(self, now: float) -> bool:
-        """Resolve the server's host name, and return whether its IP address has changed.
+        """Resolve the server's host name, and return whether to reconnect at another address.
 
         When the name resolves for the first time, this also connects the socket, and returns False.
         """
         if self.local:
             return False
         has_failed = not self.is_up and now - self.created_at >= ADDRESS_S
-        address = resolve(self.endpoint, self.address, has_failed=has_failed)
+        is_answering = self.is_up and now - self.doubted_since < RECONNECT_S
+        address = resolve(
+            self.endpoint, self.address, has_failed=has_failed, is_answering=is_answering
+        )
         if address and not self.address:
             self.address = address
             connect(self.socket, address)
@@ -285,6 +298,7 @@ class Connections:
         self._by_endpoint: dict[str, Connection] = {}
         self._spares: dict[str, Connection] = {}  # they try the other key while a server is down
         self._by_descriptor: dict[int, Connection] = {}
+        self._nodes: dict[str, int] = {}  # the ID of the node that belongs at each endpoint
         self._is_closed = False
         self._maintain_at = 0.0
         self._backlogged: list[int] = []  # descriptors with more frames than one turn receives
@@ -441,10 +455,28 @@ class Connections:
             if is_rerouted or connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
                 self.router.on_unreachable(connection.endpoint, now)
+            elif connection.is_up and not connection.local:
+                self._verify_address(connection, now)
         remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
         if self._probe and remote:
             with suppress(zmq.ZMQError):  # out of descriptors, or an invalid address
                 self._probe.poll(remote, now)
+
+    def _verify_address(self, connection: Connection, now: float) -> None:
+        """Ask which node is at an address that its host name no longer resolves to."""
+        is_asking = connection.doubted_since != NEVER
+        if not is_asking and is_omitted(connection.endpoint, connection.address):
+            connection.doubted_since = now
+            self._send(connection.endpoint, _IDENTITY_REQUEST)
+
+    def _identify(self, connection: Connection, reply: ClientReply) -> None:
+        """Learn which node belongs at an endpoint: the listed member, or the first to answer."""
+        if isinstance(reply, MemberList):
+            self._nodes |= {member.client: member.node for member in reply.members}
+        elif isinstance(reply, (Welcome, Status)):
+            expected = self._nodes.setdefault(connection.endpoint, reply.node)
+            if reply.node == expected:
+                connection.doubted_since = NEVER
 
     def _check_keys(self, now: float) -> None:
         """Drop the connections whose key was retired, and find the key that each server has."""
@@ -528,6 +560,7 @@ class Connections:
             self._check_keys_at = now
         if was_up and not is_up:  # the server may come back with another version
             connection.version = connection.refusal = None
+            connection.doubted_since = NEVER
         if connection is self._spares.get(connection.endpoint):
             return
         if is_up:
@@ -568,10 +601,14 @@ class Connections:
             elif type(reply) is Counters and not reply.request_id:
                 connection.version = version_of(reply)
                 self._on_misunderstanding(connection, now)
+            elif type(reply) is Status and not reply.request_id:
+                self._identify(connection, reply)
             elif connection.refusal is None or type(reply) is Welcome:
                 # After a server has refused this client's protocol, its replies could be misread.
                 # They are dropped while the refusal is pending, unless it welcomes the client.
                 connection.refusal = None
+                if type(reply) in _IDENTIFYING_REPLIES:
+                    self._identify(connection, reply)
                 self.router.on_reply(connection.endpoint, reply, now)
         except zmq.Again:
             pass

@@ -48,6 +48,9 @@ from .traffic import PeerTraffic
 CONNECT_S = 2.0
 """How long a node may be unreachable at one address of its host name before the next is tried."""
 
+ANSWER_S = 3.0
+"""How long an address is kept against DNS without an answer. Members ping each other every 2 s."""
+
 RECEIVED_BYTES_MAX = 4_096
 """The message size limit of an outgoing connection, which only ever receives the ZMTP handshake."""
 
@@ -105,6 +108,7 @@ class PeerTransport:
         self._endpoints: dict[int, str] = {}
         self._addresses: dict[int, str] = {}  # what the endpoints last resolved to
         self._connections: dict[int, Dialer] = {}
+        self._opened_at: dict[int, float] = {}
         self._connected_at: dict[int, float] = {}  # when each was opened, or last seen connected
         self._bulk_connections: dict[int, Dialer] = {}
         self._seeds = dict(endpoints)
@@ -161,27 +165,42 @@ class PeerTransport:
         `endpoints` maps node IDs to addresses. A node that is not in it is reached at the address
         from the config file.
         """
+        previous = self._endpoints
         self._endpoints = {**self._seeds, **endpoints}
         self._endpoints.pop(self._node, None)
+        for peer, _ in previous.items() - self._endpoints.items():
+            self._close(peer)
         self.follow_addresses()
 
     def follow_addresses(self) -> None:
-        """Reconnect to each node whose host name has a new address. Call this periodically."""
+        """Reconnect to each node that has moved to a new address. Call this periodically."""
         now, down = time.monotonic(), self._redial()
-        desired, connected_at = {}, {}
         for peer, endpoint in self._endpoints.items():
-            current, seen_at = self._addresses.get(peer, ""), self._connected_at.get(peer, now)
-            is_up = current and peer not in down
-            has_failed = not is_up and now - seen_at >= CONNECT_S
-            desired[peer] = resolve(endpoint, current, has_failed=has_failed)
-            connected_at[peer] = now if is_up or desired[peer] != current else seen_at
-        self._connected_at = connected_at
+            current = self._addresses.get(peer)
+            if current is None:
+                self._open(peer, resolve(endpoint), now)
+                continue
+            if peer in down:
+                has_failed = now - self._connected_at[peer] >= CONNECT_S
+                address = resolve(endpoint, current, has_failed=has_failed)
+            else:
+                self._connected_at[peer] = now
+                silence = now - max(self._opened_at[peer], self._traffic[peer].answered_at)
+                address = resolve(endpoint, current, is_answering=silence < ANSWER_S)
+            if address != current:
+                self._close(peer)
+                self._open(peer, address, now)
+
+    def _open(self, peer: int, address: str, now: float) -> None:
         for connections in (self._connections, self._bulk_connections):
-            for peer, _ in self._addresses.items() - desired.items():
-                connections.pop(peer).close()
-            for peer, address in desired.items() - self._addresses.items():
-                connections[peer] = Dialer(partial(self._connect, address), self._server_keys)
-        self._addresses = desired
+            connections[peer] = Dialer(partial(self._connect, address), self._server_keys)
+        self._addresses[peer] = address
+        self._opened_at[peer] = self._connected_at[peer] = now
+
+    def _close(self, peer: int) -> None:
+        self._connections.pop(peer).close()
+        self._bulk_connections.pop(peer).close()
+        del self._addresses[peer], self._opened_at[peer], self._connected_at[peer]
 
     def add_seeds(self, endpoints: Mapping[int, str]) -> None:
         """Add fallback addresses, by node ID, for nodes that have none in the member list.
@@ -292,6 +311,8 @@ class PeerTransport:
     def _on_hello(self, hello: PeerHello) -> int:
         if hello.source not in self._connections:
             raise CodecError("handshake is from an unknown node")
+        if hello.is_response:
+            self._traffic[hello.source].on_answer()
         self.send_hellos(self._bootstrap.on_hello(hello))
         return self._bootstrap.take_join_request()
 

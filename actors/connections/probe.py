@@ -33,10 +33,11 @@ class NodeProbe:
         members: The latest member list that the node reported.
     """
 
-    def __init__(self, context: Context, endpoint: str, encryption: Encryption) -> None:
+    def __init__(self, context: Context, name: str, endpoint: str, encryption: Encryption) -> None:
         self.status: Status | None = None
         self.members: tuple[ListedMember, ...] = ()
         self._context = context
+        self._name = name
         self._endpoint = endpoint
         self._encryption = encryption
         self._address = resolve(endpoint)
@@ -55,7 +56,10 @@ class NodeProbe:
                 break
             self._on_reply(frames[0], now)
         previous, is_silent = self._address, now - self._active_at >= RECONNECT_S
-        self._address = resolve(self._endpoint, previous, has_failed=is_silent)
+        is_answering = not is_silent and self.status is not None and self.status.name == self._name
+        self._address = resolve(
+            self._endpoint, previous, has_failed=is_silent, is_answering=is_answering
+        )
         if self._address != previous or is_silent:
             # libzmq never retries a failed handshake, and would queue requests for a paused node.
             self._dialer.close()
@@ -110,7 +114,7 @@ class ClusterProbe:
         """
         if not self._probes:
             for name, endpoint in self._endpoints.items():
-                self._probes[name] = NodeProbe(self._context, endpoint, self._encryption)
+                self._probes[name] = NodeProbe(self._context, name, endpoint, self._encryption)
         for probe in self._probes.values():
             probe.poll()
         return {name: probe.status for name, probe in self._probes.items() if probe.status}

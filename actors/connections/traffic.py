@@ -1,16 +1,30 @@
 """Measures the traffic between this node and another."""
 
+import math
 import time
 from collections.abc import Iterable
 
 from ...messages.client import CounterList, Durations
-from ...messages.peer import SYSTEM_REGION, CommitNotice, Heartbeat, HeartbeatReply, PeerMessage
+from ...messages.peer import (
+    SYSTEM_REGION,
+    CommitNotice,
+    Heartbeat,
+    HeartbeatReply,
+    PeerMessage,
+    Ping,
+)
 
 
 class PeerTraffic:
-    """Counts the Raft traffic to and from one node, and times one heartbeat at a time."""
+    """Counts the Raft traffic to and from one node, and times one heartbeat at a time.
+
+    Attributes:
+        answered_at: When the node last showed that it receives our messages. Its own requests do
+            not show that, because they arrive on another connection.
+    """
 
     def __init__(self) -> None:
+        self.answered_at = -math.inf
         self._sent_bytes = self._received_bytes = self._send_failures = 0
         self._round_trips = Durations()
         self._timed: tuple[int, int] | None = None  # the heartbeat's term and round
@@ -39,10 +53,16 @@ class PeerTraffic:
                 self._timed = message.term, message.read_round
                 self._sent_at_ns = time.monotonic_ns()
 
+    def on_answer(self) -> None:
+        self.answered_at = time.monotonic()
+
     def on_received(self, size: int, messages: Iterable[PeerMessage]) -> None:
         self._received_bytes += size
         for message in messages:
+            if type(message) is Ping and message.is_reply:
+                self.on_answer()
             if self._timed and type(message) is HeartbeatReply and message.group == SYSTEM_REGION:
+                self.on_answer()  # a new node answers no ping until it has learned the members
                 answered = message.term, message.read_round
                 if answered == self._timed:
                     self._round_trips.add(time.monotonic_ns() - self._sent_at_ns)
