@@ -37,7 +37,7 @@ from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
 from ..local.handle import ClusterHandle, OperationError
-from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
+from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
 from . import safety
 from .operations import apply_action
@@ -515,9 +515,14 @@ class MemberChanges:
                 make_directory(directory)  # see `ClusterHandle.runs`
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
-        if was_removed and is_local(node.host) and directory.exists():
+        if was_removed and is_local(node.host) and directory.exists() and not self._is_empty(name):
             raise ConfigError(f"{name} was removed, but its old data remains: delete {directory}")
         return node
+
+    def _is_empty(self, name: str) -> bool:
+        """Return whether the node already runs on a new directory, as it does in a new pod."""
+        report = query_nodes(self._cluster).get(name)
+        return report is not None and report.status.last_index == 0
 
     def _allocate_node(self, name: str) -> NodeAddress:
         """Choose an unused ID and the next free ports on this machine."""
