@@ -15,6 +15,7 @@ import struct
 import subprocess
 import sys
 import threading
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
@@ -61,10 +62,12 @@ class NameServer:
     Attributes:
         records: Maps a name to its address. Queries for a name whose address is None get no
             response until that changes, as with a very slow server.
+        answers: How many answers with an address each client has received for each name.
     """
 
     def __init__(self) -> None:
         self.records: dict[str, str | None] = {}
+        self.answers: Counter[tuple[str, str]] = Counter()
         self._delayed: list[tuple[str, bytes, tuple[str, int]]] = []
         self.socket = socket.socket(type=socket.SOCK_DGRAM)
         self.socket.bind((GATEWAY, 53))
@@ -93,6 +96,7 @@ class NameServer:
         if address and query.endswith(struct.pack("!HH", kind, 1)):
             packed = socket.inet_pton(family, address)
             answer = struct.pack("!HHHIH", 0xC00C, kind, 1, 0, len(packed)) + packed
+            self.answers[client[0], name] += 1
         flags = 0x8180 if address else 0x8183  # no error, or no such name
         header = query[:2] + struct.pack("!5H", flags, 1, bool(answer), 0, 0)
         with suppress(OSError):

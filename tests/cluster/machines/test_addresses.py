@@ -86,7 +86,7 @@ def test_nodes_work_behind_a_port_mapping(network):
     assert "lose the quorum" in machines[0].run("kvorum", "member", "rebuild", "n1", code=2)
 
 
-def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network):
+def test_nodes_and_clients_survive_stale_or_slow_lookups_and_follow_new_addresses(network):
     names = ["n1", "n2", "n3"]
     nodes = [
         {"name": name, "id": n, "host": f"{name}.test", "client_port": 7101, "peer_port": 7201}
@@ -112,19 +112,27 @@ def test_nodes_and_clients_survive_slow_lookups_and_follow_new_addresses(network
     assert write() == 20
     wait_for(machines[2].address, 7301, "/readyz")
 
+    # An outdated cache gives addresses where nobody answers, for longer than any grace period.
+    current, lookups = dict(records), network.dns.answers
+    records |= dict.fromkeys(records, "10.78.0.99")
+    lookups.clear()
+    until(lambda: write() and lookups[machines[0].address, "n2.test"] >= 6, TIMEOUT_S)
+    records |= current
+    count = write()
+
     # These lookups block for longer than the client's timeout, so a stall would fail the writes.
     records["n3.test"] = None
     processes[2].kill()
     survivors = {each.address for each in machines[:2]}
     until(lambda: survivors <= network.dns.waiting(), TIMEOUT_S, "both are looking up n3")
-    assert write() == 40
+    assert write() == count + 20
 
     # Each name now leads to a node that accepts the cluster's keys, but is the wrong one.
     first, second = machines[0].address, machines[1].address
     machines[0].move_to(second)
     machines[1].move_to(first)
     records |= {"n1.test": second, "n2.test": first}
-    assert write() == 60
+    assert write() == count + 40
 
 
 def test_every_port_works_on_a_name_with_only_an_ipv6_address(network):
