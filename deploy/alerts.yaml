@@ -1,10 +1,14 @@
-# Prometheus alerts. Each cluster is a job whose name starts with "kvorum"; see prometheus.yaml.
+# Prometheus alerts. Each cluster is one job, with any name; see prometheus.yaml.
 groups:
   - name: kvorum
     rules:
       - alert: KvorumNoLeader
+        # With service discovery, a cluster without running nodes has no series, not even `up`. So
+        # this covers each job that had nodes in the last day, that the Helm chart declares, or that
+        # is named after Kvorum and cannot be scraped.
         expr: >
-          count by (job) (up{job=~"kvorum.*"})
+          count by (job) (
+          max_over_time(kvorum_ready[1d]) or job:kvorum_expected or up{job=~"kvorum.*"} == 0)
           unless on (job) sum by (job) (kvorum_raft_is_leader) > 0
         for: 30s
         labels: {severity: critical}
@@ -32,12 +36,23 @@ groups:
           action: "`kvorum doctor` names the zone or host, and the commands that fix it."
 
       - alert: KvorumNodeDown
-        expr: up{job=~"kvorum.*"} == 0
+        expr: up == 0 and on (job) (max_over_time(kvorum_ready[1d]) or up{job=~"kvorum.*"})
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot scrape node {{ $labels.instance }}."
           action: "Start the node. If it refuses to start, its log says why."
+
+      - alert: KvorumNodeMissing
+        # A pending pod is not a target, so KvorumNodeDown does not see it.
+        expr: >
+          count by (job) (kvorum_ready or up)
+          < max by (job) (kvorum_raft_voters and on (job, instance) kvorum_raft_is_leader == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus finds only {{ $value }} of the voters of {{ $labels.job }}."
+          action: "`kvorum status` names the others. Start them, or run `kvorum member remove`."
 
       - alert: KvorumNodeNotReady
         expr: kvorum_ready == 0

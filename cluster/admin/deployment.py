@@ -361,7 +361,7 @@ def _load(file: Path) -> Config:
 def _write_monitoring(target: Path, config: Config) -> None:
     prometheus = yaml.safe_load((TEMPLATES / "prometheus.yaml").read_text())
     (job,) = prometheus["scrape_configs"]
-    # The alerts expect job names that start with "kvorum".
+    # With this prefix, the alerts also cover a cluster that has never responded.
     name = config.cluster
     job["job_name"] = name if name.startswith("kvorum") else f"kvorum-{name}"
     targets = [

@@ -125,3 +125,28 @@ tests:
         eval_time: 25m
         exp_samples:
           - {labels: '{alertname="KvorumZoneOrHostIsFatal", job="kvorum-uneven"}', value: 1}
+
+  # With service discovery, a job can have any name, and a pending pod has no series at all.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_ready{job="vanished", instance="a"}', values: 1x5 stale}
+      - {series: 'kvorum_raft_is_leader{job="vanished", instance="a"}', values: 1x5 stale}
+      - {series: 'job:kvorum_expected{job="never-ran"}', values: 1x30}
+      # Of three voters, b cannot be scraped and c is pending.
+      - {series: 'kvorum_ready{job="short", instance="a"}', values: 1x30}
+      - {series: 'kvorum_raft_is_leader{job="short", instance="a"}', values: 1x30}
+      - {series: 'kvorum_raft_voters{job="short", instance="a"}', values: 3x30}
+      - {series: 'up{job="short", instance="a"}', values: 1x30}
+      - {series: 'up{job="short", instance="b"}', values: 0x30}
+      # These are not clusters.
+      - {series: 'up{job="shop", instance="a"}', values: 0x30}
+      - {series: 'up{job="kvorum/worker", instance="a"}', values: 1x30}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="KvorumNoLeader", job="vanished"}', value: 1}
+          - {labels: '{alertname="KvorumNoLeader", job="never-ran"}', value: 1}
+          - {labels: '{alertname="KvorumNodeDown", job="short"}', value: 1}
+          - {labels: '{alertname="KvorumNodeMissing", job="short"}', value: 1}
+          - {labels: '{alertname="KvorumQuorumAtRisk", job="short"}', value: 1}

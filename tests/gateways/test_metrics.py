@@ -129,9 +129,17 @@ def test_the_dashboard_and_alerts_use_existing_metrics():
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
     queries.append((DEPLOY / "alerts.yaml").read_text())
 
-    used = {name for query in queries for name in re.findall(r"\b(?:kvorum|process)_\w+", query)}
+    metric = re.compile(r"\b(?<!job:)(?:kvorum|process)_\w+")  # `job:` starts a recording rule
+    used = set(metric.findall("\n".join(queries)))
     assert len(used) > 20
     assert used - NAMES - JOB_GAUGES.keys() == REGION_NAMES
+
+
+def test_the_dashboards_top_row_shows_only_the_present():
+    """A range query would show every node that was the leader in the last 15 minutes."""
+    panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
+    targets = [target for panel in panels if panel["type"] == "stat" for target in panel["targets"]]
+    assert {target.get("instant") for target in targets} == {True}
 
 
 @needs_promtool
