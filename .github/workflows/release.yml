@@ -19,6 +19,10 @@ jobs:
           fetch-depth: 0  # the version counts the commits
       - name: Build the source distribution and the wheel
         run: pipx run build
+      - name: Package the Helm chart, with the wheel's version
+        run: |
+          version=$(basename dist/*.whl | cut -d- -f2)
+          helm package deploy/chart --version "$version" --app-version "$version" --destination dist
       - uses: actions/upload-artifact@v4
         with:
           name: dist

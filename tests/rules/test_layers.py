@@ -221,8 +221,9 @@ def test_only_the_cli_prints():
 @pytest.mark.slow
 def test_tests_do_not_sleep():
     sleeps = [each.location for each in imports("tests") if each.name == "time.sleep"]
-    # The stress tests may sleep, to pace their load.
-    for file in set(files("tests")) - set(files("tests/cluster/stress")):
+    # These may sleep, to pace their load.
+    loads = {*files("tests/cluster/stress"), ROOT / "tests/cluster/kubernetes/writer.py"}
+    for file in set(files("tests")) - loads:
         attributes = (node for node in _nodes(file) if isinstance(node, ast.Attribute))
         sleeps += [
             f"{file}:{node.lineno}" for node in attributes if ast.unparse(node) == "time.sleep"

@@ -30,15 +30,12 @@ from tests.cluster.harness.containers import (
     private_network,
     wait_for,
 )
+from tests.cluster.kubernetes.chart import needs_helm, render
 
 pytestmark = pytest.mark.exhaustive
 
 DEPLOY = ROOT / "deploy"
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
-OBJECTS = {
-    (item["kind"], item["metadata"]["name"]): item
-    for item in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
-}
 
 
 @pytest.fixture
@@ -201,7 +198,7 @@ def test_compose_runs_as_documented(network):
 
 
 class Pod:
-    """Runs a pod of kubernetes.yaml. The secret is the directory `secret` of the network."""
+    """Runs a pod of the Helm chart. The secret is the directory `secret` of the network."""
 
     def __init__(self, network: Network, number: int, name: str, spec: dict[str, Any]) -> None:
         (self._spec,) = spec["containers"]
@@ -242,18 +239,19 @@ class Pod:
             (directory / FILE).chmod(volume["secret"]["defaultMode"])
             return directory
         if claim := volume.get("persistentVolumeClaim"):
-            assert ("PersistentVolumeClaim", claim["claimName"]) in OBJECTS
+            assert ("PersistentVolumeClaim", claim["claimName"]) in render()
         directory = network.volume(f"{pod}-{name}")
         if "configMap" in volume:
-            for file, text in OBJECTS["ConfigMap", volume["configMap"]["name"]]["data"].items():
+            for file, text in render()["ConfigMap", volume["configMap"]["name"]]["data"].items():
                 (directory / file).write_text(text)
                 (directory / file).chmod(0o644)
         return directory
 
 
-def test_manifests_run_as_documented(network):
+@needs_helm
+def test_the_charts_pods_run_as_documented(network):
     make_key(network.volume("secret"))
-    nodes = OBJECTS["StatefulSet", "kvorum"]["spec"]
+    nodes = render()["StatefulSet", "kvorum"]["spec"]
     names = [f"kvorum-{number}" for number in range(nodes["replicas"])]
     domain = f"{nodes['serviceName']}.default.svc.cluster.local"
     spec = nodes["template"]["spec"]
@@ -263,6 +261,7 @@ def test_manifests_run_as_documented(network):
         wait_for(*pod.probe("startup"))  # before the pod's own name resolves
         assert get(*pod.probe("readiness"))[0] == 503
         network.dns.records[f"{name}.{domain}"] = pod.container.address
+    pods[0].container.run("kvorum", "bootstrap")
     for words in documented("kubernetes.md", "kubectl exec kvorum-0 --"):
         pods[0].container.run(*words)
     assert "Read-only file system" in pods[0].container.run("touch", "/file", code=1)
@@ -277,7 +276,7 @@ def test_manifests_run_as_documented(network):
     processes[1].terminate()
     assert processes[1].wait(spec["terminationGracePeriodSeconds"]) == 0
     pods[1] = Pod(network, 11, names[1], spec)
-    pods[1].container.spawn(*pods[1].command)
+    processes[1] = pods[1].container.spawn(*pods[1].command)
     network.dns.records[f"{names[1]}.{domain}"] = pods[1].container.address
     for pod in pods:
         wait_for(*pod.probe("readiness"))
@@ -286,7 +285,25 @@ def test_manifests_run_as_documented(network):
     status = pods[1].container.run("kvorum", "key", "status")
     assert re.search("kvorum-1 +introduced", status)
 
-    job = OBJECTS["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    job = render()["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     backup = Pod(network, 12, "job", job)
     backup.container.run(*backup.command)
     assert len(list(network.volume("job-backups").glob("*.kvorum"))) == 1
+
+    # A node that was removed returns with a new volume, and is added from its own pod.
+    pods[0].container.run("kvorum", "member", "remove", names[2])
+    processes[2].terminate()
+    processes[2].wait(TIMEOUT_S)
+    add = "kvorum", "member", "add", names[2]
+    assert "its old data remains" in pods[2].container.run(*add, code=2)
+    shutil.rmtree(network.volume(f"{names[2]}-data") / names[2])
+    processes[2] = pods[2].container.spawn(*pods[2].command)
+    wait_for(*pods[2].probe("startup"))
+    pods[2].container.run(*add)
+
+    # A recovery can write only to the node's own volume.
+    for process in processes:
+        process.terminate()
+        process.wait(TIMEOUT_S)
+    pods[0].container.run("kvorum", "recover", names[0], "--yes")
+    assert (network.volume(f"{names[0]}-data") / f"{names[0]}.recovered" / FILE).exists()

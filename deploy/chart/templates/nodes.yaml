@@ -1,0 +1,107 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "kvorum.name" . }}
+  {{- include "kvorum.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ include "kvorum.name" . }}
+  replicas: {{ .Values.replicas }}
+  podManagementPolicy: Parallel # no pod becomes ready without a quorum
+  selector:
+    matchLabels:
+      {{- include "kvorum.nodeLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "kvorum.nodeLabels" . | nindent 8 }}
+      annotations:
+        # A new setting or zone restarts the pods, but a new number of nodes does not.
+        checksum/settings: {{ print (include "kvorum.settings" .) .Values.zones | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "kvorum.pod" . | nindent 6 }}
+        {{- with .Values.etcd.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
+      terminationGracePeriodSeconds: 20 # time to transfer leadership and flush the state
+      topologySpreadConstraints: # so that the loss of a zone or a machine leaves a quorum
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: {{ .Values.zoneSpread }}
+          labelSelector:
+            matchLabels:
+              {{- include "kvorum.nodeLabels" . | nindent 14 }}
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "kvorum.nodeLabels" . | nindent 14 }}
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        {{- if not (hasKey .Values.affinity "podAntiAffinity") }}
+        podAntiAffinity:
+          {{- include "kvorum.antiAffinity" . | nindent 10 }}
+        {{- end }}
+      containers:
+        - name: kvorum
+          {{- include "kvorum.container" . | nindent 10 }}
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            # Kubernetes 1.35 and newer copy this label from the machine. Empty means no zone.
+            - name: KVORUM_HOST_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+          {{- if .Values.maintenance }}
+          command: [sh, -c, "trap exit TERM; sleep infinity & wait"]
+          {{- else }}
+          args: [node, run, $(NODE)]
+          startupProbe: # a node with a lot of data takes a while to load it
+            httpGet: {path: /livez, port: web}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: web}
+            timeoutSeconds: 3
+          readinessProbe:
+            # A shared etcd certificate expires everywhere at once. Native clients must not notice.
+            httpGet: {path: "/readyz?exclude=etcd", port: web}
+            periodSeconds: 2
+            # Unlike minReadySeconds, this also holds back drains and `helm upgrade --wait`.
+            initialDelaySeconds: {{ .Values.readyDelaySeconds }}
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 7101}
+            - {name: peer, containerPort: 7201}
+            - {name: web, containerPort: 7301}
+            {{- if .Values.etcd.enabled }}
+            - {name: etcd, containerPort: 2379}
+            {{- end }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kvorum}
+            - {name: key, mountPath: /var/lib/kvorum/cluster.key, subPath: cluster.key, readOnly: true}
+            - {name: config, mountPath: /etc/kvorum, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.etcd.tlsSecret }}
+            - {name: tls, mountPath: /etc/kvorum-tls, readOnly: true}
+            {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        {{- include "kvorum.claim" .Values.storage | nindent 8 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "kvorum.name" . }}
+  {{- include "kvorum.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1 # keeps a quorum
+  selector:
+    matchLabels:
+      {{- include "kvorum.nodeLabels" . | nindent 6 }}

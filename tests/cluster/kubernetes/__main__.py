@@ -1,0 +1,238 @@
+"""Runs the steps of the Kubernetes guide in a new namespace, while a client writes.
+
+    python -m tests.cluster.kubernetes --context CONTEXT --image IMAGE
+
+It needs kubectl, helm and prometheus, and a cluster with IPv4 and the domain cluster.local.
+"""
+
+import argparse
+import json
+import re
+import shlex
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from urllib.request import urlopen
+
+import yaml
+
+from tests import ROOT
+from tests.cluster.harness.cluster import pause
+from tests.cluster.kubernetes import stale_dns, writer
+from tests.cluster.kubernetes.namespace import Namespace, temporary_namespace
+from tests.cluster.kubernetes.prometheus import Prometheus, running_prometheus
+from tests.ports import reserve_base_port
+
+PAUSE_S_MAX = 2.0
+TIMEOUT_S = 300
+UPGRADE = "helm upgrade kvorum deploy/chart --reset-then-reuse-values"
+NODES = "--selector app.kubernetes.io/component=node"
+AWAIT_ROLLOUT = "kubectl rollout status statefulset/kvorum"
+SMALL_REQUESTS = "resources.requests.cpu=200m"  # so that five nodes fit on two cores
+
+
+def guide(heading: str, language: str = "sh") -> str:
+    """Return the code in a section of the guide."""
+    page = (ROOT / "docs/guides/operations/kubernetes.md").read_text()
+    section = page.split(f"# {heading}\n")[1].split("\n##")[0]
+    blocks = re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
+    assert blocks, heading
+    return "".join(blocks)
+
+
+def say(text: str) -> None:
+    print(time.strftime("%H:%M:%S"), text, flush=True)
+
+
+def wait_until(condition: Callable[[], object], what: str) -> None:
+    """Poll slowly, because most conditions start kubectl."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        pause(1)
+
+
+class Rehearsal:
+    """The steps, each of which leaves a working cluster of three nodes."""
+
+    def __init__(self, namespace: Namespace, prometheus: Prometheus) -> None:
+        self._namespace = namespace
+        self._run = namespace.run
+        self._prometheus = prometheus
+        self._dns: dict[str, Any] = {}  # the fields with which a pod uses the stale DNS server
+
+    def install(self) -> None:
+        self._run(guide("Install").replace("--set ", f"--set {SMALL_REQUESTS},"))
+        self._run(guide("Connect an application"))
+        say("installed")
+
+    def open_page(self) -> None:
+        commands = (
+            guide("Monitor").replace("8001", str(reserve_base_port(1) + 1)).replace(" -it", "")
+        )
+        forward, serve = map(shlex.split, commands.splitlines())
+        with self._namespace.running(*forward), self._namespace.running(*serve) as greeting:
+            link = greeting.partition("http://")[2]
+            with urlopen(f"http://{link}") as page:
+                assert b"<title>" in page.read()
+        say("opened the page")
+
+    def use_stale_dns(self) -> None:
+        self._run("""
+            kubectl create serviceaccount dns
+            kubectl create role dns --verb list --resource pods
+        """)
+        name = self._namespace.name
+        self._run(f"kubectl create rolebinding dns --role dns --serviceaccount {name}:dns")
+        spec = {"serviceAccountName": "dns", "containers": [{"name": "dns"}]}
+        self._namespace.start_pod("dns", stale_dns, spec)
+        address = self._run(
+            f"kubectl expose pod dns --protocol UDP --port 53 --target-port {stale_dns.PORT}"
+            " --output jsonpath={.spec.clusterIP}"
+        )
+        resolver = {"nameservers": [address], "searches": [f"{name}.svc.cluster.local"]}
+        self._dns = {"dnsPolicy": "None", "dnsConfig": resolver}
+        patch = json.dumps({"spec": {"template": {"spec": self._dns}}})
+        self._run(f"kubectl patch statefulset kvorum --patch '{patch}'")
+        self._run(f"kubectl delete pods {NODES}; {AWAIT_ROLLOUT}")
+
+    def change_under_load(self, new_image: str) -> None:
+        upgrade = guide("Upgrade").replace("--set ", "--set config.storage.history_ms=60000,")
+        with self._writing():
+            for number in (1, 2, 3):
+                restart = f"kubectl rollout restart statefulset/kvorum; {AWAIT_ROLLOUT}"
+                self._measure(f"rollout {number}", restart, new_pods=3)
+            self._measure("growing", guide("Grow"), new_pods=2, voters=5)
+            self._measure("upgrade", f"IMAGE={new_image}\n{upgrade}", new_pods=5, voters=5)
+            self._measure("shrinking", guide("Shrink"), new_pods=0)
+            self._measure("growing again", guide("Grow"), new_pods=2, voters=5)
+            self._measure("shrinking again", guide("Shrink"), new_pods=0)
+            self._measure("lost volume", guide("Replace a volume"), new_pods=1)
+        assert "member add" not in self._run("kubectl logs kvorum-1")
+
+    def rotate_key(self) -> None:
+        for step in ("introduce", "switch", "retire --yes"):
+            with self._writing():  # each writer gets the current public keys
+                script = f"{guide('Rotate the cluster key')}step {step}"
+                self._measure(f"key {step}", script, new_pods=3)
+
+    def leave_all_pods_pending(self) -> None:
+        panel, alerts = self._prometheus.panel, self._prometheus.critical_alerts
+        wait_until(lambda: panel("Ready nodes") == {"": 3}, "the dashboard shows three nodes")
+        assert panel("Memory").keys() == {"kvorum-0", "kvorum-1", "kvorum-2"}
+        assert (len(panel("Leader")), len(panel("Replication lag")), alerts()) == (1, 2, set())
+
+        self._run(f"{UPGRADE} --set nodeSelector.no-such=machine; kubectl delete pods {NODES}")
+        wait_until(lambda: self._pods(".status.phase") == ["Pending"] * 3, "all pods are pending")
+        wait_until(lambda: "KvorumNoLeader" in alerts(), "the alert fires")
+        assert (panel("Leader"), panel("Ready nodes")) == ({}, {"": 0})
+        self._run(f"helm rollback kvorum; kubectl delete pods {NODES}; {AWAIT_ROLLOUT}")
+        say("with all pods pending, KvorumNoLeader fired")
+
+    def survive_disasters(self) -> None:
+        with self._keeping_data("reinstalled"):
+            self._run(guide("Copy a backup out"))
+            claims = "kubectl get pvc --output jsonpath={..uid}"
+            before = self._run(claims)
+            self._run(guide("Uninstall"))
+            assert self._run(claims) == before
+        with self._keeping_data("restored a backup"):
+            self._run(guide("Restore"))
+        with self._keeping_data("recovered from a lost quorum"):
+            self._run("kubectl delete pvc/data-kvorum-{1,2} pod/kvorum-{1,2}")
+            self._run(guide("Recover from a lost quorum"))
+        with self._writing():
+            say("the application writes again")
+
+    def lose_all_volumes(self) -> None:
+        """The current release was installed with `bootstrap=true`, by the restore."""
+        self._run(f"kubectl delete pvc,pods {NODES}")
+        self._run(f"{UPGRADE} --set bootstrap=true")
+        assert "bootstrap" not in self._run("kubectl get jobs")
+        self._run("helm rollback kvorum 1")
+        self._run("kubectl wait job/kvorum-bootstrap --for=condition=Complete --timeout=5m")
+        wait_until(lambda: self._pods(".status.phase") == ["Running"] * 3, "all pods run")
+        self._run(guide("Argo CD and `helm template`"))  # it would fail if a cluster existed
+        say("neither an upgrade nor a rollback has bootstrapped the empty volumes")
+
+    @contextmanager
+    def _writing(self) -> Iterator[None]:
+        spec = yaml.safe_load(guide("Connect an application", "yaml"))
+        public_key = self._run("kubectl exec kvorum-0 -- kvorum key show").strip()
+        spec["containers"][0]["env"].append({"name": "KVORUM_PUBLIC_KEY", "value": public_key})
+        self._namespace.start_pod("shop", writer, spec | self._dns)
+        wait_until(self._pauses, "the client writes")
+        yield
+        self._run("kubectl delete pod shop")
+
+    @contextmanager
+    def _keeping_data(self, name: str) -> Iterator[None]:
+        get = "kubectl exec kvorum-0 -- clerk get shop/count"
+        count = self._run(get)
+        yield
+        assert (self._run(get), self._voters()) == (count, 3)
+        say(f"{name}, with all {count.strip()} writes")
+
+    def _measure(self, name: str, script: str, *, new_pods: int, voters: int = 3) -> None:
+        start = len(self._pauses())
+        old_pods = set(self._pods(".metadata.uid"))
+        stale_before = len(self._namespace.log("dns"))
+        self._run(script)
+        end = len(self._pauses())
+        wait_until(lambda: len(self._pauses()) > end, "the client writes")
+        longest = max(self._pauses()[start:])
+        stale = len(self._namespace.log("dns")) - stale_before
+        say(f"{name}: no request failed, paused for {longest:.2f} s, {stale} outdated DNS answers")
+        assert longest <= PAUSE_S_MAX
+        assert len(set(self._pods(".metadata.uid")) - old_pods) == new_pods
+        assert self._voters() == voters
+        if new_pods == voters:
+            assert stale, "the DNS answers did not disagree during a rollout"
+
+    def _pauses(self) -> list[float]:
+        lines = self._namespace.log("shop")
+        complaints = [line for line in lines if not re.fullmatch(r"[\d.]+", line)]
+        assert not complaints, "\n".join(complaints)
+        return list(map(float, lines))
+
+    def _pods(self, field: str) -> list[str]:
+        return self._run(f"kubectl get pods {NODES} -o jsonpath='{{.items[*]{field}}}'").split()
+
+    def _voters(self) -> int:
+        listed = json.loads(self._run("kubectl exec kvorum-0 -- kvorum member list --json"))
+        return sum(member["role"] in {"voter", "leader"} for member in listed["members"])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--context", required=True, help="the cluster's context in your kubeconfig")
+    parser.add_argument("--image", required=True, help="an image of deploy/Dockerfile")
+    parser.add_argument("--new-image", help="the image to upgrade to; default: the same")
+    parser.add_argument("--keep", action="store_true", help="do not delete the namespace")
+    options = parser.parse_args()
+    for program in ("kubectl", "helm", "prometheus"):
+        if not shutil.which(program):
+            parser.error(f"{program} is not installed")
+    if not options.context:
+        parser.error("--context is empty")  # kubectl would use the current one
+    with (
+        temporary_namespace(options.context, options.image, keep=options.keep) as namespace,
+        running_prometheus(namespace) as prometheus,
+    ):
+        say(f"using the namespace {namespace.name}")
+        rehearsal = Rehearsal(namespace, prometheus)
+        rehearsal.install()
+        rehearsal.open_page()
+        rehearsal.use_stale_dns()
+        rehearsal.change_under_load(options.new_image or options.image)
+        rehearsal.rotate_key()
+        rehearsal.leave_all_pods_pending()
+        rehearsal.survive_disasters()
+        rehearsal.lose_all_volumes()
+    say("passed")
+
+
+if __name__ == "__main__":
+    main()
