@@ -227,6 +227,10 @@ class StatusPoller:
         """Return whether a node accepts connections. Without `timeout_s`, this is always False."""
         return name in self._nodes and self._nodes[name].is_reachable
 
+    def has_internal_error(self, name: str) -> bool:
+        """Return whether a bug keeps a node from answering a part of the poll."""
+        return name in self._nodes and bool(self._nodes[name].failing)
+
     def is_overdue(self, name: str) -> bool:
         """Return whether a node has had enough time to respond to its oldest unanswered poll."""
         node = self._nodes[name]
@@ -328,6 +332,7 @@ class _PolledNode:
         self.report: NodeReport | None = None
         self.patience = Patience()
         self.in_flight: set[str] = set()
+        self.failing: set[str] = set()  # the kinds of request that last met an internal error
         self.polled_at = self.counted_at = self.permitted_at = -NEVER
         self.has_served_read = self.has_rejected_secret = False
         self.asked_at = NEVER  # of the oldest unanswered poll
@@ -354,11 +359,17 @@ class _PolledNode:
 
     def on_outcome(self, kind: str, outcome: Outcome) -> None:
         self.in_flight.discard(kind)
-        response = outcome.value if isinstance(outcome, Ok) else None
-        now = time.monotonic()
+        self.failing.discard(kind)
         if kind == "bootstrap":
             self.has_rejected_secret = outcome == Failed(ErrorCode.UNAUTHENTICATED)
-        elif isinstance(response, ReadResponse):
+        elif isinstance(outcome, Ok):
+            self._on_response(outcome.value)
+        elif outcome.code == ErrorCode.INTERNAL:
+            self.failing.add(kind)
+
+    def _on_response(self, response: object) -> None:
+        now = time.monotonic()
+        if isinstance(response, ReadResponse):
             self.has_served_read = True
         elif isinstance(response, MemberList):
             self._members = response.members

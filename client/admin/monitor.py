@@ -15,7 +15,7 @@ from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
 from ..target import TIMEOUT_S, parse_endpoints
-from .problems import DISK_HUNG, Problem, failed_entry_problem, node_problems
+from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, failed_entry_problem, node_problems
 from .status import (
     Leadership,
     NodeReport,
@@ -33,6 +33,8 @@ READ_TIMEOUT_S = 1.0
 
 SILENT = "not answering"
 """How commands describe a node that accepts connections, but has not responded in time."""
+
+STATUS_BUG = "is running, but an internal error keeps it from reporting its status: see its log"
 
 NON_MEMBER = "non-member"
 """The membership of a node that is configured, but is not in the member list."""
@@ -58,6 +60,7 @@ class NodeStatus:
     is_foreign: bool = False  # another cluster or node responded at its address
     failed_entry: FailedEntry | None = None  # known only on the node's own host
     is_silent: bool = False  # it accepts connections, but has not responded in time
+    has_internal_error: bool = False  # a bug keeps it from reporting its status or its counters
 
     @property
     def name(self) -> str:
@@ -91,6 +94,8 @@ class NodeStatus:
         problems = [failed_entry_problem(self.failed_entry)] if self.failed_entry else []
         if self.report:
             problems += node_problems(self.report.counters)
+        if self.has_internal_error and INTERNAL_ERRORS not in problems:
+            problems.append(INTERNAL_ERRORS)
         return problems
 
 
@@ -331,6 +336,7 @@ class ClusterMonitor:
                 node.since_ms = process.get("since_ms", 0)
                 if node.state in {ChildState.WAITING, ChildState.REFUSED}:
                     node.exit_reason = process["reason"]
+            node.has_internal_error = self.poller.has_internal_error(address.client)
             is_reachable = self.poller.is_reachable(address.client)
             if address.client not in reports and not node.incompatibility:
                 node.is_silent = is_reachable or node.state is ChildState.PAUSED
@@ -449,7 +455,11 @@ class ClusterMonitor:
 
 def describe_silent(nodes: Iterable[NodeStatus]) -> str:
     """Say which of these nodes are silent and what to do, or return "" if none is."""
-    return describe_silence([node.name for node in nodes if node.is_silent])
+    silent = [node for node in nodes if node.is_silent]
+    causes = [f"{node.name} {STATUS_BUG}" for node in silent if node.has_internal_error]
+    if slow := [node.name for node in silent if not node.has_internal_error]:
+        causes.append(describe_silence(slow))
+    return "; ".join(causes)
 
 
 def describe_silence(names: list[str]) -> str:
@@ -488,6 +498,7 @@ def identify(
             if has_enough or all(map(poller.is_overdue, missing)):
                 break
         silent = set(filter(poller.is_reachable, missing))
+        failing = set(filter(poller.has_internal_error, unique))
     nodes = []
     for index, endpoint in enumerate(unique):
         report = reports.get(endpoint)
@@ -495,10 +506,10 @@ def identify(
             address = _client_address(report.status.name, report.status.node, endpoint)
         else:
             address = _client_address(endpoint, -index, endpoint)
-        version = versions.get(endpoint, "")
-        nodes.append(
-            NodeStatus(address, report, incompatibility=version, is_silent=endpoint in silent)
-        )
+        node = NodeStatus(address, report, incompatibility=versions.get(endpoint, ""))
+        node.is_silent = endpoint in silent
+        node.has_internal_error = endpoint in failing
+        nodes.append(node)
     return nodes
 
 

@@ -11,7 +11,7 @@ from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
-from ..errors import ClerkClosed, NotApplied, WrongVersion
+from ..errors import ClerkClosed, InternalError, NotApplied, WrongVersion
 from ..steps import Steps, call, call_all, current_transport
 from ..target import TIMEOUT_S
 
@@ -156,6 +156,8 @@ def known_members() -> Steps[list[ListedMember]]:
         (response,) = (yield from ask_all([endpoint], wire.MembersRequest, None)).values()
         if isinstance(response, wire.MemberList):
             return list(response.members)
+        if isinstance(response, InternalError):
+            raise response
         yield from call(op.spaces(consistency="stale"))  # finds a node that is up
 
 

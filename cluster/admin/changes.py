@@ -413,8 +413,9 @@ class MemberChanges:
         node_ids = responding - {excluding} or responding
         endpoints = [self._snapshot.endpoint(node_id) for node_id in node_ids]
         timeout_s = self._monitor.poller.timeout_s
+        active_voters = self._snapshot.voters & self._snapshot.active
         if (
-            len(self._snapshot.voters & self._snapshot.active) >= self._snapshot.quorum
+            len(active_voters) >= self._snapshot.quorum
         ):  # a slow spell must not end a change halfway
             timeout_s = max(timeout_s, STALL_TIMEOUT_S)
         return Clerk(self._target._replace(endpoints=endpoints), timeout=timeout_s)

@@ -17,7 +17,12 @@ from typing import NamedTuple
 
 from ...client import Status
 from ...client.admin.monitor import SILENT
-from ...client.admin.problems import DISK_FULL, describe_expiry, failed_entry_problem
+from ...client.admin.problems import (
+    DISK_FULL,
+    INTERNAL_ERRORS,
+    describe_expiry,
+    failed_entry_problem,
+)
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
@@ -120,6 +125,8 @@ def _node(survey: Survey, node: NodeFacts) -> Finding:
             "Check whether its host is overloaded or paused, or its file system is frozen. To wait"
             " longer, use --timeout."
         )
+        if node.has_internal_error:
+            fix = INTERNAL_ERRORS.fix
         return finding(FAILED, f"connected but {SILENT} at {node.endpoint}", fix)
     if node.busy_ports:
         return finding(
