@@ -135,7 +135,8 @@ def test_both_ways_out_of_a_crash_loop(node, space, region):
     assert re.search(f"{warning}.* recovered the data", node.run(*recover, entry, "--yes"))
     node.start("data-recovered")
     assert (keys.get("k"), keys.get("n")) == (b"unflushed", b"")
-    keys.put("k", "recovered")
+    with Clerk(node.clerk.target, timeout=DEADLINE_S) as clerk:  # a recovery ends the sessions
+        clerk.space(space).put("k", "recovered")
     node.process.terminate()
     assert node.process.wait(DEADLINE_S) == 0
 
