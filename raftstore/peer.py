@@ -40,14 +40,12 @@ from ..messages.local import (
     TransferLeadership,
     WriteLog,
 )
-from ..messages.payload import Voters, with_voters, without_requests
+from ..messages.payload import with_voters
 from ..messages.peer import (
     NOBODY,
     SYSTEM_REGION,
-    AppendEntries,
     AppendEntriesReply,
     FullDisk,
-    Heartbeat,
     LimitWrites,
     Message,
     PeerMessage,
@@ -63,11 +61,9 @@ from ..messages.peer import (
     ZoneReport,
 )
 from ..raft import core, timeouts, transfer
-from ..raft.membership import has_unapplied_change, membership_at
-from ..raft.state.progress import REPLICATE
-from ..raft.state.quorum import VoteResult, joint_vote_result, majority
+from ..raft.membership import has_unapplied_change
+from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import (
-    CANDIDATE,
     LEADER,
     Delays,
     ProposedAt,
@@ -78,14 +74,12 @@ from ..raft.state.record import (
     RoleChangeReason,
     Write,
 )
-from .catch_up import UPDATE_TICKS, CatchUps, is_behind
-from .reconcile import (
-    admit_server,
-    change_peers,
-    next_peer_changes,
-    preferred_leader,
-    remove_servers,
-)
+from .catalog_steering import CatalogSteering
+from .catch_up import UPDATE_TICKS, CatchUps
+from .delayed_sends import DelayedSends
+from .health_check import HealthCheck
+from .reconcile import admit_server, remove_servers
+from .senders import SenderFilter
 from .trace import RaftCounters
 
 FULL_DISK_REPORT_MS = 2_000
@@ -103,20 +97,6 @@ REMOVE_TICKS = 10
 
 An attempt is refused while an earlier membership change is uncommitted.
 """
-
-RETURN_TIMEOUTS, RETURN_TIMEOUTS_MAX = 4, 200
-"""How many election timeouts a leader waits before it transfers to the preferred leader.
-
-Writes pause during a transfer, so the wait doubles after each attempt, up to the maximum.
-"""
-
-SILENT_TIMEOUTS = 3
-"""The number of election timeouts without a message after which a follower is unresponsive.
-
-A server that has had no leader for this long also starts to accept messages from non-members.
-"""
-
-NO_FOLLOWERS: frozenset[int] = frozenset()
 
 ERROR_CODES = {
     Refusal.OVERLOADED: ErrorCode.OVERLOADED,
@@ -154,14 +134,11 @@ class Peer:
         self._counters = counters
         self._tick_ms = tick_ms
         self._transfer_reason = ""
-        self._slower_nodes: Container[int] = ()
         self._full_until: dict[int, int] = {}  # by follower, on the store's clock
         self._has_ticked = False
         self._missed_ticks = 0  # those beyond the election timeout, which delay the election
         self._desired = DesiredMembers(raft.group, (), ())
-        self._placement: DesiredPeers | None = None
-        self._campaigns_until = 0  # in ticks, like the next two
-        self._transfer_at = self._transfer_delay = 0
+        self._steering = CatalogSteering(raft, self.senders, self._transfer_to)
         self._delayed_sends = DelayedSends()
         self._catch_ups = CatchUps(raft, tick_ms)
         self._catch_ups_due = 0  # in ticks
@@ -208,10 +185,9 @@ class Peer:
         self.senders.tick()
         self._has_ticked = True
         removed = self._desired.removed
-        if removed and self.raft.clock % REMOVE_TICKS == 0 and self._may_change_members:
+        if removed and self.raft.clock % REMOVE_TICKS == 0 and self._may_change_members():
             remove_servers(self.raft, removed)
-        if self._placement is not None:
-            self._follow_catalog(self._placement)
+        self._steering.tick(self._may_change_members)
         if self.raft.clock >= self._catch_ups_due:
             self._update_catch_ups()
 
@@ -223,7 +199,7 @@ class Peer:
     def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
         """Adapt the timeouts, and keep leadership away from much slower or less fit nodes."""
         core.set_delays(self.raft, delays)
-        self._slower_nodes = slower_nodes
+        self._steering.avoid(slower_nodes)
 
     def suspend(self) -> None:
         """Prepare for a pause in `tick` calls, during which a follower could fail unnoticed."""
@@ -231,57 +207,14 @@ class Peer:
         self.senders.assume_silent()
 
     def campaign_early(self) -> None:
-        """Start an election now, and retry on every tick for one election timeout.
-
-        The other peers of a new region may not be running yet when the first attempt is made.
-        """
-        self._campaigns_until = self.raft.clock + self.raft.config.election_ticks_min
-        core.campaign(self.raft)
+        """Try to become a new region's first leader, without waiting for an election timeout."""
+        self._steering.campaign_early()
 
     def is_settled(self, live_nodes: Container[int]) -> bool:
-        """Return whether this region needs neither a membership change nor a leadership transfer.
-
-        No transfer is needed if the preferred leader's node is not in `live_nodes`.
-        """
-        raft, placement = self.raft, self._placement
-        if placement is None:
-            return True
-        successor = self._successor(placement)
+        """Return whether no follower is catching up, and the group matches the catalog."""
         if self._catch_ups.percent is not None:
             return False  # a suspended region would keep reporting it
-        return not (next_peer_changes(raft, placement) or node_of(successor) in live_nodes)
-
-    def _successor(self, placement: DesiredPeers) -> int:
-        successor = preferred_leader(self.raft, placement)
-        is_leaving = self.raft.server_id not in placement.voters
-        return successor if is_leaving or node_of(successor) not in self._slower_nodes else NOBODY
-
-    def _follow_catalog(self, placement: DesiredPeers) -> None:
-        raft = self.raft
-        if raft.role is not LEADER:
-            self._transfer_delay = RETURN_TIMEOUTS * raft.config.election_ticks_max
-            self._transfer_at = raft.clock + self._transfer_delay
-        if placement.is_recovering:
-            core.force_single_voter(raft)
-        elif raft.clock < self._campaigns_until and not raft.leader_id:
-            if raft.role is not CANDIDATE:
-                core.campaign(raft)
-        elif raft.clock % raft.config.heartbeat_ticks == 0 and self._may_change_members:
-            change_peers(raft, placement, self.senders.recently_silent())
-            self._transfer_to(self._successor(placement))
-
-    def _transfer_to(self, successor: int) -> None:
-        raft = self.raft
-        if successor == NOBODY or raft.clock < self._transfer_at or is_behind(raft, successor):
-            return
-        progress = raft.progress[successor]
-        is_active = progress.recent_active and successor not in self.senders.recently_silent()
-        if is_active and raft.log.term_at(progress.match_index) == raft.current_term:
-            delay_max = RETURN_TIMEOUTS_MAX * raft.config.election_ticks_max
-            self._transfer_at = raft.clock + self._transfer_delay
-            self._transfer_delay = min(2 * self._transfer_delay, delay_max)
-            self._transfer_reason = "it is the region's preferred leader"
-            core.transfer_leader(raft, successor)
+        return self._steering.is_settled(live_nodes)
 
     def on_remote(self, message: PeerMessage) -> None:
         """Handle a message from another replica, unless its sender is not a member."""
@@ -333,7 +266,7 @@ class Peer:
         else:
             self._report(number, core.propose(self.raft, (message.payload,)))
 
-    def _finish_health_check(self, check: "HealthCheck") -> None:
+    def _finish_health_check(self, check: HealthCheck) -> None:
         if (voters := check.result()) is None:
             return
         self._health_check = None
@@ -369,7 +302,7 @@ class Peer:
         The leader proposes the next membership change that is needed to add the server.
         """
         raft, node, desired = self.raft, node_of(server), self._desired
-        if not self._may_change_members or node in desired.removed:
+        if not self._may_change_members() or node in desired.removed:
             return
         # A small lag does not show that a learner's disk works, because the log may be short or
         # idle. As a voter, a server that cannot write could block every commit.
@@ -420,7 +353,6 @@ class Peer:
             for (_, old), (changed_at, _) in pairwise(raft.memberships)
         )
 
-    @property
     def _may_change_members(self) -> bool:
         """Return whether this server may propose membership changes.
 
@@ -502,20 +434,17 @@ class Peer:
         self._output.to_server.append(LogStatus(self.region, *indexes, counters))
 
     def _on_transfer_leadership(self, message: TransferLeadership) -> None:
-        self._transfer_reason = message.reason
         voters = {node_of(server): server for server in self.raft.membership.voters}
         target = voters.get(node_of(message.target)) or transfer.best_successor(self.raft)
         if target != NOBODY:
-            core.transfer_leader(self.raft, target)
+            self._transfer_to(target, message.reason)
+
+    def _transfer_to(self, successor: int, reason: str) -> None:
+        self._transfer_reason = reason
+        core.transfer_leader(self.raft, successor)
 
     def _on_desired_members(self, message: DesiredMembers) -> None:
         self._desired = message
-
-    def _on_desired_peers(self, message: DesiredPeers) -> None:
-        if self._placement is None or self._placement.preferred_leader != message.preferred_leader:
-            self._transfer_at = 0
-            self._transfer_delay = RETURN_TIMEOUTS * self.raft.config.election_ticks_max
-        self._placement, self.senders.desired_voters = message, message.voters
 
     def _on_chunk_read(self, message: ChunkRead) -> None:
         self._output.to_peers.append(message.chunk)
@@ -559,7 +488,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     ReadIndexRequest: Peer._on_read_index_request,
     TransferLeadership: Peer._on_transfer_leadership,
     DesiredMembers: Peer._on_desired_members,
-    DesiredPeers: Peer._on_desired_peers,
+    DesiredPeers: lambda peer, message: peer._steering.on_desired_peers(message),
     ChunkRead: Peer._on_chunk_read,
     SnapshotUnavailable: lambda peer, message: core.snapshot_failed(peer.raft, message.peer),
     ChunkStaged: lambda peer, message: core.snapshot_staged(peer.raft, *message[1:]),
@@ -575,265 +504,3 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     StoreReport: Peer._relay,
     RegionNotices: Peer._relay,
 }
-
-
-class SenderFilter:
-    """Drops Raft messages from non-members, and tracks which followers have stopped responding.
-
-    The Raft core trusts every message, so it needs this filter. But an unknown server may be a new
-    member whose addition this server missed (thesis §4.1). A server that does not lead therefore
-    accepts its messages if the catalog lists it as a voter, or after a while without a leader.
-    """
-
-    def __init__(self, raft: Raft) -> None:
-        self.refused = 0  # the number of messages dropped
-        self.desired_voters: tuple[int, ...] = ()  # according to the catalog
-        self._raft = raft
-        self.leaderless_ticks = 0  # since the server last knew a leader
-        self._silent_ticks: dict[int, int] = {}  # follower -> ticks since its last message
-        self._unconfirmed: set[int] = set()  # the followers not heard from since a suspension
-
-    def tick(self) -> None:
-        """Advance time by one tick."""
-        raft, previous = self._raft, self._silent_ticks
-        self.leaderless_ticks = self.leaderless_ticks + 1 if raft.leader_id == NOBODY else 0
-        if previous or raft.progress:
-            self._silent_ticks = {server: previous.get(server, 0) + 1 for server in raft.progress}
-
-    def admit(self, server: int) -> bool:
-        """Return whether to accept a Raft message from `server`, based on the group's membership.
-
-        This also records that `server` is responsive.
-        """
-        self._silent_ticks.pop(server, None)
-        self._unconfirmed.discard(server)
-        raft = self._raft
-        if server == raft.leader_id or server in raft.membership.voters:
-            return True
-        is_admitted = self._admits_non_voter(server)
-        self.refused += not is_admitted
-        return is_admitted
-
-    def silent(self) -> set[int]:
-        """Return the followers that have sent nothing for `SILENT_TIMEOUTS` election timeouts."""
-        return self._silent_for(self._silent_ticks_max)
-
-    def recently_silent(self) -> set[int]:
-        """Return the followers not heard from in an election timeout, or since a suspension."""
-        return self._silent_for(timeouts.quorum_timeout(self._raft)) | self._unconfirmed
-
-    def assume_silent(self) -> None:
-        """Count every follower as recently silent until its next message."""
-        self._unconfirmed = self._raft.progress.keys() - {self._raft.server_id}
-
-    def silent_ticks(self, server: int) -> int:
-        """Return the ticks since a follower's last message to this leader."""
-        return self._silent_ticks.get(server, 0)
-
-    @property
-    def _silent_ticks_max(self) -> int:
-        return SILENT_TIMEOUTS * timeouts.quorum_timeout(self._raft)
-
-    def _silent_for(self, limit: int) -> set[int]:
-        silent = {server for server, ticks in self._silent_ticks.items() if ticks >= limit}
-        return silent - {self._raft.server_id}
-
-    def _admits_non_voter(self, server: int) -> bool:
-        raft = self._raft
-        committed = membership_at(raft, raft.commit_index)
-        if server in committed.servers() | raft.membership.servers():
-            return True
-        is_expected = server in self.desired_voters and raft.role is not LEADER
-        return server not in committed.removed and (is_expected or self._may_have_missed_members())
-
-    def _may_have_missed_members(self) -> bool:
-        raft = self._raft
-        voters, outgoing, *_ = raft.membership
-        if raft.role is LEADER:  # without check_quorum, a replaced leader keeps leading
-            votes = dict.fromkeys(self.silent(), False)
-            return joint_vote_result(voters, outgoing, votes) is VoteResult.LOST
-        if not voters:  # this node is joining and knows no members yet
-            return raft.leader_id == NOBODY
-        return self.leaderless_ticks >= self._silent_ticks_max
-
-
-class HealthCheck:
-    """Finds out which voters are healthy, for the quorum check of a membership change.
-
-    The leader appends an entry without requests, and a voter is healthy once it has synced that
-    entry. A heartbeat reply would not do, because a voter with a full or hung disk still sends it.
-    The check normally ends with the next heartbeat. It waits an election timeout for a silent
-    voter, and `disk_stall_ticks_max` for one that responds.
-
-    Attributes:
-        proposals: The proposals that wait for the result, in order.
-    """
-
-    def __init__(self, raft: Raft, senders: SenderFilter, proposal: Propose) -> None:
-        self.proposals = [proposal]
-        self._raft = raft
-        self._senders = senders
-        self._started_at = raft.clock
-        self._probe = core.propose(raft, (without_requests(proposal.payload),))
-
-    def result(self) -> Voters | Refusal | None:
-        """Return a `(server ID, is healthy)` pair per voter, or None while the check is running.
-
-        Return a `Refusal` if this server cannot append entries.
-        """
-        raft, config, probe = self._raft, self._raft.config, self._probe
-        if isinstance(probe, Refusal):
-            return probe
-        if raft.role is not LEADER:
-            return Refusal.NOT_LEADER
-        timeout = timeouts.for_writes(
-            raft, max(config.election_ticks_max, config.disk_stall_ticks_max)
-        )
-        is_over, voters = raft.clock - self._started_at >= timeout, []
-        if raft.last_applied < probe.first_index and not is_over:
-            return None  # or the probe could make the proposals exceed `unapplied_bytes_max`
-        for server in raft.membership.voters:
-            silent = 0 if server == raft.server_id else self._senders.silent_ticks(server)
-            is_healthy = raft.progress[server].match_index >= probe.first_index
-            if not (is_healthy or is_over or silent >= timeouts.quorum_timeout(raft)):
-                return None
-            voters.append((server, is_healthy))
-        return tuple(voters)
-
-
-class DelayedSends:
-    """Delays a leader's messages to the followers that it does not need for a quorum.
-
-    Those followers get their messages with the next heartbeat, so they can write many appends with
-    one disk sync. To Raft, they just appear to have a slower network. Raft's limit on appends in
-    flight bounds the backlog. The other followers, called *prompt* here, get messages immediately.
-
-    If a write or read has waited a whole tick for its quorum, all delayed messages are sent, in
-    case a prompt follower is stuck.
-
-    Delaying yields 8% more puts per second with 64 clients, and saves a fifth of the CPU time of a
-    single put. `RaftConfig.majority_first` turns it on or off.
-    """
-
-    def __init__(self) -> None:
-        self._prompt = NO_FOLLOWERS  # together with the leader, these followers form a quorum
-        self._appends: dict[int, list[PeerMessage]] = {}  # follower -> its delayed appends
-        self._heartbeats: dict[int, Heartbeat] = {}  # follower -> its latest delayed heartbeat
-        self._clock = 0  # Raft's clock at the last tick
-        self._awaited: tuple[int | None, int | None] = (None, None)  # _awaited() at the last tick
-
-    def release(
-        self, raft: Raft, messages: list[PeerMessage], *, has_ticked: bool
-    ) -> list[PeerMessage]:
-        """Return the Raft messages that the leader must send now, and buffer the others.
-
-        Appends and heartbeats to followers that are not needed for a quorum are buffered, so that
-        those followers can write many appends with one disk sync. The result includes buffered
-        messages that are now due. `has_ticked` says whether Raft's clock has just advanced.
-        """
-        if raft.role is not LEADER and not self._appends and not self._heartbeats:
-            return messages
-        send_all = has_ticked and self._on_tick(raft)
-        others: list[PeerMessage] = []
-        may_wait = not has_ticked
-        for message in messages:
-            may_wait = may_wait and type(message) is Heartbeat and not message.read_round
-            if not self._delay(message):
-                others.append(message)
-        if may_wait:
-            return []
-        urgent = {message.target for message in others} if others else ()
-        delayed = NO_FOLLOWERS if send_all else self._delayed_followers(raft)
-        outgoing: list[PeerMessage] = []
-        for peer in self._appends.keys() | self._heartbeats.keys():
-            if peer in urgent or peer not in delayed:
-                outgoing += self._appends.pop(peer, ())
-                # A heartbeat without a read round only carries the commit index. It can wait,
-                # because the next append carries the commit index too.
-                is_due = has_ticked or peer in urgent
-                if peer in self._heartbeats and (is_due or self._heartbeats[peer].read_round):
-                    outgoing.append(self._heartbeats.pop(peer))
-        return outgoing + others
-
-    def _on_tick(self, raft: Raft) -> bool:
-        """Handle a tick, and return whether the leader must send all its buffered messages now.
-
-        Messages to followers that are not needed for a quorum are buffered, to batch them. They
-        must be sent if a heartbeat is due, or if a write or read has waited a whole tick for a
-        quorum.
-        """
-        # After a process pause, one call covers several ticks. A heartbeat at any of them counts.
-        is_heartbeat = raft.clock - self._clock > raft.heartbeat_elapsed
-        awaited = _awaited(raft)
-        pairs = zip(awaited, self._awaited, strict=True)
-        self._clock, self._awaited = raft.clock, awaited
-        self._prompt = _prompt_followers(raft, self._prompt)
-        return is_heartbeat or any(now is not None and now == previous for now, previous in pairs)
-
-    def _delay(self, message: PeerMessage) -> bool:
-        """Buffer `message` and return True if it is an append or a heartbeat."""
-        peer = message.target
-        if type(message) is AppendEntries:
-            if peer in self._heartbeats and not self._heartbeats[peer].read_round:
-                del self._heartbeats[peer]  # the append carries the commit index too
-            self._appends.setdefault(peer, []).append(message)
-        elif type(message) is Heartbeat:
-            previous = self._heartbeats.get(peer)
-            if previous and previous.term == message.term and not message.read_round:
-                message = message._replace(read_round=previous.read_round)
-            self._heartbeats[peer] = message
-        else:
-            return False
-        return True
-
-    def _delayed_followers(self, raft: Raft) -> frozenset[int]:
-        """Return the followers to which the leader may delay messages, in order to batch them.
-
-        A follower qualifies only if the followers that get messages at once are enough for a
-        quorum.
-        """
-        if not self._prompt or raft.role is not LEADER or raft.transferee:
-            return NO_FOLLOWERS
-        progress = raft.progress
-        replicating = frozenset([peer for peer in progress if progress[peer].state is REPLICATE])
-        return replicating - self._prompt if self._prompt <= replicating else NO_FOLLOWERS
-
-
-def _awaited(raft: Raft) -> tuple[int | None, int | None]:
-    """Return the values that advance when a quorum responds, to detect a stalled quorum.
-
-    They are the commit index, or None if all entries are committed, and the number of the oldest
-    unconfirmed ReadIndex heartbeat round, or None if no read is waiting. If either number is the
-    same in two calls, the quorum made no progress on it in between.
-    """
-    is_committed = raft.commit_index == raft.log.last_index
-    oldest = raft.read_rounds[0].read_round if raft.read_rounds else None
-    return None if is_committed else raft.commit_index, oldest
-
-
-def _prompt_followers(raft: Raft, previous: frozenset[int]) -> frozenset[int]:
-    """Choose the followers that the leader sends to at once: just enough for a quorum.
-
-    Messages to the other followers can be delayed and batched. An empty set means that no messages
-    may be delayed, for example during joint consensus.
-    The longest acknowledged logs are preferred, and then the `previous` choice.
-    """
-    voters = raft.membership.voters
-    is_enabled = raft.config.majority_first and not raft.membership.outgoing
-    if raft.role is not LEADER or not is_enabled:
-        return NO_FOLLOWERS
-    leader, progress = raft.server_id, raft.progress
-
-    def rank(peer: int) -> tuple[int, bool, int]:
-        return -progress[peer].match_index, peer not in previous, peer
-
-    candidates = [peer for peer in voters if peer != leader and _is_replicating(raft, peer)]
-    needed = majority(voters) - (leader in voters)
-    if len(candidates) < needed:
-        return NO_FOLLOWERS
-    return frozenset(sorted(candidates, key=rank)[:needed])
-
-
-def _is_replicating(raft: Raft, peer: int) -> bool:
-    progress = raft.progress.get(peer)
-    return progress is not None and progress.state is REPLICATE

@@ -5,7 +5,7 @@ import pytest
 from kvorum.messages.peer import AppendEntries, Heartbeat, Membership, ReadIndexReply
 from kvorum.raft.core import propose
 from kvorum.raft.state.record import RaftConfig, ReadRound
-from kvorum.raftstore.peer import DelayedSends
+from kvorum.raftstore.delayed_sends import DelayedSends
 from tests.network import PAPER, Server, commands
 
 FIVE = (1, 2, 3, 4, 5)

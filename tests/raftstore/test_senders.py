@@ -16,7 +16,8 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.core import start
 from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
-from kvorum.raftstore.peer import SILENT_TIMEOUTS, Peer
+from kvorum.raftstore.peer import Peer
+from kvorum.raftstore.senders import SILENT_TIMEOUTS
 from kvorum.raftstore.trace import RaftCounters
 from tests.raftstore.test_peer import settle
 
