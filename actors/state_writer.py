@@ -3,6 +3,7 @@
 The logic is in storage/state_writer.py and storage/defragmentation.py.
 """
 
+import math
 import time
 from collections.abc import Sequence
 
@@ -133,7 +134,9 @@ class StateWriterActor(Actor):
         """
         if self._defragmenter.is_switching:
             return super().wait_ms()
-        if self._writer.has_copies or self._defragmenter.has_work:
+        if self._writer.has_copies:
+            return min(super().wait_ms(), math.ceil(1000 * self._writer.copy_delay_s()))
+        if self._defragmenter.has_work:
             return 0
         return super().wait_ms() if self._is_busy or not self._writer.verification.has_work else 0
 

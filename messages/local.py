@@ -8,8 +8,9 @@ Every message that concerns one region has the region's ID as its first field.
                              LogStatus, DiskSpace, Slowness, PeerStopped, SnapshotProgress
     Raft -> LogWriter        WriteLog
     LogWriter -> Raft        LogWritten, DiskSpace
-    KVServer -> StateWriter  FlushState, ReadChunk, StageChunk, InstallState, StateRequest,
-                             CreateState, CopyState, DeleteState, Defragment, StateSwitched
+    KVServer -> StateWriter  FlushState, ReadChunk, SnapshotEnded, StageChunk, InstallState,
+                             StateRequest, CreateState, CopyState, DeleteState, Defragment,
+                             StateSwitched
     StateWriter -> KVServer  StateFlushed, FlushFailed, ChunkRead, SnapshotUnavailable,
                              ChunkStaged, StagingFailed, StateInstalled, StateChunk,
                              StateCreated, CopyProgress, StateDeleted, StateDamaged,
@@ -174,6 +175,15 @@ class SnapshotUnavailable(NamedTuple):
 
     region: int
     peer: int
+
+
+class SnapshotEnded(NamedTuple):
+    """Tells the state writer that an attempt to send a snapshot to `peer` is over."""
+
+    region: int
+    peer: int
+    failure: str  # appears in the event log; empty if the peer needs no other snapshot
+    is_repeated: bool = False  # the same snapshot is sent again, so it must stay open
 
 
 class SnapshotProgress(NamedTuple):
@@ -468,6 +478,7 @@ class DesiredPeers(NamedTuple):
 ToStateWriter = (
     FlushState
     | ReadChunk
+    | SnapshotEnded
     | StageChunk
     | InstallState
     | StateRequest
@@ -524,6 +535,7 @@ ToServer = (
     | DiskSpace
     | Slowness
     | ReadChunk
+    | SnapshotEnded
     | StageChunk
     | InstallState
     | ServerMessage

@@ -2,16 +2,16 @@
 
 After its snapshot, the follower needs every entry that was written meanwhile, or else another
 snapshot. The leader keeps this *backlog* in memory, so it slows the region's writers until the
-backlog will fit. A follower that has stalled holds up neither the writers nor log compaction.
+backlog will fit. A follower that has stalled does not slow the writers, but it can continue where
+it was until the backlog overflows or it has been silent for a minute.
 """
-
-from collections.abc import Container
 
 from ..messages.local import SnapshotProgress, ToServer
 from ..messages.peer import SYSTEM_REGION, LimitWrites
 from ..raft import core
 from ..raft.state.progress import Progress
 from ..raft.state.record import Raft
+from .senders import SenderFilter
 
 UPDATE_TICKS = 10
 
@@ -29,6 +29,9 @@ FREE_SHARE = 1 / 8
 
 STALL_S = 10.0
 """A follower has stalled if it has not advanced for this long, which outlasts a flush."""
+
+LOST_S = 60.0
+"""The leader keeps neither a snapshot nor a backlog for a follower that is silent for this long."""
 
 INSTALL_S = 5.0
 """The time that is allowed between a snapshot's last chunk and the first acknowledged entries."""
@@ -112,8 +115,9 @@ class _CatchUp:
 class CatchUps:
     """Tracks a leader's followers from the start of a snapshot until they have caught up."""
 
-    def __init__(self, raft: Raft, tick_ms: int) -> None:
+    def __init__(self, raft: Raft, senders: SenderFilter, tick_ms: int) -> None:
         self._raft = raft
+        self._senders = senders
         self._tick_ms = tick_ms
         self._backlog_max = BACKLOG_FACTOR * raft.config.log_behind_bytes_max
         self._followers: dict[int, _CatchUp] = {}
@@ -122,28 +126,28 @@ class CatchUps:
     def needed_after(self) -> int | None:
         """Return the index beyond which the log must not be compacted, if there is one."""
         self._observe()
-        viable = filter(self._is_viable, self._followers.values())
+        viable = [each for server, each in self._followers.items() if self._is_viable(server)]
         return min((each.needed_after for each in viable), default=None)
 
-    def update(self, silent: Container[int], *, is_disk_tight: bool) -> list[ToServer]:
+    def update(self, *, is_disk_tight: bool) -> list[ToServer]:
         """Return the limits on writes and any change in progress. Call this every `UPDATE_TICKS`.
 
         Args:
-            silent: The followers that have stopped responding.
             is_disk_tight: Whether this node lacks the disk space for a longer backlog.
         """
         raft = self._raft
         self._observe()
         messages: list[ToServer] = []
         percents = []
+        silent = self._senders.silent()
         for server, each in self._followers.items():
             if each.has_stalled(self._now_s):
-                if each.needed_after < raft.log.truncated_index:
-                    # The snapshot is outdated, and the state's file grows while it stays open.
+                if each.needed_after < raft.log.truncated_index or self._is_lost(server):
+                    # The snapshot is useless, and the state's file grows while it stays open.
                     core.snapshot_failed(raft, server)
             elif each.has_begun:
                 percents.append(min(99, int(100 * each.copied_share)))
-                limit = self._limit(each, is_disk_tight=is_disk_tight)
+                limit = self._limit(server, is_disk_tight=is_disk_tight)
                 if limit and server not in silent:
                     messages.append(LimitWrites(raft.group, server, raft.server_id, limit))
         percent = min(percents, default=None)
@@ -172,15 +176,20 @@ class CatchUps:
     def _backlog(self, each: _CatchUp) -> int:
         return self._raft.log.bytes_between(each.needed_after, self._raft.log.last_index)
 
-    def _is_viable(self, each: _CatchUp) -> bool:
-        if each.has_stalled(self._now_s) or each.needed_after < self._raft.log.truncated_index:
+    def _is_lost(self, server: int) -> bool:
+        return self._senders.silent_ticks(server) * self._tick_ms >= LOST_S * 1000
+
+    def _is_viable(self, server: int) -> bool:
+        each = self._followers[server]
+        if self._is_lost(server) or each.needed_after < self._raft.log.truncated_index:
             return False
         return self._backlog(each) < self._backlog_max
 
-    def _limit(self, each: _CatchUp, *, is_disk_tight: bool) -> int | None:
+    def _limit(self, server: int, *, is_disk_tight: bool) -> int | None:
         # Every node replicates the system region, and one slow node must not slow all leases.
-        if self._raft.group == SYSTEM_REGION or not self._is_viable(each):
+        if self._raft.group == SYSTEM_REGION or not self._is_viable(server):
             return None
+        each = self._followers[server]
         rate = each.bytes_per_s(self._backlog(each), self._backlog_max, self._now_s)
         if rate is None:
             return None

@@ -78,6 +78,7 @@ from .catalog_steering import CatalogSteering
 from .catch_up import UPDATE_TICKS, CatchUps
 from .delayed_sends import DelayedSends
 from .health_check import HealthCheck
+from .open_snapshots import OpenSnapshots
 from .reconcile import admit_server, remove_servers
 from .senders import SenderFilter
 from .trace import RaftCounters
@@ -140,7 +141,8 @@ class Peer:
         self._desired = DesiredMembers(raft.group, (), ())
         self._steering = CatalogSteering(raft, self.senders, self._transfer_to)
         self._delayed_sends = DelayedSends()
-        self._catch_ups = CatchUps(raft, tick_ms)
+        self._snapshots = OpenSnapshots(raft)
+        self._catch_ups = CatchUps(raft, self.senders, tick_ms)
         self._catch_ups_due = 0  # in ticks
         self._is_disk_tight = False
         self._handover: TimeoutNow | None = None  # see `_is_early_handover`
@@ -193,7 +195,7 @@ class Peer:
 
     def _update_catch_ups(self) -> None:
         self._catch_ups_due = self.raft.clock + UPDATE_TICKS
-        messages = self._catch_ups.update(self.senders.silent(), is_disk_tight=self._is_disk_tight)
+        messages = self._catch_ups.update(is_disk_tight=self._is_disk_tight)
         self._output.to_server.extend(messages)
 
     def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
@@ -214,6 +216,8 @@ class Peer:
         """Return whether no follower is catching up, and the group matches the catalog."""
         if self._catch_ups.percent is not None:
             return False  # a suspended region would keep reporting it
+        if self._snapshots.transfers:
+            return False  # a suspended region would never give up on a follower
         return self._steering.is_settled(live_nodes)
 
     def on_remote(self, message: PeerMessage) -> None:
@@ -388,7 +392,10 @@ class Peer:
         for chunk in ready.chunks_received:
             self._counters.on_chunk(len(chunk.data))
             to_server.append(StageChunk(region, chunk))
+        if self._snapshots.transfers:
+            to_server += self._snapshots.update(self.senders.silent())
         for chunk in ready.chunks_to_send:
+            self._snapshots.on_chunk_requested(chunk.target)
             to_server.append(ReadChunk(region, chunk))
         if committed is not None:
             to_server.append(Committed(region, committed.first_index, committed.entries))

@@ -284,7 +284,7 @@ class StateDefragmenter:
             if self._response is not None:
                 self._response = Defragmented(str(error))
             return None
-        self._writer.close_readers_of(region)  # a follower's next request reopens its snapshot
+        self._writer.close_readers_of(region, "the state is being defragmented")
         self._switching = file
         return StateCopied(region)
 

@@ -7,6 +7,7 @@ copies the keys of regions that split or merge, and checks stored data for damag
 It uses no sockets, so the simulator can run the same code.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Generic, Protocol, TypeVar
 
@@ -23,6 +24,7 @@ from ..messages.local import (
     FromStateWriter,
     InstallState,
     ReadChunk,
+    SnapshotEnded,
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
@@ -41,10 +43,16 @@ from .split import CopyableState, PeerStates, StateCopy, finish
 from .verification import Verifiable, Verification
 
 READER_IDLE_S_MAX = 10.0
-"""The idle time after which a snapshot reader is closed, so that LMDB can reuse its pages.
+"""The idle time after which a snapshot is closed that a damaged node was downloading.
 
-A transfer that is idle for this long has finished or failed, because lost chunks are resent much
-sooner.
+That node has then finished, or turned to another peer. Raft's snapshots have no such limit.
+"""
+
+COPY_SHARE = 1 / 5
+"""The share of the time that splits and merges get while a snapshot is being sent or received.
+
+A snapshot may be a repair, so it goes first. The share is not zero, because a transfer that keeps
+failing must not stop every split on its nodes.
 """
 
 NO_ROOM_S = 300.0
@@ -142,13 +150,15 @@ class StateWriter(Generic[StateT]):
         self._no_room_until: dict[int, float] = {}  # by region
         self._peers = peers
         self._copies: dict[int, StateCopy[StateT]] = {}  # by the first parent's region
+        self._copy_share_at = 0.0  # from then on, another step stays within COPY_SHARE
+        self._chunk_since_copy = False  # whether a snapshot has advanced since the last step
         self._held_creations: dict[int, CreateState] = {}  # by peer; they wait for disk space
         self._damaged: set[int] = set()  # damaged regions that the KVServer has yet to stop
         self._open_reader = open_reader
         self._open_stager = open_stager
         self._clock = clock
         self._log_event = log_event
-        # Each reader with the time of its last use, by (region, follower).
+        # Each reader with the time at which it expires, by (region, follower).
         self._readers: dict[tuple[int, int], tuple[Reader, float]] = {}
         self._stagers: dict[int, Stager] = {}  # by region
         self._held_installs: dict[int, InstallState] = {}  # by region; they wait for disk space
@@ -164,6 +174,7 @@ class StateWriter(Generic[StateT]):
             return self._delete(request)
         if isinstance(request, CreateState):
             return self._create(request)
+        self._chunk_since_copy |= isinstance(request, (ReadChunk, StageChunk, StateRequest))
         region = request.group if isinstance(request, StateRequest) else request.region
         return self._guarded(region, self._execute, request)
 
@@ -172,18 +183,29 @@ class StateWriter(Generic[StateT]):
         """Whether a region split has keys waiting to be copied by `copy_step`."""
         return any(copy.has_work for copy in self._copies.values())
 
+    def copy_delay_s(self) -> float:
+        """Return for how much longer `copy_step` does nothing, to give way to snapshots."""
+        is_urgent = any(copy.is_final and copy.has_work for copy in self._copies.values())
+        if is_urgent or not self._chunk_since_copy:
+            return 0.0
+        return max(0.0, self._copy_share_at - self._clock())
+
     def copy_step(self) -> list[FromStateWriter]:
         """Copy the next batch of keys for one region split, and return any resulting responses.
 
         A split in its final phase goes first, because its region's writes are paused until it ends.
-        The others take turns.
+        The others give way to snapshots, and take turns.
         """
         waiting = [copy for copy in self._copies.values() if copy.has_work]
-        if not waiting:
+        if not waiting or self.copy_delay_s():
             return []
         copy = max(waiting, key=lambda each: each.is_final)
         self._copies[copy.region] = self._copies.pop(copy.region)
-        return self._guarded(copy.next_parent, self._advance_copy, copy)
+        started = self._clock()
+        responses = self._guarded(copy.next_parent, self._advance_copy, copy)
+        self._copy_share_at = started + (self._clock() - started) / COPY_SHARE
+        self._chunk_since_copy = False
+        return responses
 
     def verify_step(self) -> list[FromStateWriter]:
         """Check a few more stored rows for damage, if a verification is due."""
@@ -219,6 +241,9 @@ class StateWriter(Generic[StateT]):
                 return [*(copy.progress() for copy in self._copies_from(request.region)), result]
             case ReadChunk():
                 return [self._read_chunk(*request)]
+            case SnapshotEnded():
+                self._end_snapshot(request)
+                return []
             case StageChunk():
                 return [self._stage_chunk(*request)]
             case StateRequest():
@@ -257,7 +282,7 @@ class StateWriter(Generic[StateT]):
 
     def _forget(self, region: int) -> None:
         """Abandon all work in progress on a region's state."""
-        self.close_readers_of(region)
+        self.close_readers_of(region, "this node's peer has stopped")
         self._stagers.pop(region, None)
         self._no_room_until.pop(region, None)
         self._held_installs.pop(region, None)
@@ -292,10 +317,10 @@ class StateWriter(Generic[StateT]):
     def tick(self) -> list[FromStateWriter]:
         """Do the periodic work, and return the responses of any requests that have now finished.
 
-        This closes idle snapshot readers, and retries the work that found the disk full.
+        This closes the snapshots of idle downloads, and retries the work that found the disk full.
         """
-        for key, (_, used_at) in list(self._readers.items()):
-            if used_at + READER_IDLE_S_MAX < self._clock():
+        for key, (_, expires_at) in list(self._readers.items()):
+            if expires_at < self._clock():
                 self._close_reader(key)
         for copy in self._copies.values():
             copy.resume()
@@ -314,10 +339,10 @@ class StateWriter(Generic[StateT]):
         """Return whether a snapshot of a region's state is open."""
         return any(each == region for each, _ in self._readers)
 
-    def close_readers_of(self, region: int) -> None:
-        """Close the snapshots of one region that are being sent."""
+    def close_readers_of(self, region: int, reason: str) -> None:
+        """Close the snapshots of one region that are being sent, and log the reason."""
         for _, follower in list(self._readers):
-            self._close_reader((region, follower))
+            self._interrupt(region, follower, reason)
 
     def close_readers(self) -> None:
         """Close all snapshots that are being sent."""
@@ -341,7 +366,7 @@ class StateWriter(Generic[StateT]):
     def _abandon_snapshots_without_room(self, region: int) -> None:
         for (each, follower), (reader, _) in list(self._readers.items()):
             if each == region and reader.is_filling_disk():
-                self._close_reader((region, follower))
+                self._interrupt(region, follower, "keeping it open would fill this node's disk")
                 if not reader.is_finished:
                     self._no_room_until[region] = self._clock() + NO_ROOM_S
 
@@ -361,6 +386,24 @@ class StateWriter(Generic[StateT]):
         expected_bytes = 0 if done else reader.expected_bytes(chunk.offset + len(data))
         return ChunkRead(region, chunk._replace(data=data, done=done), expected_bytes)
 
+    def _end_snapshot(self, message: SnapshotEnded) -> None:
+        region, peer, failure, is_repeated = message
+        _, expires_at = self._readers.get((region, peer), (None, 0.0))
+        if expires_at != math.inf:
+            return  # it is closed already, or the peer is now downloading it for a repair
+        if failure:
+            self._log_interruption(region, peer, failure)
+        if not is_repeated:
+            self._close_reader((region, peer))
+
+    def _interrupt(self, region: int, peer: int, reason: str) -> None:
+        if (region, peer) in self._readers:
+            self._log_interruption(region, peer, reason)
+            self._close_reader((region, peer))
+
+    def _log_interruption(self, region: int, peer: int, reason: str) -> None:
+        self._log_event("snapshot_interrupted", "warning", peer=peer, region=region, reason=reason)
+
     def _read_for_repair(
         self, region: int, peer: int, server: int, index: int, offset: int
     ) -> list[FromStateWriter]:
@@ -370,6 +413,7 @@ class StateWriter(Generic[StateT]):
         except UnknownOffset:
             self._close_reader((region, peer))
             return []
+        self._readers[region, peer] = reader, self._clock() + READER_IDLE_S_MAX
         return [StateChunk(region, server, peer, *reader.snapshot, offset, data, done)]
 
     def _reader_for(self, region: int, peer: int, index: int, *, or_later: bool = False) -> Reader:
@@ -394,7 +438,7 @@ class StateWriter(Generic[StateT]):
                 reader.close()
                 raise UnknownOffset(f"cannot read snapshot {index}: the disk holds index {stored}")
             self._log_event("snapshot_started", peer=peer, index=stored, region=region)
-        self._readers[region, peer] = reader, self._clock()
+        self._readers[region, peer] = reader, math.inf
         return reader
 
     def _close_reader(self, key: tuple[int, int]) -> None:

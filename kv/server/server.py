@@ -48,6 +48,7 @@ from ...messages.local import (
     ReopenState,
     RoleChanged,
     Slowness,
+    SnapshotEnded,
     StageChunk,
     StateCopied,
     StateCreated,
@@ -308,7 +309,9 @@ class Server:
             self.placement.on_read_index(message)
         elif isinstance(message, (Proposed, Committed, ReadIndexResponse)):
             self._deliver(message)
-        elif isinstance(message, (ReadChunk, StageChunk, InstallState, StateRequest)):
+        elif isinstance(
+            message, (ReadChunk, SnapshotEnded, StageChunk, InstallState, StateRequest)
+        ):
             # Relaying these keeps them in order with the flushes that this actor starts.
             if message[0] in self.regions:
                 self._outbox.to_state_writer.append(message)

@@ -60,6 +60,7 @@ MESSAGES = [
     local.LogWritten(SYSTEM_REGION, 1, 250_000),
     local.DiskSpace(has_space=False),
     local.Slowness(1_000),
+    local.SnapshotEnded(7, 3, "the peer has been removed"),
     local.SnapshotProgress(7, None),
     local.ChunkStaged(SYSTEM_REGION, 1, 7, 13),
     local.FlushState(SYSTEM_REGION),

@@ -10,6 +10,7 @@ from kvorum.messages.local import (
     DesiredPeers,
     DiskSpace,
     ReadChunk,
+    SnapshotEnded,
     SnapshotProgress,
     StateSaved,
 )
@@ -57,6 +58,7 @@ class Move:
         self.rates = [LOAD]
         self.percents: list[int | None] = []
         self.snapshots: set[int] = set()
+        self.endings: list[str] = []
         self.log_bytes = 0
         settle(self.peer)
         self.reply(AppendEntriesReply, False, 0, 1, 0)
@@ -64,9 +66,9 @@ class Move:
     def reply(self, kind, *fields: object):
         self.peer.on_remote(kind(self.raft.group, 2, 1, self.raft.current_term, *fields))
 
-    def run(self, seconds=1, *, stores=True, responds=True):
+    def run(self, seconds=1, *, stores=True, responds=True, load=LOAD):
         for _ in range(seconds):
-            core.propose(self.raft, [PAYLOAD] * (self.rates[-1] // len(PAYLOAD)))
+            core.propose(self.raft, [PAYLOAD] * (min(load, self.rates[-1]) // len(PAYLOAD)))
             self.rates.append(LOAD)
             self._drain()
             if responds:
@@ -102,6 +104,8 @@ class Move:
                     self.peer.on_local(ChunkRead(message.region, chunk, self.size))
                 elif isinstance(message, LimitWrites):
                     self.rates[-1] = min(LOAD, message.cost_per_s)
+                elif isinstance(message, SnapshotEnded):
+                    self.endings.append(message.failure)
                 elif isinstance(message, SnapshotProgress):
                     self.percents.append(message.percent)
 
@@ -122,6 +126,7 @@ def test_one_snapshot_is_enough_under_a_load_that_is_faster_than_the_follower(gi
     assert move.percents[-1] is None
     assert move.percents[:-1] == sorted(set(move.percents[:-1]), key=lambda each: each or 0)
     assert len(move.percents) > 50
+    assert move.endings == [""]
 
 
 @pytest.mark.parametrize("responds", [True, False], ids=["hung disk", "dead"])
@@ -138,6 +143,36 @@ def test_a_stalled_follower_releases_the_writers_the_log_and_its_snapshot(respon
     assert move.log_bytes <= 256 * MIB
     assert move.raft.progress[2].install is not first
     assert move.percents[-1] is None
+
+
+@pytest.mark.parametrize(("seconds", "responds"), [(150, True), (50, False)])
+def test_a_transfer_continues_after_a_pause_if_its_backlog_fits(seconds, responds):
+    move = Move(512 * MIB)
+    move.run(3, load=MIB)
+    move.run(seconds, stores=False, responds=responds, load=MIB)
+    move.run(40, load=MIB)
+
+    assert len(move.snapshots) == 1
+    assert move.endings == [""]
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [
+        (lambda move: move.run(62, stores=False, responds=False, load=MIB), "stopped responding"),
+        (lambda move: move.run(19, stores=False), "than the log can keep"),
+        (lambda move: move.reply(InstallSnapshotReply, min(move.snapshots), 0), "has restarted"),
+        (lambda move: move.peer.on_remote(HeartbeatReply(7, 2, 1, 9, 0)), "no longer the leader"),
+    ],
+)
+def test_an_interrupted_transfer_reports_the_reason(fault, reason):
+    move = Move(2_048 * MIB)
+    move.run(3)
+    fault(move)
+    move.run(stores=False, responds=False, load=MIB)
+
+    (ending,) = move.endings
+    assert reason in ending
 
 
 def test_a_light_load_is_not_limited():

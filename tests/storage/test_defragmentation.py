@@ -10,7 +10,14 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.actors import disk_watchdog
-from kvorum.messages.local import Defragmented, InstallState, ReopenState, StageChunk, StateCopied
+from kvorum.messages.local import (
+    Defragmented,
+    InstallState,
+    ReopenState,
+    SnapshotEnded,
+    StageChunk,
+    StateCopied,
+)
 from kvorum.messages.peer import HardState
 from kvorum.platforms import allocated_bytes
 from kvorum.storage import defragmentation, lmdb_env
@@ -224,7 +231,7 @@ def test_an_automatic_copy_waits_until_a_snapshot_has_been_sent(node):
     assert defragmenter.step() is None
 
     node.now += DELAY_S
-    node.writer.tick()
+    node.writer.handle(SnapshotEnded(7, 2, ""))
     defragmenter.tick()
 
     assert defragmenter.step() == StateCopied(7)

@@ -17,14 +17,16 @@ from kvorum.messages.local import (
     DeleteState,
     FlushState,
     ParentCopy,
+    ReadChunk,
     StateCreated,
 )
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, Entry
+from kvorum.messages.peer import COMMAND, Entry, InstallSnapshot
 from kvorum.messages.regions import RegionCatalog, RegionRecord, RegionState, ShardedSpace, Sharding
 from kvorum.storage.log import EMPTY_LOG, LogStore
 from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
+from kvorum.storage.split import StateCopy
 from kvorum.storage.state import StateStore
 from kvorum.storage.state_writer import StateWriter
 from tests.kv.conftest import rows_of
@@ -49,9 +51,10 @@ class Store:
     """A store whose region 1 holds KEYS."""
 
     def __init__(self, directory) -> None:
+        self.now = 0.0
         self.peers = PeerDirectory(directory, IDENTITY, 0)
         self.writer = StateWriter[StateStore](
-            {}, SnapshotReader, SnapshotWriter, float, ignore, 0, self.peers
+            {}, SnapshotReader, SnapshotWriter, lambda: self.now, ignore, 0, self.peers
         )
         self.writer.handle(CreateState(1, 11, initial_state(CATALOG, PARENT, ())))
         self.parent = self.machine(11)
@@ -125,6 +128,28 @@ def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_
         store.peers.get(peer).verify(verifier, 2**40)
         apply(child, Payload(1, 2_000, 0, ()))
     assert [child.keyspaces[0].live_keys for child in children] == [9_999, 9_999], "one TTL is left"
+
+
+def test_a_copy_gives_way_to_a_snapshot_until_its_parent_is_sealed(store, monkeypatch):
+    def step_for_a_second(copy, step=StateCopy.step):
+        store.now += 1
+        return step(copy)
+
+    def copies_after_a_chunk():
+        chunk = InstallSnapshot(1, 11, 21, 1, *store.parent.applied, 0, b"", done=False)
+        store.writer.handle(ReadChunk(1, chunk))
+        store.now += 1
+        return bool(store.writer.copy_step())
+
+    monkeypatch.setattr(StateCopy, "step", step_for_a_second)
+    store.start_copy()
+    assert store.writer.copy_step()
+    assert [copies_after_a_chunk() for _ in range(4)] == [False, False, False, True]
+    assert store.writer.copy_step(), "the transfer has ended"
+
+    store.write(Seal())
+    store.start_copy()
+    assert copies_after_a_chunk()
 
 
 @pytest.mark.parametrize("ending", [CopyState(1, ()), DeleteState(1, 11)], ids=type)

@@ -9,13 +9,14 @@ from kvorum.messages.local import (
     FlushState,
     InstallState,
     ReadChunk,
+    SnapshotEnded,
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
     StateFlushed,
     StateInstalled,
 )
-from kvorum.messages.peer import InstallSnapshot
+from kvorum.messages.peer import InstallSnapshot, StateRequest
 from kvorum.storage import lmdb_env, snapshot
 from kvorum.storage.errors import OutOfSpace
 from kvorum.storage.lmdb_env import open_environment
@@ -35,6 +36,7 @@ class Node:
     def __init__(self, directory) -> None:
         directory.mkdir()
         self.now = 0.0
+        self.events: list[tuple[str, object]] = []
         self.states = {
             region: StateStore(open_environment(directory / str(region), IDENTITY))
             for region in REGIONS
@@ -44,7 +46,7 @@ class Node:
             SnapshotReader,
             SnapshotWriter,
             lambda: self.now,
-            lambda *_, **__: None,
+            lambda name, *_, reason=None, **__: self.events.append((name, reason)),
             VERIFY_INTERVAL_S,
             PeerDirectory(directory, IDENTITY, 0),
         )
@@ -160,21 +162,30 @@ def test_a_follower_is_made_to_restart_if_its_offset_belongs_to_other_bytes(lead
     assert not leader.read(0).chunk.done
 
 
-def test_an_idle_snapshot_is_closed(leader):
-    """Otherwise a follower that has finished would pin the pages of old states."""
-    assert isinstance(leader.read(0), ChunkRead)
+@pytest.mark.parametrize("failure", ["", "the peer has been removed"])
+def test_a_snapshot_stays_open_until_raft_ends_its_transfer(leader, failure):
+    leader.read(0)
     fill(leader.states[0], 10, {})
+    leader.now = 3_600
+    leader.writer.tick()
+    assert isinstance(leader.read(0), ChunkRead)
+
+    leader.writer.handle(SnapshotEnded(0, 2, failure))
+
+    assert leader.read(0) == SnapshotUnavailable(0, 2)
+    assert leader.events[1:] == ([("snapshot_interrupted", failure)] if failure else [])
+
+
+def test_a_damaged_nodes_download_is_closed_only_when_it_is_idle(leader):
+    leader.writer.handle(StateRequest(0, 2, 1, 9, 0))
+    leader.writer.handle(SnapshotEnded(0, 2, "the peer has stopped responding"))
     leader.now = READER_IDLE_S_MAX
     leader.writer.tick()
-    assert isinstance(leader.read(0), ChunkRead)
+    assert leader.writer.is_sending_snapshot(0)
 
-    leader.now *= 2
+    leader.now += 1
     leader.writer.tick()
-    assert isinstance(leader.read(0), ChunkRead), "it was read recently"
-
-    leader.now = 3 * READER_IDLE_S_MAX + 1
-    leader.writer.tick()
-    assert leader.read(0) == SnapshotUnavailable(0, 2)
+    assert not leader.writer.is_sending_snapshot(0)
 
 
 def verify(node):
