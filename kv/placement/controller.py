@@ -356,6 +356,11 @@ class _Decision:
         region, generation = record.id, record.generation
         removed = {peer for report in self._region_reports[region] for peer in report.removed}
         departed = [peer for peer in record.peers if peer.id in removed]
+        if record.state is RegionState.SEALED:
+            self._duration_ms("sealed", region)
+            children = filter(None, map(self._records.get, record.children))
+            if not self._leaders[region] and all(map(self._is_established, children)):
+                self._duration_ms("leaderless", region)
         if departed and not record.is_recovering:  # a recovery may start from a removed peer
             yield from (DropPeer(region, peer.id) for peer in departed)
         elif record.state is RegionState.PENDING:
