@@ -3,9 +3,19 @@
 The decisions are recorded in a catalog, which is replicated by the cluster's main Raft group, the
 system region. docs/internals/regions.md has the protocols. Read placement.py first.
 
-controller.py  runs on the system region's leader, and decides what to split and move
-balance.py     chooses which node should get a replica or a leader
-peers.py       runs on every node, and makes its replicas match the catalog
-placement.py   connects controller.py and peers.py to the node's replica of the system region
-reports.py     measures a node's replicas for the controller
+On every node:
+
+placement.py       connects the other parts to the node's replica of the system region
+peers.py           makes the node's replicas match the catalog
+reports.py         measures them for the controller
+
+On the system region's leader:
+
+controller.py      observes, and then runs the four policies in order of priority
+observer.py        builds the read-only view in view.py, and owns every timer
+change_policy.py   continues the moves, splits, merges and deletions that have begun
+repair_policy.py   places new regions, and replaces failed peers
+size_policy.py     starts splits and merges, with the limits in sizing.py
+balance_policy.py  spreads leaders and peers, with the algorithms in balance.py
+capacity.py        tracks what each node can still take on during one run
 """

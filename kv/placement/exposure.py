@@ -11,7 +11,7 @@ from typing import NamedTuple
 from ...messages.client import CounterList
 from ...messages.domains import FATAL_PREFIX, Domain, fatal_domains, machine_of
 from ...messages.hello import node_of
-from .controller import Cluster
+from .view import Cluster
 
 
 class Voters(NamedTuple):

@@ -35,9 +35,10 @@ from ..commands.regions import (
     SplitRegion,
     StartMerge,
 )
-from .controller import DOWN_REPORTS, Cluster, Controller
+from .controller import Controller
 from .exposure import Voters
 from .sizing import size_bounds
+from .view import DOWN_REPORTS, Cluster
 
 DROPPING = "its space is being dropped"
 

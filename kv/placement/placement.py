@@ -28,11 +28,12 @@ from ..commands import encode
 from ..commands.regions import PlaceRegion
 from ..region.host import Host
 from ..region.region import Region
-from .controller import DOWN_REPORTS, Cluster, Controller
+from .controller import Controller
 from .courier import Courier
 from .exposure import Voters, exposure_gauges
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .peers import LocalPeers, StoreSetup
+from .view import DOWN_REPORTS, Cluster
 from .zones import ZoneRecorder
 
 CONFIRMATION = 0

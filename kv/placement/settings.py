@@ -17,3 +17,12 @@ class PlacementSettings(NamedTuple):
     operator_hold_ms: int = 600_000  # how long balancing skips a region after a manual move
     peer_overhead_bytes: int = 2**20  # added to each peer's size, so that empty ones spread too
     early_split_bytes: int = 32 * 2**20  # the lowest that an automatic size limit gets
+
+    @property
+    def full_load(self) -> int:
+        """The load by which regions count as busy or idle, even if none is split for its load."""
+        return self.region_load_max or LOAD_MAX_DEFAULT
+
+    def weight(self, region_size: int) -> int:
+        """Return how much one peer of a region adds to its store's size."""
+        return region_size + self.peer_overhead_bytes

@@ -47,7 +47,7 @@ def size_bounds(settings: PlacementSettings, feature_level: int) -> SizeBounds:
 class SpaceShape(NamedTuple):
     """A space's size and number of regions, and what follows from them."""
 
-    size: int | None  # None while that is unknown
+    size: int  # as far as its regions have reported it
     regions: int  # once the splits and merges in progress have finished
     nodes: int
     bounds: SizeBounds
@@ -60,8 +60,6 @@ class SpaceShape(NamedTuple):
         least one region must exceed. Afterwards it is two shares, which no region reaches as long
         as all of them grow at the same rate.
         """
-        if self.size is None:
-            return self.bounds.highest
         shares = 1 if self.regions < self.nodes else 2
         limit = shares * self.size // self.nodes
         return min(max(self.bounds.lowest, limit), self.bounds.highest)
@@ -72,4 +70,4 @@ class SpaceShape(NamedTuple):
 
     def allows_merge(self, merged_size: int) -> bool:
         """Return whether a region of this size would be far enough from splitting again."""
-        return self.size is not None and merged_size <= MERGED_SHARE_MAX * self.size_limit
+        return merged_size <= MERGED_SHARE_MAX * self.size_limit

@@ -27,8 +27,8 @@ MUTANTS = (
     Mutant(
         "sealed-while-waiting",
         "liveness",
-        "kv/placement/controller.py",
-        "if all(map(self._is_drained, parents)):",
+        "kv/placement/change_policy.py",
+        "if all(map(_is_drained, view.partners(region))):",
         "if True:",
         "A merge seals one parent, while the other waits for a region without a quorum.",
         f"{TESTS}test_regions_serve_and_merge_beside_one_without_a_quorum",

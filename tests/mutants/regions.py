@@ -65,9 +65,9 @@ MUTANTS = (
     Mutant(
         "parent-dropped-early",
         "retirement",
-        "kv/placement/controller.py",
-        "is_needed = not all(map(self._is_established, children))",
-        "is_needed = False",
+        "kv/placement/view.py",
+        "each.has_committed or each.state is RegionState.SEALED",
+        "True",
         "The stores delete a sealed region before its children have its keys.",
         SPLIT_TEST,
     ),
@@ -128,8 +128,8 @@ MUTANTS = (
     Mutant(
         "space-placed-on-a-minority",
         "placement",
-        "kv/placement/controller.py",
-        "if 2 * len(nodes) > self._replicas(record):",
+        "kv/placement/repair_policy.py",
+        "if 2 * len(nodes) > replicas:",
         "if nodes:",
         "A space with three replicas starts with one, and is lost with its store.",
         f"{TESTS}test_a_new_space_waits_for_a_majority_of_its_stores",

@@ -23,8 +23,9 @@ from kvorum.kv.commands.regions import (
     SplitRegion,
 )
 from kvorum.kv.placement.balance import Move, Placed, leader_moves
-from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Cluster, Controller
+from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX, Controller
 from kvorum.kv.placement.settings import PlacementSettings
+from kvorum.kv.placement.view import Cluster
 from kvorum.kv.state.sharded.region_catalog import RECOVERY_REVISIONS, CatalogEditor
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS, node_of

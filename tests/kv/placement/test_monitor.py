@@ -2,10 +2,11 @@
 
 import pytest
 
-from kvorum.kv.placement.controller import DOWN_REPORTS, Cluster, Controller
+from kvorum.kv.placement.controller import Controller
 from kvorum.kv.placement.exposure import Voters, exposure_gauges
 from kvorum.kv.placement.monitor import ChangeLog, ClusterReports, store_gauges
 from kvorum.kv.placement.settings import PlacementSettings
+from kvorum.kv.placement.view import DOWN_REPORTS, Cluster
 from kvorum.messages.regions import (
     DAMAGED,
     INDIVISIBLE,

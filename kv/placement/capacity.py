@@ -1,0 +1,84 @@
+"""Tracks what the stores can still take on, while the policies of one run add work to them."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+
+from ...messages.regions import CRAMPED, STORE_PEERS_MAX, VOTES, RegionState
+from .view import ObservedRegion, View
+
+SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
+"""Automatic splits stop at this many peers on a store, which leaves room for repairs."""
+
+
+class Capacity:
+    """The stores' load and copies, including those that the current run has decided on.
+
+    A *copy* is a split, a merge, or a new peer that is receiving its snapshot.
+
+    Attributes:
+        stores: Like `View.stores`.
+        cramped: By node, the regions that it should split or merge, but lacks the disk space for.
+    """
+
+    def __init__(self, view: View) -> None:
+        self.stores = dict(view.stores)
+        self.cramped: defaultdict[int, set[int]] = defaultdict(set)
+        self._settings = view.settings
+        self._copies = Counter[int]()  # by node
+        for region in view.regions.values():
+            # Without a leader, a copy cannot finish, so it must not hold up others.
+            if region.leader and region.state is not RegionState.PENDING:
+                self._count_copies(view, region)
+        for parent, copy in view.copies.items():
+            if not view.is_dropping(view.regions[parent]):
+                self.note_cramped(view.partners(view.regions[parent]), copy.cramped_nodes)
+
+    def _count_copies(self, view: View, region: ObservedRegion) -> None:
+        peers = [peer for peer in region.desired_peers if not peer.is_gone]
+        is_parent = region.state in (RegionState.SPLITTING, RegionState.SEALING)
+        if is_parent and view.acts_for_partners(region) and view.can_drain(region):
+            self.add_copy(peer.node for peer in peers)
+            return
+        for peer in peers:
+            if peer.id not in region.record.initial_peers and not peer.has(VOTES):
+                self.add_copy([peer.node])
+
+    @property
+    def has_copies(self) -> bool:
+        """Whether any node has a copy in progress."""
+        return bool(self._copies)
+
+    def can_copy(self, nodes: Iterable[int], copies_max: int) -> bool:
+        """Return whether each of the nodes has fewer than `copies_max` copies in progress."""
+        return all(self._copies[node] < copies_max for node in nodes)
+
+    def add_copy(self, nodes: Iterable[int]) -> None:
+        """Count a copy on each of the nodes."""
+        self._copies.update(nodes)
+
+    def add_peer(self, region: ObservedRegion, node: int) -> None:
+        """Count a new peer toward a node's load and copies."""
+        store = self.stores[node]
+        size = store.size + self._settings.weight(region.size)
+        self.stores[node] = store._replace(size=size, peers=store.peers + 1)
+        self.add_copy([node])
+
+    def has_too_many_peers(self, nodes: Iterable[int]) -> bool:
+        """Return whether the two children of a split would exceed a node's `SPLIT_PEERS_MAX`."""
+        stores = filter(None, map(self.stores.get, nodes))
+        return any(store.peers + 2 > SPLIT_PEERS_MAX for store in stores)
+
+    def find_cramped(self, parents: Sequence[ObservedRegion], nodes: set[int]) -> set[int]:
+        """Return those of `nodes` that lack the disk space to copy the parents."""
+        needed_bytes = sum(parent.disk_bytes for parent in parents)
+        reported = {peer.node for parent in parents for peer in parent.peers if peer.has(CRAMPED)}
+        return {
+            node
+            for node in nodes
+            if node in reported or self.stores[node].free_bytes <= needed_bytes
+        }
+
+    def note_cramped(self, parents: Sequence[ObservedRegion], nodes: Iterable[int]) -> None:
+        """Record for `kvorum doctor` that a copy waits for disk space on these nodes."""
+        for node in nodes:
+            self.cramped[node].update(parent.id for parent in parents)
