@@ -43,6 +43,8 @@ def rebalance(
         ]
     if view.expects_repairs:
         return []  # the replacement of a node that is down would look like an additional node
+    if capacity.is_repairing(view.stores):
+        return []
     move = _best_move(view, _targets(capacity, copies_max), movable, busy, others)
     if move is None:
         return []

@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
+from ...messages.hello import node_of
 from ...messages.regions import CRAMPED, STORE_PEERS_MAX, VOTES, RegionState
 from .view import ObservedRegion, View
 
@@ -13,7 +14,8 @@ SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
 class Capacity:
     """The stores' load and copies, including those that the current run has decided on.
 
-    A *copy* is a split, a merge, or a new peer that is receiving its snapshot.
+    A *copy* is a split, a merge, or a new peer that is receiving its snapshot. A new peer is a
+    *repair* unless it takes the place of a healthy one. All other copies are optional.
 
     Attributes:
         stores: Like `View.stores`.
@@ -25,6 +27,8 @@ class Capacity:
         self.cramped: defaultdict[int, set[int]] = defaultdict(set)
         self._settings = view.settings
         self._copies = Counter[int]()  # by node
+        self._incoming_repairs = Counter[int]()  # by node
+        self._repairing_nodes: set[int] = set()  # they send or receive one
         for region in view.regions.values():
             # Without a leader, a copy cannot finish, so it must not hold up others.
             if region.leader and region.state is not RegionState.PENDING:
@@ -39,14 +43,26 @@ class Capacity:
         if is_parent and view.acts_for_partners(region) and view.can_drain(region):
             self.add_copy(peer.node for peer in peers)
             return
+        is_moving = any(peer.is_leaving for peer in region.peers)
+        is_optional = is_moving and not any(peer.must_leave for peer in region.peers)
         for peer in peers:
             if peer.id not in region.record.initial_peers and not peer.has(VOTES):
                 self.add_copy([peer.node])
+                if not is_optional:
+                    self.mark_as_repair(region, peer.node)
 
     @property
     def has_copies(self) -> bool:
         """Whether any node has a copy in progress."""
         return bool(self._copies)
+
+    def is_repairing(self, nodes: Iterable[int]) -> bool:
+        """Return whether any of the nodes sends or receives a repair."""
+        return not self._repairing_nodes.isdisjoint(nodes)
+
+    def can_repair(self, node: int, repairs_max: int) -> bool:
+        """Return whether a node receives fewer than `repairs_max` repairs."""
+        return self._incoming_repairs[node] < repairs_max
 
     def can_copy(self, nodes: Iterable[int], copies_max: int) -> bool:
         """Return whether each of the nodes has fewer than `copies_max` copies in progress."""
@@ -62,6 +78,14 @@ class Capacity:
         size = store.size + self._settings.weight(region.size)
         self.stores[node] = store._replace(size=size, peers=store.peers + 1)
         self.add_copy([node])
+
+    def mark_as_repair(self, region: ObservedRegion, node: int) -> None:
+        """Give a region's new peer on `node` precedence over optional copies."""
+        assert region.leader is not None
+        self._incoming_repairs[node] += 1
+        # A repair whose target is down or lacks room must not stop the moves that could make room.
+        if node in self.stores and self.stores[node].free_bytes > region.size:
+            self._repairing_nodes.update((node, node_of(region.leader.peer)))
 
     def has_too_many_peers(self, nodes: Iterable[int]) -> bool:
         """Return whether the two children of a split would exceed a node's `SPLIT_PEERS_MAX`."""

@@ -20,7 +20,7 @@ from .settings import PlacementSettings
 from .view import Cluster, View
 
 CHANGES_PER_STORE_MAX = 2
-"""The maximum number of concurrent splits, merges and incoming peers on one store."""
+"""How many repairs a store receives at once, and how many copies keep it from starting a split."""
 
 
 class Plan(NamedTuple):
@@ -36,6 +36,7 @@ def make_plan(view: View) -> Plan:
     capacity = Capacity(view)
 
     # 1. Continue what has begun, and repair. Current keys matter more than history.
+    #    Only other repairs count toward a repair's limit.
     required: list[Command] = []
     untouched = []
     for region in sorted(view.regions.values(), key=lambda each: each.state is RegionState.SEALED):
@@ -46,12 +47,13 @@ def make_plan(view: View) -> Plan:
             untouched.append(region)
         required += commands
 
-    # 2. Merge, and then split.
+    # 2. Merge, and then split, on nodes that neither send nor receive a repair.
     pairs = size_policy.pairs_to_merge(view)
     optional = size_policy.merge(view, pairs, capacity, copies_max=CHANGES_PER_STORE_MAX)
     optional += size_policy.split(view, untouched, capacity, copies_max=CHANGES_PER_STORE_MAX)
 
-    # 3. If there is nothing else to start, balance. A peer moves only to a store without copies.
+    # 3. If there is nothing else to start, balance. A peer moves only while no repair is
+    #    running, and only to a store without copies.
     merging = {region.id for pair in pairs for region in pair}
     if not required and not optional:
         optional = balance_policy.rebalance(view, merging, capacity, copies_max=1)

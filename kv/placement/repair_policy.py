@@ -12,13 +12,13 @@ from .view import DOWN_REPORTS, ObservedPeer, ObservedRegion, View
 
 
 def repair(
-    view: View, region: ObservedRegion, capacity: Capacity, copies_max: int
+    view: View, region: ObservedRegion, capacity: Capacity, repairs_max: int
 ) -> list[Command]:
     """Return the commands that place a region, or that replace its failed peers or leader."""
     if region.id in view.unplaced_for_ms:
         return _place(view, region, capacity)
     if region.state is RegionState.ACTIVE:
-        return _repair_group(view, region, capacity, copies_max)
+        return _repair_group(view, region, capacity, repairs_max)
     if region.state is not RegionState.SEALED:
         return []  # the peers of a split or a merge cannot change
     if any(peer.is_gone for peer in region.peers):
@@ -27,7 +27,7 @@ def repair(
         return _abandon(view, region)
     if view.is_needed_by_children(region):
         return []
-    return _repair_group(view, region, capacity, copies_max)
+    return _repair_group(view, region, capacity, repairs_max)
 
 
 def _replicas(view: View, region: ObservedRegion) -> int:
@@ -71,7 +71,7 @@ def _place(view: View, region: ObservedRegion, capacity: Capacity) -> list[Comma
 
 
 def _repair_group(
-    view: View, region: ObservedRegion, capacity: Capacity, copies_max: int
+    view: View, region: ObservedRegion, capacity: Capacity, repairs_max: int
 ) -> list[Command]:
     """Replace, add or remove one peer. Otherwise, replace a preferred leader that is down."""
     if region.leader is None or view.awaits_reports:
@@ -83,7 +83,7 @@ def _repair_group(
         key=lambda peer: (not peer.is_gone, peer.has(VOTES), -peer.id),
         default=None,
     )
-    if command := _replace_peer(view, region, failed, capacity, copies_max):
+    if command := _replace_peer(view, region, failed, capacity, repairs_max):
         return [command]
     leader = node_of(region.leader.peer)
     is_preferred_up = any(
@@ -99,7 +99,7 @@ def _replace_peer(
     region: ObservedRegion,
     failed: ObservedPeer | None,
     capacity: Capacity,
-    copies_max: int,
+    repairs_max: int,
 ) -> Command | None:
     """Return a command that replaces `failed` or adds a missing peer, if one is possible."""
     generation = region.record.generation
@@ -111,9 +111,10 @@ def _replace_peer(
     target = _best_node(view, region, capacity, others, occupied)
     if target is None:
         return _unblock_move(view, region, failed) if failed else None
-    if not capacity.can_copy([target], copies_max):
+    if not capacity.can_repair(target, repairs_max):
         return None
     capacity.add_peer(region, target)
+    capacity.mark_as_repair(region, target)
     return MovePeer(region.id, generation, failed.node if failed else 0, target)
 
 

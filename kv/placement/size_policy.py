@@ -32,6 +32,7 @@ class Wait(Enum):
     RESTORE_RUNNING = auto()
     SPACE_SIZE_UNKNOWN = auto()
     TRANSACTION_STUCK = auto()
+    REPAIR_RUNNING = auto()
     OTHER_COPIES = auto()
     NO_DISK_SPACE = auto()
     TOO_MANY_PEERS = auto()
@@ -49,6 +50,8 @@ def why_not_split(
         return reason
     if not view.can_drain(region):
         return Wait.TRANSACTION_STUCK
+    if capacity.is_repairing(region.nodes):
+        return Wait.REPAIR_RUNNING
     if not capacity.can_copy(region.nodes, copies_max):
         return Wait.OTHER_COPIES
     if capacity.find_cramped([region], region.nodes):
@@ -177,7 +180,7 @@ def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> 
     if cramped := capacity.find_cramped(pair, targets):
         capacity.note_cramped(pair, cramped)
         return None
-    if not capacity.can_copy(targets, copies_max):
+    if capacity.is_repairing(sources | targets) or not capacity.can_copy(targets, copies_max):
         return None
     if not all(_can_host_merged_peer(view, capacity, node) for node in targets):
         return None

@@ -136,7 +136,8 @@ def test_a_copy_gives_way_to_a_snapshot_until_its_parent_is_sealed(store, monkey
         return step(copy)
 
     def copies_after_a_chunk():
-        chunk = InstallSnapshot(1, 11, 21, 1, *store.parent.applied, 0, b"", done=False)
+        index, term, members = store.parent.applied
+        chunk = InstallSnapshot(1, 11, 21, 1, index, term, members, 0, b"", done=False)
         store.writer.handle(ReadChunk(1, chunk))
         store.now += 1
         return bool(store.writer.copy_step())
