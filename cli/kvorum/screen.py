@@ -20,7 +20,7 @@ from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus, NodeStatu
 from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
-from ...cluster.status.survival import survival
+from ...cluster.status.survival import down_zones, node_names, survival
 from ...config import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
@@ -162,13 +162,19 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         if node.report and node.report.status.slowness
     ]
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
-    warnings = list(_problem_lines(view))
+    warnings = [*_down_zone_lines(view), *_problem_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
     if regions:
         warnings += region_status.warnings(regions)
     return Group(headline(view, regions), table(view, regions), *warnings, *_survival_line(view))
+
+
+def _down_zone_lines(view: ClusterStatus) -> Iterator[Text]:
+    for zone in down_zones(view):
+        nodes = [node for node, each in view.zones.items() if each == zone]
+        yield Text(f"zone {zone} is down: no response from {node_names(view, nodes)}", "red")
 
 
 def _survival_line(view: ClusterStatus) -> Iterator[Text]:
@@ -264,6 +270,8 @@ def table(view: ClusterStatus, regions: RegionMap | None = None) -> RenderableTy
     columns: tuple[str, ...] = OPTIONAL_COLUMNS
     if regions and regions.regions:
         columns = (*region_status.COLUMNS, *columns)
+    if view.zones:
+        columns = ("zone", *columns)
     return FirstThatFits(
         *(_table(view, regions, columns[:count]) for count in range(len(columns), 0, -1))
     )
@@ -278,6 +286,8 @@ def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
     for node, fields in zip(view.nodes, nodes, strict=True):
         if node.id in view.zones:
             fields["zone"] = view.zones[node.id]
+    if view.zones:
+        status["zones_down"] = down_zones(view)
     if verdict := survival(view):
         status["survival"] = {
             "survives": verdict.survives,
@@ -298,10 +308,12 @@ def _table(view: ClusterStatus, regions: RegionMap | None, columns: Sequence[str
     for column in ("node", "role"):
         grid.add_column(column, no_wrap=True)
     for column in columns:
-        grid.add_column(column, no_wrap=True, justify="left" if column == "client" else "right")
+        is_text = column in {"zone", "client"}
+        grid.add_column(column, no_wrap=True, justify="left" if is_text else "right")
     for node in view.nodes:
         role = _role(node, view.kind(node.id))
         cells = _cells(node)
+        cells["zone"] = view.zones.get(node.id, "-")
         if regions and regions.regions:
             cells |= region_status.node_cells(regions, node.id)
         name = Text(node.name, role.style if node.report else "default")

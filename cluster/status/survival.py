@@ -80,6 +80,12 @@ def down_members(view: ClusterStatus) -> set[int]:
     return set(filter(view.is_member, view.listed)) - (view.active & view.up)
 
 
+def down_zones(view: ClusterStatus) -> list[str]:
+    """Return the zones in which no member is up."""
+    up = {view.zones.get(node) for node in view.up}
+    return sorted({view.zones[node.id] for node in view.members if node.id in view.zones} - up)
+
+
 def node_names(view: ClusterStatus, nodes: Iterable[int]) -> str:
     """Return the names of nodes, separated by commas."""
     names = {node.id: node.name for node in view.nodes}

@@ -11,6 +11,7 @@ pytest.importorskip("playwright")
 from playwright.sync_api import expect
 
 from kvorum import op
+from kvorum.kv.clerk.op.admin import set_zone
 from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
@@ -212,3 +213,13 @@ def is_denied(api):
     except AssertionError as error:
         return "authentication" in str(error)
     return False
+
+
+def test_the_map_shows_the_zones_and_one_that_is_down(cluster, clerk, page):
+    zones = ["eu-1a", "eu-1a", "eu-1b", "eu-1c"]
+    clerk.batch(map(set_zone, NODES, zones))
+    expect(page.locator(".lanes").first.locator(".zone")).to_have_text(zones)
+
+    with paused(cluster, 4):
+        expect(page.locator(".outage")).to_have_text("Zone eu-1c is down.")
+    expect(page.locator(".outage")).to_be_empty()

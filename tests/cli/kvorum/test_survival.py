@@ -62,6 +62,18 @@ def test_status_and_doctor_say_what_the_cluster_survives(view, survives, text, c
     assert finding.result == {True: "ok", False: "warning", None: "skipped"}[survives]
 
 
+@pytest.mark.parametrize(("down", "zones"), [([4], []), ([3, 4], ["b"]), ([1, 2, 5], ["a"])])
+def test_status_shows_each_zone_and_those_that_are_down(down, zones, capsys):
+    view = cluster("ppppp", "aabb", down=down)
+
+    console().print(overview(view))
+
+    lines = [line.split() for line in capsys.readouterr().out.splitlines() if line.strip()]
+    assert [words[2] for words in lines if words[0].startswith("node")] == ["zone", *"aabb-"]
+    assert [words[1] for words in lines if words[2:4] == ["is", "down:"]] == zones
+    assert status_object(view, RegionMap(view))["zones_down"] == zones
+
+
 def test_a_cluster_on_one_machine_gets_no_warning():
     view = cluster("ppp", "aab")
 

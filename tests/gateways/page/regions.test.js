@@ -8,6 +8,7 @@ import {
   criticalNodes,
   notes,
   peersOnly,
+  zoneOutage,
 } from "../../../gateways/web/page/model/regions.js";
 import { frame, leader, message, node } from "./frames.js";
 
@@ -89,4 +90,12 @@ test("a region's Raft view has only the nodes that host its peers", () => {
   );
   assert.deepEqual([shown.messages.length, shown.quorum], [1, 2]);
   assert.deepEqual(notes(moving), ["moving from node2 to node4"]);
+});
+
+test("a zone is down only if all of its nodes are", () => {
+  const outage = (...states) =>
+    zoneOutage(["a", "a", "b", null].map((zone, index) => ({ zone, state: states[index] })));
+  assert.equal(outage("up", "unreachable", "starting", "killed"), "");
+  assert.equal(outage("paused", "unreachable", "up", "up"), "Zone a is down.");
+  assert.equal(outage("killed", "killed", "killed", "up"), "Zones a and b are down.");
 });

@@ -31,6 +31,17 @@ export function criticalNodes(frame, map) {
   ]);
 }
 
+export const isDown = ({ state }) => !["up", "starting"].includes(state);
+
+/** A sentence that names the zones in which every node is down, or "" if there are none. */
+export function zoneOutage(nodes) {
+  const zones = new Set(nodes.map((node) => node.zone).filter(Boolean));
+  const nodesIn = (zone) => nodes.filter((node) => node.zone === zone);
+  const down = [...zones].filter((zone) => nodesIn(zone).every(isDown));
+  if (!down.length) return "";
+  return down.length === 1 ? `Zone ${down[0]} is down.` : `Zones ${joinNames(down)} are down.`;
+}
+
 /** The change that a region is going through, in words, or "" if there is none. */
 export function activity(region) {
   const nodes = (...states) =>

@@ -4,7 +4,16 @@
 import { byId, el, setText } from "../dom.js";
 import { decode, preview } from "../keys/values.js";
 import { bytes, count, pluralize, timeOfDay } from "../model/format.js";
-import { activity, bySpace, isServing, nodeTotals, notes, peerOn } from "../model/regions.js";
+import {
+  activity,
+  bySpace,
+  isDown,
+  isServing,
+  nodeTotals,
+  notes,
+  peerOn,
+  zoneOutage,
+} from "../model/regions.js";
 
 const FILTERS = [
   ["All", () => true],
@@ -20,6 +29,7 @@ export class RegionsView {
   #latest = null;
   #buttons = FILTERS.map((filter) => el("button", { onclick: () => this.#setFilter(filter) }));
   #maps = el("div");
+  #outage = el("p", { className: "outage", role: "status" });
   #note = el("p", { className: "quiet" });
   #changes = el("div");
 
@@ -34,6 +44,7 @@ export class RegionsView {
           el("div", { className: "choice" }, ...this.#buttons),
           ...legend(),
         ),
+        this.#outage,
         this.#note,
         this.#maps,
       ),
@@ -56,6 +67,7 @@ export class RegionsView {
       setText(this.#buttons[index], `${filter[0]} ${count(all.filter(filter[1]).length)}`);
       this.#buttons[index].ariaPressed = String(filter === this.#filter);
     });
+    setText(this.#outage, zoneOutage(nodes));
     setText(this.#note, map ? (map.restricted ? RESTRICTED : "") : "There is no sharded space.");
     this.#spaces = new Map(
       spaces.map(({ space }) => [space, this.#spaces.get(space) ?? new SpaceMap(space)]),
@@ -112,7 +124,14 @@ class SpaceMap {
       `${count(sum("load"))} ops/s`,
     ];
     setText(this.#totals, figures.join(", "));
-    const stores = nodes.map(({ name, state }) => ({ name, state, ...nodeTotals(regions, name) }));
+    const stores = nodes.map(({ name, zone, state }) => ({
+      name,
+      zone,
+      state,
+      ...nodeTotals(regions, name),
+    }));
+    const hasZones = nodes.some((node) => node.zone);
+    this.#lanes.classList.toggle("zoned", hasZones);
     rebuild(this.#lanes, stores, () => stores.map(lane));
     const hasRanges = this.#space !== "";
     rebuild(this.#head, names, () => headings(names, hasRanges));
@@ -231,11 +250,12 @@ function headings(names, hasRanges) {
   ];
 }
 
-function lane({ name, state, peers, leaders, size }) {
-  const isDown = !["up", "starting"].includes(state);
+function lane({ name, zone, state, peers, leaders, size }) {
+  const hasFailed = isDown({ state });
   const hosted = peers ? `leads ${leaders} of ${peers}, ${bytes(size)}` : "no peers";
-  const totals = isDown ? state : hosted;
-  return el("div", { className: isDown ? "danger" : "" }, name, el("span", {}, totals));
+  const totals = hasFailed ? state : hosted;
+  const label = zone ? el("small", { className: "zone", title: `Zone ${zone}` }, zone) : "";
+  return el("div", { className: hasFailed ? "danger" : "" }, name, label, el("span", {}, totals));
 }
 
 function changeItem({ at, region, text }) {
