@@ -8,12 +8,13 @@ import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from random import Random
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 
-from kvorum import Cluster
+from kvorum import Cluster, op
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 
@@ -34,6 +35,7 @@ def start(cluster: Cluster, clerk) -> Iterator[Start]:
                 [sys.executable, *map(str, arguments)],
                 cwd=ROOT / "examples",
                 env=environment,
+                stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
                 pass_fds=pass_fds,
@@ -139,3 +141,65 @@ def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):
     assert worker.stdout.readline() == "cat.png is 200 pixels wide now\n"
     until(lambda: clerk.queue("tasks").counts().dead)
     assert "invalid literal for int" in next(clerk.queue("tasks").dead_letters()).error
+
+
+def test_a_space_is_sharded_beside_writes_deletions_ttls_and_leases(start, clerk):
+    clerk.create_space("old")
+    old = clerk.space("old")
+    new = clerk.space("new")
+    keys = [f"{number:05}/key" for number in range(10_000)]
+    old.batch(op.put(key, "first") for key in keys)
+    random = Random(1)
+
+    def change_keys(lease):
+        key = iter(random.sample(keys, 8))
+        old.put(next(key), random.randbytes(8))
+        old.delete(next(key))
+        old.put(next(key), "brief", ttl=random.uniform(0.01, 3))
+        old.put(next(key), "leased", lease=lease)
+        old.expire(next(key), 600)
+        rescued = next(key)
+        old.expire(rescued, 1)
+        old.persist(rescued)
+        with clerk.lease(60) as revoked:
+            old.put(next(key), "revoked", lease=revoked)
+
+    def contents(space):
+        return [(each.key, each.value, each.lease, each.deadline_ms > 0) for each in space.scan()]
+
+    with clerk.lease(60) as lease, ThreadPoolExecutor() as pool:
+        copier = start("shard_space.py", "old", "new", "/")
+        copied = pool.submit(copier.stdout.readline)
+        while not copied.done():
+            change_keys(lease)
+        clerk.admin.split_region("new", "05000/")
+        for _ in range(20):
+            change_keys(lease)
+
+        output, _ = copier.communicate("\n", timeout=120)
+
+        assert output.startswith("Verified")
+        until(lambda: contents(new) == contents(old))
+        expiring = [each.key for each in old.scan() if each.deadline_ms and each.value != b"brief"]
+        assert new.ttl(expiring[0]) == pytest.approx(old.ttl(expiring[0]), abs=2)
+    until(lambda: not any(each.lease for each in new.scan()))
+
+
+@pytest.mark.parametrize(
+    ("written", "message"), [("old", "still being written"), ("new", "differ")]
+)
+def test_sharding_fails_if_a_space_is_changed_behind_its_back(
+    start, clerk, capfd, written, message
+):
+    names = {"old": f"{written}-source", "new": f"{written}-target"}
+    clerk.create_space(names["old"])
+    copier = start("shard_space.py", *names.values())
+    copier.stdout.readline()
+    space = clerk.space(names[written])
+    space.increment("count")
+
+    copier.stdin.close()
+    until(lambda: space.increment("count") and copier.poll() is not None)
+
+    assert copier.returncode == 1
+    assert message in capfd.readouterr().err
