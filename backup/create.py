@@ -3,7 +3,7 @@
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
@@ -11,11 +11,9 @@ from ..client import (
     Clerk,
     Compacted,
     Conflict,
-    FutureRevision,
     Item,
     NoSuchSpace,
     Overloaded,
-    Page,
     PermissionDenied,
     Request,
     Unavailable,
@@ -39,6 +37,7 @@ from .file import (
     ShardingSummary,
     SpaceSummary,
 )
+from .pages import PageReader
 
 BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
 """The key count and the size in bytes at which a backup block is full.
@@ -215,13 +214,17 @@ class Backup:
         return self._users_revision if space == USERS else self.header.revision
 
     def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entry]:
-        pages = Paginator(revision=self._revision_of(space), consistency="stale")
-        while (request := pages.next()) is not None:
-            started, revision = time.monotonic(), clerk.revision
-            items = pages.take(self._read_page(clerk, space, request))
-            yield from self._to_entries(clerk, items, self._clock_ms)
-            if clerk.revision > revision:
-                self._throttle(started)
+        revision = self._revision_of(space)
+        pages = PageReader(clerk.space(space), Paginator(revision=revision, consistency="stale"))
+        while pages.request_next():
+            started = time.monotonic()
+            previous = pages.latest_revision or revision
+            try:
+                items = pages.receive()
+            except Compacted:
+                raise BackupError(_compacted_message(space, revision)) from None
+            with self._pacing(pages, started, gives_way=pages.latest_revision > previous):
+                yield from self._to_entries(clerk, items, self._clock_ms)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
         """Yield the keys of a sharded space, and save its layout for the backup's summary.
@@ -246,20 +249,20 @@ class Backup:
             regions.popleft()
 
     def _region_entries(self, space: Clerk, region: RegionCut) -> Iterator[Entry]:
-        pages = Paginator(start=region.start, end=region.end, revision=region.revision)
-        pages.pin()
-        latest = region.revision
+        paginator = Paginator(start=region.start, end=region.end, revision=region.revision)
+        paginator.pin()
+        pages = PageReader(space, paginator)
         keys_read = 0
-        while (request := pages.next()) is not None:
-            started, previous = time.monotonic(), latest
-            latest, page = space.call(op.with_revision(request))
-            items = pages.take(page)
+        while pages.request_next():
+            started = time.monotonic()
+            previous = pages.latest_revision or region.revision
+            items = pages.receive()
             keys_read += len(items)
-            yield from self._to_entries(space, items, region.clock_ms)
             # If clients write faster than the backup reads, the region's history may run out.
-            is_ahead = keys_read > latest - region.revision
-            if latest > previous and is_ahead:
-                self._throttle(started)
+            is_ahead = keys_read > pages.latest_revision - region.revision
+            gives_way = is_ahead and pages.latest_revision > previous
+            with self._pacing(pages, started, gives_way=gives_way):
+                yield from self._to_entries(space, items, region.clock_ms)
 
     def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
         ttls_ms = self._lease_ttls_ms
@@ -278,19 +281,17 @@ class Backup:
             remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
 
-    def _throttle(self, started: float) -> None:
-        delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
-        self._throttle_budget_s -= delay
-        time.sleep(delay)
-
-    def _read_page(self, clerk: Clerk, space: bytes, request: Request[Page]) -> Page:
-        request = op.in_space(space, request)
-        try:
-            with suppress(FutureRevision, NoSuchSpace):  # the follower is lagging
-                return clerk.call(request)
-            return clerk.call(request._replace(consistency=LINEARIZABLE))
-        except Compacted:
-            raise BackupError(_compacted_message(space, self._revision_of(space))) from None
+    @contextmanager
+    def _pacing(self, pages: PageReader, started: float, *, gives_way: bool) -> Iterator[None]:
+        """Sleep after saving a page, or else have the node read the next one meanwhile."""
+        if gives_way and self._throttle_budget_s > 0:
+            yield
+            delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
+            self._throttle_budget_s -= delay
+            time.sleep(delay)
+        else:
+            pages.request_next()
+            yield
 
 
 def _responding_nodes(clerk: Clerk) -> dict[str, Status]:
