@@ -7,7 +7,7 @@ A command that may visit any number of keys implements `apply` as a generator, w
 each chunk. The node can then do other work before it resumes the command (decision 0050).
 """
 
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from types import GeneratorType
 from typing import Any, NewType, Protocol, TypeVar
@@ -338,6 +338,12 @@ class Txn(View, Protocol):
 
     def keys(self, space: bytes | None) -> Keys:
         """Return the keys of a keyspace, or reject the command if the keyspace does not exist."""
+
+    def try_put_all(self, space: bytes | None, items: Sequence[tuple[bytes, bytes]]) -> bool:
+        """Put keys and values without an expiry, faster than one at a time.
+
+        Return False, and change nothing, if any of the puts might be rejected.
+        """
 
     def charge_rewrite(self, size: int) -> None:
         """Pay for storing a value that the request does not carry, or reject the command."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from operator import eq, gt, itemgetter, lt, ne
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from ...messages import history
 from ...messages.access import READ
@@ -14,10 +14,12 @@ from .command import (
     KeyReader,
     Rejected,
     Sliced,
+    Txn,
     View,
     approximate_size,
     execute,
 )
+from .put import Put
 from .sequences import first_rows
 from .spec import COMMANDS, OPCODES, Access, Kind, Scope, Spec, declare
 from .work import range_steps
@@ -30,6 +32,9 @@ reports a point in the history, at which the client then repeats the read.
 """
 
 SMALL_RESULT_BYTES = 64
+
+PUT_GROUP_MAX = 128
+"""How many consecutive puts are stored together. The transaction cannot pause between them."""
 
 REVISIONS_PER_STEP = 10
 """How many revisions an UNCHANGED compare can check for the cost of visiting one key."""
@@ -55,6 +60,7 @@ _OPERANDS: dict[int, Callable[[Row], Any]] = {
     VALUE: itemgetter(history.VALUE),
     LEASE: lambda row: max(0, row[history.EXPIRY]),
 }
+_REVISION_BYTES = approximate_size(1)
 _MISSING = (b"", 0, 0, 0, b"", 0)
 
 
@@ -198,7 +204,16 @@ class _Branch(NamedTuple):
         """
         results: list[Any] = []
         deferred: list[tuple[int, int, int]] = []
-        for command in self.commands:
+        may_group_puts = len(self.commands) > 1
+        while len(results) < len(self.commands):
+            command = self.commands[len(results)]
+            if may_group_puts and type(command) is Put:
+                revisions = self._put_together(cast("Txn", txn), len(results), size)
+                may_group_puts = bool(revisions)
+                results += revisions
+                size += _REVISION_BYTES * len(revisions)
+                yield len(revisions)
+                continue
             txn.steps += 1
             steps_before = txn.steps
             if type(command) is _Branch:
@@ -225,6 +240,24 @@ class _Branch(NamedTuple):
         if deferred:
             return (self.succeeded, tuple(results), tuple(deferred)), size
         return (self.succeeded, tuple(results)), size
+
+    def _put_together(self, txn: Txn, first: int, size: int) -> list[int]:
+        """Run the consecutive puts to one space that start at `first`, and return their results.
+
+        If one of them might be rejected, do nothing. They must then run one at a time, so that the
+        error and the number of steps are the same as on a replica with an earlier version.
+        """
+        space = self.commands[first].space
+        items = []
+        for command in self.commands[first : first + PUT_GROUP_MAX]:
+            if type(command) is not Put or command.space != space:
+                break
+            items.append((command.key, command.value))
+        results_fit = size + _REVISION_BYTES * len(items) <= 2 * RESULT_BYTES_MAX
+        if not (results_fit and txn.try_put_all(space, items)):
+            return []
+        txn.steps += len(items)
+        return [txn.keys(space).revision + 1] * len(items)
 
 
 def _work_of(command: Any, spec: Spec, steps: int) -> int:  # noqa: ANN401 - any command

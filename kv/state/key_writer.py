@@ -6,7 +6,7 @@ one. write_txn.py adds leases and administration, which are built on this module
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from msgspec import msgpack
@@ -109,6 +109,13 @@ class BaseTxn(ReadView, ABC):
 
     def keys(self, space: bytes | None) -> "SpaceWriter":
         return SpaceWriter(self, self._space(space))
+
+    def try_put_all(self, space: bytes | None, items: Sequence[tuple[bytes, bytes]]) -> bool:
+        try:
+            self.keys(space).put_all(items)
+        except Rejected:
+            return False
+        return True
 
     @abstractmethod
     def check_may_attach(self, lease: int) -> None:
@@ -317,6 +324,22 @@ class SpaceWriter(SpaceReader):
             txn.check_may_attach(expiry)
         if expiry != old_expiry:
             self._reindex(key, old_expiry, expiry)
+
+    def put_all(self, items: Sequence[tuple[bytes, bytes]]) -> None:
+        """Put keys and values without an expiry. All are checked before any is written."""
+        txn = self._view
+        if self._guard is not None or txn.catalog.alarms or txn.machine.settings.full:
+            for key, _ in items:
+                self._check_may_add_data(key)
+        if max([len(value) for _, value in items]) > self._space.value_bytes_max:
+            raise Rejected(ErrorCode.TOO_LARGE, self._space.value_bytes_max)
+        revision = self.revision + 1
+        old_expiries = self._keyspace.put_all([(revision, key, value, 0) for key, value in items])
+        self._on_written()
+        if self._space.name != USERS:
+            txn.machine.executed.puts += len(items)
+        for key, old_expiry in old_expiries.items():
+            self._reindex(key, old_expiry, 0)
 
     def reattach(self, key: bytes, lease: int, pin: int = 0, *, recreate: bool = False) -> None:
         """Attach an existing key to another lease, regardless of permissions and quotas."""

@@ -110,6 +110,9 @@ class Model:
     def charge_work(self, steps: int) -> None:
         pass  # simulated transactions are too small to reach the bound
 
+    def try_put_all(self, _space: bytes | None, _items: object) -> bool:
+        return False  # so that the store's shortcut is compared with single puts
+
     def charge_rewrite(self, size: int) -> None:
         pass  # simulated values are too small to reach the limit
 

@@ -10,8 +10,10 @@ from kvorum.kv.clerk import op
 from kvorum.kv.commands import FEATURE_LEVEL, encode
 from kvorum.kv.region.replica import load_machine
 from kvorum.kv.state import hash as hash_chain
+from kvorum.kv.state.budget import EntryBudget
 from kvorum.kv.state.hash import BUSY_CHANGES, BUSY_INTERVALS, RECENT_MAX, SCRUB_INTERVAL_MS
 from kvorum.kv.state.machine import StateMachine
+from kvorum.kv.state.write_txn import WriteTxn
 from kvorum.messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from kvorum.messages.peer import COMMAND, NOOP, Entry
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
@@ -207,3 +209,31 @@ def test_puts_that_are_stored_together_have_the_same_effect_as_transactions(mach
     assert apply(queued, *opens, *writes) == apply(reference, *opens, *writes)
     assert queued.meta() == reference.meta()
     assert queued.read_view(None).keys(None).get(b"a") == b"6"
+
+
+@pytest.mark.parametrize(
+    "last",
+    [op.put("z", "v"), op.put("z", "too long"), op.in_space("missing", op.put("z", "v"))],
+    ids=["applied", "too large", "no such space"],
+)
+def test_puts_that_are_stored_together_have_the_effects_and_costs_of_single_ones(last, monkeypatch):
+    """Replicas with an earlier version run a transaction's puts one at a time."""
+    puts = [op.put(f"k{number % 100}", str(number)) for number in range(300)]
+    requests: list[op.Request[Any]] = [
+        op.create_space("s", value_bytes_max=3),
+        op.put_many({"k7": "", "k3": ""}, ttl=60),
+        op.txn(then=[*puts, op.get("k7"), op.in_space("", puts[0]), *puts[:5], last]),
+    ]
+
+    def outcome():
+        spent = []
+        monkeypatch.setattr(EntryBudget, "spend", lambda _, __, steps: spent.append(steps))
+        machine = StateMachine(make_keyspaces(), INITIAL, b"")
+        commands = [op.in_space("s", each).command for each in requests]
+        responses = apply(machine, SessionOpen(7, FAR_FUTURE), write(1, *commands))
+        return responses, spent, machine.meta(), machine.executed.puts
+
+    together = outcome()
+    monkeypatch.setattr(WriteTxn, "try_put_all", lambda *_: False)
+
+    assert outcome() == together
