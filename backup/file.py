@@ -28,7 +28,8 @@ MAGIC, VERSION = b"kvorum backup ", b"1\n"
 FRAME_BYTES_MAX = VALUE_BYTES_LIMIT + 1024 * 1024
 """A larger frame is rejected before it is read or decompressed."""
 
-COMPRESSION_LEVEL = 3
+COMPRESSION_LEVEL = 1
+"""Level 3 takes up to three times as long, and saves at most about 5%."""
 
 HEADER, BLOCK, SUMMARY = 1, 2, 3
 
@@ -143,7 +144,7 @@ class BackupWriter:
         if options:
             self._spaces[name] = SpaceSummary(name, *options)
         space = self._spaces[name]
-        size = space.size + sum(len(key) + len(value) for key, value, *_ in items)
+        size = space.size + sum(len(entry.key) + len(entry.value) for entry in items)
         self._spaces[name] = space._replace(keys=space.keys + len(items), size=size)
         self._leased += sum(entry.lease > 0 for entry in items)
         self._expiring += sum(entry.ttl_ms > 0 for entry in items)
@@ -213,10 +214,11 @@ class BackupReader:
         """Read the whole file, and call `on_progress` with the number of keys in each block."""
         offsets: dict[bytes, list[int]] = {}
         offset = self._blocks_offset
-        for block in self.blocks():
-            offsets.setdefault(block.space, []).append(offset)
+        for frame in self._block_frames():
+            space, _, items = _decode(self._decompress(frame))
+            offsets.setdefault(space, []).append(offset)
             offset = self._file.tell()
-            on_progress(len(block.items))
+            on_progress(len(items))
         self._offsets = offsets
 
     def blocks_of(self, spaces: Iterable[bytes]) -> Iterator[BackupBlock]:
@@ -231,13 +233,16 @@ class BackupReader:
 
     def blocks(self) -> Iterator[BackupBlock]:
         """Yield the blocks. Exhausting the iterator verifies the whole file."""
+        return map(self._decode_block, self._block_frames())
+
+    def _block_frames(self) -> Iterator[_Frame]:
         self._file.seek(0)
         digest = blake2b(self._file.read(self._blocks_offset), digest_size=_DIGEST_BYTES)
         for _ in range(self.block_count):
             frame = self._read_frame()
             digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
             digest.update(frame.payload)
-            yield self._decode_block(frame)
+            yield frame
         if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
             raise self._corrupt("blocks are missing, duplicated or out of order")
 

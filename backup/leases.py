@@ -4,6 +4,8 @@ from collections.abc import Iterable
 
 from ..client import Clerk, Request, op
 from ..kv.commands.backups import RestoreLease
+from ..kv.commands.command import Command, Key, Name, Value
+from ..kv.commands.put import Put
 from .file import Entry
 
 HOLD_MS = 86_400_000
@@ -35,6 +37,16 @@ class RestoredLeases:
         if lease:
             return op.put(key, value, lease=self._ids[lease])
         return op.put(key, value, ttl=ttl_ms / 1000 or None)
+
+    def put_commands(self, space: bytes, entries: Iterable[Entry]) -> tuple[Command, ...]:
+        """Like `put` for each entry, but without requests, which cost more than the commands."""
+        name = Name(space)
+        return tuple(
+            op.in_space(space, self.put(entry)).command
+            if entry.ttl_ms or entry.lease
+            else Put(Key(entry.key), Value(entry.value), name)
+            for entry in entries
+        )
 
     def put_if_missing(self, entry: Entry) -> Request[op.TxnResult]:
         """Like `put`, but leave an existing key unchanged."""

@@ -26,9 +26,11 @@ from ..client.admin.revisions import (
     to_long_clock,
 )
 from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
+from ..kv.commands.command import Command
+from ..kv.commands.transaction import Transaction
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
-from .file import DEFAULT_SPACE, BackupBlock, BackupError, BackupReader, Entry
+from .file import BackupBlock, BackupError, BackupReader, Entry
 from .leases import RestoredLeases
 from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, ShardedRestore
 
@@ -305,17 +307,22 @@ def _write_block(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> 
     """
     space, options, items = block
     read_revision = _read_create_revision(block)
-    writes: list[Request[Any]]
+    writes: tuple[Command, ...]
+    when: tuple[op.Compare, ...] = ()
     if options:
         history, value_bytes_max = options
-        when = []
-        writes = [op.create_space(space, history=history, value_bytes_max=value_bytes_max)]
+        writes = (op.create_space(space, history=history, value_bytes_max=value_bytes_max).command,)
     else:
-        when = [] if force else [op.missing(items[0].key)]
-        writes = list(map(leases.put, items))
-    txn = op.txn(when, [*writes, read_revision], [read_revision])
-    request: Request[int] = Request(txn.command, parse=lambda raw, _: txn.returns(raw).results[-1])
-    return op.in_space(DEFAULT_SPACE.name if options else space, request)
+        writes = leases.put_commands(space, items)
+        if not force:
+            when = (op.in_space(space, op.missing(items[0].key)),)
+
+    def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> int:
+        _, results = raw
+        return read_revision.returns(results[-1])
+
+    read = read_revision.command
+    return Request(Transaction(when, (*writes, read), (read,)), parse=parse)
 
 
 def _read_create_revision(block: BackupBlock) -> Request[int]:

@@ -14,6 +14,7 @@ from ..client import Clerk, ErrorCode, NotApplied, Request, Unavailable, op
 from ..client.admin.revisions import LONG_CLOCK
 from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
+from ..kv.commands.transaction import Transaction
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
 from .leases import RestoredLeases
@@ -119,7 +120,7 @@ class ShardedRestore:
             if index in self.blocks_done:
                 on_progress(len(block.items))
                 continue
-            future = self._clerk.submit(_fill_empty_range(block.items, leases))
+            future = self._clerk.submit(_fill_empty_range(block, leases))
             in_flight.append((block.items, future))
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 finish_oldest()
@@ -183,10 +184,12 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
     return created
 
 
-def _fill_empty_range(entries: Sequence[Entry], leases: RestoredLeases) -> Request[op.TxnResult]:
+def _fill_empty_range(block: BackupBlock, leases: RestoredLeases) -> Request[op.TxnResult]:
     """Build the request that restores a whole block, unless its range already has a key."""
+    space, _, entries = block
     is_empty = op.missing(start=entries[0].key, end=entries[-1].key + b"\0")
-    return op.txn([is_empty], map(leases.put, entries))
+    command = Transaction((is_empty,), leases.put_commands(space, entries), ())
+    return Request(command, parse=lambda raw, _: op.TxnResult(*raw))
 
 
 def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:
