@@ -81,8 +81,8 @@ def down_members(view: ClusterStatus) -> set[int]:
 
 
 def down_zones(view: ClusterStatus) -> list[str]:
-    """Return the zones in which no member is up."""
-    up = {view.zones.get(node) for node in view.up}
+    """Return the zones in which no member is up. A silent one may only be slow."""
+    up = {view.zones.get(node) for node in view.up | view.silent}
     return sorted({view.zones[node.id] for node in view.members if node.id in view.zones} - up)
 
 
