@@ -32,8 +32,8 @@ storage:  # history and disk space
 
 regions:  # only for sharded spaces; see docs/guides/applications/scaling.md
   region_bytes_max: auto       # split above this size; auto: one or two per node, of up to 5 GiB
-  store_timeout_ms: 600000     # replace the peers of a node that has been down for this long
-  balance: true                # spread peers over zones, and even out data, leaders and load
+  store_timeout_ms: 600000     # replace the replicas of a node that has been down for this long
+  balance: true                # spread replicas over zones, and even out data, leaders and load
 
 quotas:  # 0: no quota; exceeding one fails with QuotaExceeded; see docs/guides/operations/security.md
   bytes_per_space: 0    # total size of a space's current keys and values

@@ -29,13 +29,14 @@ from .loop import Actor, Handler, send_local
 KVSERVER = b"kvserver"
 
 FOREIGN_PEER = (
-    "the peer has data from another cluster that was bootstrapped with the same cluster.key:"
+    "the other node has data from another cluster that was bootstrapped with the same cluster.key:"
     " stop all nodes, and restore the data directories that belong together"
 )
 
 KEY_REJECTED = (
-    "the peer closes the connection during the handshake. If cluster.key was rotated, copy the"
-    " current file to the host that missed it, and run `kvorum key install FILE` there to rejoin"
+    "the other node closes the connection during the handshake. If cluster.key was rotated, copy"
+    " the current file to the host that missed it, and run `kvorum key install FILE` there to"
+    " rejoin"
 )
 
 CHECK_MS = 1_000

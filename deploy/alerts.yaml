@@ -27,7 +27,7 @@ groups:
           action: "Start the nodes that are down, or run `kvorum member replace OLD NEW`."
 
       - alert: KvorumZoneOrHostIsFatal
-        # Regions get time to spread, and to replace a dead node's peers after 10 minutes.
+        # Regions get time to spread, and to replace a dead node's replicas after 10 minutes.
         expr: max by (job) (kvorum_fatal_domains) > 0
         for: 20m
         labels: {severity: warning}
@@ -198,13 +198,13 @@ groups:
           action: "Start the nodes that are down. If they are lost, see `kvorum region recover`."
 
       - alert: KvorumRegionShortOfReplicas
-        # A dead node's peers are replaced after regions.store_timeout_ms, by default 10 minutes.
+        # A dead node's replicas are replaced after regions.store_timeout_ms, by default 10 minutes.
         expr: max by (job) (kvorum_regions_short_of_replicas) > 0
         for: 20m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} regions of {{ $labels.job }} are short of replicas."
-          action: "Start the nodes that are down, or add a node that can take their peers."
+          action: "Start the nodes that are down, or add a node that can take their replicas."
 
       - alert: KvorumPeersCutOff
         expr: >
@@ -213,14 +213,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} peers on {{ $labels.instance }} cannot reach their leaders."
+          summary: "{{ $value }} replicas on {{ $labels.instance }} cannot reach their leaders."
           action: "Check the network between this node and the others."
 
       - alert: KvorumPeerDamaged
         expr: kvorum_region_peers_damaged > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} peers on {{ $labels.instance }} have damaged data."
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have damaged data."
           action: "They are replaced automatically. Check the disk; the log gives the reason."
 
       - alert: KvorumRegionTooLarge
@@ -236,7 +236,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} has {{ $value }} peers, so its regions cannot split."
+          summary: "Node {{ $labels.instance }} has {{ $value }} replicas, so its regions cannot split."
           action: "Add nodes, or set regions.region_bytes_max to auto."
 
   # These metrics come from `JobCollector` or `clerk metrics`, perhaps in several processes at once.

@@ -201,11 +201,13 @@ REGION_COUNTERS = (
     ),
     Definition(
         "kvorum_region_peers_created_total",
-        "Peers created on this node, for new spaces, splits, merges and moves.",
+        "Replicas created on this node, for new spaces, splits, merges and moves.",
         "region_peers_created",
     ),
     Definition(
-        "kvorum_region_peers_deleted_total", "Peers deleted from this node.", "region_peers_deleted"
+        "kvorum_region_peers_deleted_total",
+        "Replicas deleted from this node.",
+        "region_peers_deleted",
     ),
 )
 
@@ -228,26 +230,26 @@ REGION_GAUGES = (
     ),
     Definition(
         "kvorum_region_peers",
-        "Peers on this node, including sealed and damaged ones.",
+        "Replicas on this node, including sealed and damaged ones.",
         "region_peers",
     ),
     Definition("kvorum_region_leaders", "Regions led by this node.", "region_leaders"),
     Definition(
         "kvorum_region_peers_without_leader",
-        "Peers on this node that know of no leader.",
+        "Replicas on this node that know of no leader.",
         "region_peers_without_leader",
     ),
     Definition(
         "kvorum_region_peers_damaged",
-        "Peers on this node that have damaged data and await replacement.",
+        "Replicas on this node that have damaged data and await replacement.",
         "region_peers_damaged",
     ),
     Definition(
         "kvorum_region_bytes",
-        "Size of the current keys and values in this node's peers.",
+        "Size of the current keys and values in this node's replicas.",
         "region_bytes",
     ),
-    Definition("kvorum_region_keys", "Keys in this node's peers.", "region_keys"),
+    Definition("kvorum_region_keys", "Keys in this node's replicas.", "region_keys"),
     Definition(
         "kvorum_region_sessions",
         "Open sessions in the regions led by this node. A client has one per region it writes to.",

@@ -33,7 +33,7 @@ class ErrorCode(IntEnum):
     OUT_OF_ORDER = 5, "an earlier write of this session is missing"
     TOO_LARGE = 6, "the request exceeds a size limit"
     BAD_REQUEST = 7, "the request is malformed or has an invalid argument"
-    BAD_VERSION = 8, "the client and the servers use incompatible protocol versions"
+    BAD_VERSION = 8, "the client and the nodes use incompatible protocol versions"
     REGION_NOT_FOUND = 9, "this node does not host the region"
     STOPPING = 10, "this node is shutting down"
     LEADERSHIP_LOST = 11, "the leader stepped down before the write was committed"
@@ -73,9 +73,9 @@ class ErrorCode(IntEnum):
     CROSS_SHARD = 34, "in a sharded space, a revision applies to only one shard key"
     LEASE_NOT_PINNED = 35, "a lease must be pinned before a key of a sharded space is attached"
     REGION_BUSY = 36, "the region or one of its nodes is being changed; retry later"
-    INVALID_MOVE = 37, "the region has no peer on the source node, or the target cannot take one"
+    INVALID_MOVE = 37, "the region has no replica on the source node, or the target cannot take one"
     NOT_SPLITTABLE = 38, "only a sharded space that was created with splittable=True can be split"
-    TOO_MANY_PEERS = 39, "a store hosts too many regions; add nodes"
+    TOO_MANY_PEERS = 39, "a node hosts too many regions; add nodes"
     NOT_ADJACENT = 52, "only two neighboring regions of the same space can be merged"
 
     # Membership changes.
@@ -88,7 +88,7 @@ class ErrorCode(IntEnum):
     MEMBER_EXISTS = 43, "another member already has this ID or name"
     REGION_AT_RISK = (
         44,
-        "a region needs this node for its quorum; repair or move its peers, or force the change",
+        "a region needs this node for its quorum; repair or move its replicas, or force the change",
     )
 
     # Imports.
@@ -107,19 +107,19 @@ class ErrorCode(IntEnum):
 
     # Detected by the client; these never appear on the wire.
     UNAVAILABLE = 64, "no leader responded before the timeout; the cluster may have no quorum"
-    ENCRYPTED = 65, "this is a peer port, not a client port, or the servers require public_key"
-    NOT_ENCRYPTED = 66, "the servers do not use encryption, but this client requires it"
+    ENCRYPTED = 65, "this is a peer port, not a client port, or the nodes require public_key"
+    NOT_ENCRYPTED = 66, "the nodes do not use encryption, but this client requires it"
     HUNG_UP = (
         67,
-        "the servers hung up: this is a peer port, they are starting, or public_key is wrong",
+        "the nodes hung up: this is a peer port, they are starting, or public_key is wrong",
     )
     QUEUE_FULL = 68, "this client has too many pending requests"
     NO_DESCRIPTOR = 69, "the process is out of file descriptors; raise `ulimit -n`"
     CLOSED = 70, "the client is closed"
     CONNECTION_REFUSED = 71, "connection refused; check the port and that the cluster is running"
     UNKNOWN_HOST = 72, "the host name cannot be resolved; check its spelling"
-    UNREACHABLE = 73, "no server is reachable; check the addresses, the network and the nodes"
-    NOT_RESPONDING = 74, "the servers accept connections but do not respond"
+    UNREACHABLE = 73, "no node is reachable; check the addresses, the network and the nodes"
+    NOT_RESPONDING = 74, "the nodes accept connections but do not respond"
     TIMEOUT_TOO_SHORT = 75, "the timeout is too short for a round trip to the cluster"
     INVALID_KEY = (
         76,

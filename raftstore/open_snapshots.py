@@ -48,7 +48,7 @@ class OpenSnapshots:
                     SnapshotEnded(region, follower, self._failure(follower, install, silent))
                 )
             elif _has_started_over(transfer):
-                failure = "the peer has restarted, or has refused a chunk"
+                failure = "the replica has restarted, or has refused a chunk"
                 messages.append(SnapshotEnded(region, follower, failure, is_repeated=True))
             transfer.stored_bytes = install.next_offset
         return messages
@@ -58,11 +58,11 @@ class OpenSnapshots:
         if raft.role is not LEADER:
             return "this node is no longer the leader"
         if follower not in raft.progress:
-            return "the peer has been removed"
+            return "the replica has been removed"
         if raft.progress[follower].match_index >= raft.log.truncated_index:
             return ""
         if follower in silent:
-            return "the peer has stopped responding"
+            return "the replica has stopped responding"
         if install.snapshot.last_included_index < raft.log.truncated_index:
             return "more was written during the transfer than the log can keep"
         return "the snapshot can no longer be read"

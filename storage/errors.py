@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from its peers"
+REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from the other nodes"
 """The advice in errors about damage that a node cannot repair by itself."""
 
 LOG, STATE = "log", "state"
@@ -17,7 +17,7 @@ class StorageUnusable(Exception):
 
 
 class Damaged(StorageUnusable):
-    """Stored data is damaged, so the node has to replace it with data from its peers.
+    """Stored data is damaged, so the node has to replace it with data from the other nodes.
 
     Attributes:
         part: What is damaged: "log" (the Raft log), "state" (the key-value data), or the directory

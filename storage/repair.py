@@ -102,7 +102,7 @@ class StateDownload:
         if self.is_done or now < self._retry_at:
             return
         if self.source and now >= self._give_up_at:
-            self._abandon("the peer stopped responding")
+            self._abandon("the other node stopped responding")
         if not self.source:
             peers, last = sorted(self.peers), self._request.target
             target = next((peer for peer in peers if peer > last), peers[0])

@@ -282,7 +282,7 @@ class StateWriter(Generic[StateT]):
 
     def _forget(self, region: int) -> None:
         """Abandon all work in progress on a region's state."""
-        self.close_readers_of(region, "this node's peer has stopped")
+        self.close_readers_of(region, "this node's replica has stopped")
         self._stagers.pop(region, None)
         self._no_room_until.pop(region, None)
         self._held_installs.pop(region, None)

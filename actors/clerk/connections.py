@@ -246,7 +246,7 @@ class _LoggingObserver(Observer):
         logger.debug("retrying the requests sent to %s: %s", endpoint, cause)
 
     def on_server_change(self, old: str, new: str) -> None:
-        logger.info("leader or server changed from %s to %s", old, new)
+        logger.info("leader or node changed from %s to %s", old, new)
 
 
 class Connections:

@@ -14,7 +14,7 @@ FAULTS = {
     "Sends SIGKILL. Bring the node back with `kvorum node start`.",
     "pause": "Freeze a node with SIGSTOP.",
     "resume": "Unfreeze a paused node with SIGCONT.",
-    "partition": "Isolate a node from its peers.\n\n"
+    "partition": "Isolate a node from the other nodes.\n\n"
     "Clients can still reach it. `kvorum fault heal` or a restart ends the partition.",
     "heal": "Reconnect a partitioned node.",
 }

@@ -170,7 +170,7 @@ def move(changes: MemberChanges, name: str, address: str) -> ChangeResult:
 @force_option
 @member_change(needs_directory=True)
 def rebuild(changes: MemberChanges, name: str) -> ChangeResult:
-    """Wipe a node and resync it from its peers.
+    """Wipe a node and resync it from the other nodes.
 
     Run this on the node's machine. The node's old data directory is renamed to NODE.damaged.
     """

@@ -143,7 +143,7 @@ def region() -> None:
 def list_regions(
     selector: Selector, connection: ConnectionOptions, timeout: float, *, show_all: bool
 ) -> None:
-    """List the regions, with their ranges, leaders, peers and sizes.
+    """List the regions, with their ranges, leaders, replicas and sizes.
 
     Region 0 is the system region, which holds everything except the sharded spaces.
     """
@@ -154,7 +154,7 @@ def list_regions(
     if not regions.members.leader or regions.is_stale:
         warn("no leader of the system region has answered, so this list may be out of date")
     listed = [_system_region(regions), *(regions.regions if show_all else regions.serving)]
-    header = ("ID", "SPACE", "START", "END", "STATE", "LEADER", "PEERS", "KEYS", "SIZE", "")
+    header = ("ID", "SPACE", "START", "END", "STATE", "LEADER", "REPLICAS", "KEYS", "SIZE", "")
     report(
         format_table(header, [_row(regions, each) for each in listed]),
         regions=[_fields(regions, each) for each in listed],
@@ -225,9 +225,9 @@ def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> N
 @timeout_option
 @with_regions
 def move(cluster: Regions, region_id: int, source: str, target: str, timeout: float | None) -> None:
-    """Move a region's peer from one node to another.
+    """Move a region's replica from one node to another.
 
-    The new peer catches up before the old one is removed. Automatic balancing then leaves the
+    The new replica catches up before the old one is removed. Automatic balancing then leaves the
     region alone for ten minutes.
     """
     regions = cluster.read_to_change()
@@ -275,7 +275,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None)
     examples=[
         "kvorum region recover 7 node1                # show which writes would be lost",
         "kvorum region recover 7 node1 --yes",
-        "kvorum region recover 7 node2 --empty --yes  # no peer is left",
+        "kvorum region recover 7 node2 --empty --yes  # no replica is left",
     ],
     exit_codes=CHANGE_EXIT_CODES,
 )
@@ -374,7 +374,7 @@ def _wait_for_leader(cluster: Regions, region_id: int, timeout: float | None) ->
 
 
 def _where(regions: RegionMap, info: RegionInfo) -> str:
-    return f"its peers are on {', '.join(regions.name(peer.node) for peer in info.peers)}"
+    return f"its replicas are on {', '.join(regions.name(peer.node) for peer in info.peers)}"
 
 
 def _check_splittable(clerk: Clerk, name: str) -> None:

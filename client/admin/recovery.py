@@ -30,7 +30,7 @@ def recovery_obstacle(
         return f"region {region.id} has been replaced by regions that are running and hold its keys"
     if not needs_recovery(regions, region):
         reason = (
-            "a majority of its peers is running, and the cluster replaces the others by itself"
+            "a majority of its replicas is running, and the cluster replaces the others by itself"
             if region.is_serving
             else "its keys are still being copied to its child regions"
         )
@@ -53,14 +53,14 @@ def recovery_obstacle(
         return f"the keys of region {region.id} survive on {where}: recover it there"
     if ancestor:
         return (
-            f"region {region.id} has no peer with data, but {name(survivors(ancestor)[0])}"
+            f"region {region.id} has no replica with data, but {name(survivors(ancestor)[0])}"
             f" has an older copy of its keys in region {ancestor.id}: recover that region instead"
         )
     if not (left or is_empty):
         return (
-            f"region {region.id} has no running peer with data: add --empty (in Python, empty=True)"
-            " to replace it with an empty region, and then restore the keys with `kvorum backup"
-            " restore --region`"
+            f"region {region.id} has no running replica with data: add --empty (in Python,"
+            " empty=True) to replace it with an empty region, and then restore the keys with"
+            " `kvorum backup restore --region`"
         )
     if node not in running:
         return f"{name(node)} is not responding: choose a node that is running"

@@ -71,7 +71,7 @@ _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.MEMBER_EXISTS: "another node was just added with the same ID: add {name} again",
     ErrorCode.REGION_AT_RISK: (
         "region {limit} would have no quorum without {name} (see `kvorum region list`): start the"
-        " nodes of its other peers and wait for their repair, or use --force"
+        " nodes of its other replicas and wait for their repair, or use --force"
     ),
     ErrorCode.MEMBER_BUSY: safety.CHANGE_IN_PROGRESS,
 }
@@ -217,7 +217,7 @@ class MemberChanges:
         return ChangeResult(f"replaced {old} with {new}", node)
 
     def rebuild(self, name: str) -> ChangeResult:
-        """Wipe a local node and resync it from its peers. Its old data is kept for inspection."""
+        """Wipe a local node and resync it from the others. Its old data is kept for inspection."""
         cluster, node = self._cluster, self._member(name)
         kind = self._snapshot.kind(node.node_id)
         directory, old_data = cluster.data / name, cluster.data / f"{name}{DAMAGED}"

@@ -130,7 +130,7 @@ def _quorum_problem(cluster: ClusterHandle, key: ClusterKey) -> str:
         return f"only {len(voters & ready)} of {len(voters)} voters are ready"
     for region in regions:
         if region.is_serving and not has_quorum(region, ready):
-            return f"too few peers of region {region.id} are ready"
+            return f"too few replicas of region {region.id} are ready"
     return ""
 
 

@@ -38,7 +38,7 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     if regions.error:
         return _unknown_regions(regions.error)
     if regions.hosted_by(node_id) and node_id in regions.members.active - regions.reporting:
-        return _unknown_regions(f"{name} did not list its peers")
+        return _unknown_regions(f"{name} did not list its replicas")
     others = regions.members.active - {node_id}
     affected = [
         region
@@ -77,10 +77,10 @@ def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
 
 def _remedy(at_risk: list[RegionInfo], name: str) -> str:
     """Return how to make the regions independent of the node `name`."""
-    move = f"move the peers off {name} with `kvorum region move`"
+    move = f"move the replicas off {name} with `kvorum region move`"
     if all(min(region.replicas, len(region.peers)) <= 2 for region in at_risk):
         return f"a region with fewer than three replicas needs all of them, so {move}"
-    return f"start the nodes of the other peers and wait for their repair, {move}"
+    return f"start the nodes of the other replicas and wait for their repair, {move}"
 
 
 def _unknown_regions(reason: str) -> str:

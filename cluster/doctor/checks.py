@@ -238,7 +238,7 @@ def _election_timeout_ms(survey: Survey) -> int:
 
 def _speed(survey: Survey) -> Iterator[Finding]:
     fix = (
-        "Give the node a faster disk, a core of its own, or closer peers. Until then the cluster"
+        "Give the node a faster disk, a core of its own, or faster links. Until then the cluster"
         " lengthens its timeouts, so requests and failovers take longer."
     )
     for node in survey.nodes:

@@ -172,18 +172,18 @@ class Child:
         return ""  # turn() reports the exit
 
     def partition(self) -> str:
-        """Isolate the node from its peers. Clients can still reach it."""
+        """Isolate the node from the other nodes. Clients can still reach it."""
         self._send("partition")
         self._is_partitioned = True
         self.state = ChildState.PARTITIONED
-        return f"{self.name} is partitioned from its peers"
+        return f"{self.name} is partitioned from the other nodes"
 
     def heal(self) -> str:
-        """Reconnect a node that was isolated from its peers. A restart also reconnects it."""
+        """Reconnect a node that was isolated from the other nodes. A restart also reconnects it."""
         self._send("heal")
         self._is_partitioned = False
         self.state = ChildState.RUNNING
-        return f"{self.name} is reconnected to its peers"
+        return f"{self.name} is reconnected to the other nodes"
 
     def slow_down_disk(self, delay_s: float) -> None:
         """Delay each of the node's synced writes, until this is called with 0 or it restarts."""

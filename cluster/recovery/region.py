@@ -59,7 +59,7 @@ def describe_loss(
     """
     keys = show_range(region.space, region.start, region.end)
     if node not in ends:
-        return f"region {region.id} has no peer left, so {keys} are lost"
+        return f"region {region.id} has no replica left, so {keys} are lost"
     term, index = ends[node]
     loss = (
         f"the log of region {region.id} on {regions.name(node)} ends at index {index} in term"

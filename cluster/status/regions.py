@@ -336,6 +336,6 @@ def _explain_stall(regions: RegionMap, pending: list[RegionInfo], stuck: list[Re
     if stuck:
         return f"{name_regions(stuck)} lost the quorum: {LOST_QUORUM_ADVICE}"
     cause = regions.describe_silent(pending) or (
-        "A new peer needs a running node with free disk space: see `kvorum region list --all`"
+        "A new replica needs a running node with free disk space: see `kvorum region list --all`"
     )
     return f"{name_regions(pending)} made no progress for {STALL_TIMEOUT_S:g} s. {cause}"

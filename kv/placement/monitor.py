@@ -194,7 +194,7 @@ class ClusterReports:
         if isinstance(command, MovePeer):
             return self._describe_move(command, record)
         if isinstance(command, CancelMove):
-            change = f"keep its peer on node {command.source} instead of node {command.failed}"
+            change = f"keep its replica on node {command.source} instead of node {command.failed}"
             return change, self._failure(record, command.failed)
         if isinstance(command, SetRegionLeader):
             reason = self._failure(record, record.preferred_leader) or "that evens out the leaders"
@@ -204,8 +204,10 @@ class ClusterReports:
         if isinstance(command, DropPeer):
             node = node_of(command.peer)
             is_sealed = record.state is RegionState.SEALED
-            reason = "its children have replaced it" if is_sealed else "the peer has left the group"
-            return f"delete its peer on node {node}", reason
+            reason = (
+                "its children have replaced it" if is_sealed else "the replica has left the group"
+            )
+            return f"delete its replica on node {node}", reason
         is_dropping = self._cluster.catalog.spaces[record.space].is_dropping
         return "delete it", DROPPING if is_dropping else "its history is no longer kept"
 
@@ -233,13 +235,13 @@ class ClusterReports:
     def _describe_move(self, command: MovePeer, record: RegionRecord) -> tuple[str, str]:
         *_, source, target = command
         if not source:
-            return f"add a peer on node {target}", "it is short of replicas"
+            return f"add a replica on node {target}", "it is short of replicas"
         reason = self._failure(record, source) or f"that {self._goal(command, record)}"
         if not target:
-            return f"remove its peer on node {source}", reason
+            return f"remove its replica on node {source}", reason
         if source == target:
-            return f"replace its peer on node {source}", reason
-        return f"move its peer from node {source} to node {target}", reason
+            return f"replace its replica on node {source}", reason
+        return f"move its replica from node {source} to node {target}", reason
 
     def _goal(self, command: MovePeer, record: RegionRecord) -> str:
         """Return what the move of a healthy peer achieves."""
@@ -284,7 +286,7 @@ class ClusterReports:
             if peer.store not in self._up:
                 return f"node {node} is down"
             if peer.id in self._reports and self._reports[peer.id].flags & DAMAGED:
-                return f"the peer on node {node} is damaged"
+                return f"the replica on node {node} is damaged"
         return ""
 
 

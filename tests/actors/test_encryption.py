@@ -125,7 +125,7 @@ def serve():
 @pytest.mark.parametrize(
     ("server", "client", "explanation"),
     [
-        ("encrypted", None, "or the servers require public_key"),
+        ("encrypted", None, "or the nodes require public_key"),
         ("plain", "own", "do not use encryption, but this client requires it"),
         ("encrypted", "other", "public_key is wrong"),
     ],

@@ -214,7 +214,7 @@ def test_a_missing_login_and_a_missing_quorum_name_the_addresses(caplog):
         first = cluster.leader()
         cluster.kill(first)
         operator.put("k", "v")
-        assert "leader or server changed from" in caplog.text
+        assert "leader or node changed from" in caplog.text
         cluster.kill(cluster.leader())
         error = wait_for_error(operator, ErrorCode.UNAVAILABLE)
 

@@ -160,7 +160,7 @@ def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     with paused(cluster, spare):
         clerk.call(op.Request(MovePeer(region.id, 0, source, spare), TIMEOUT_S))
         expect(row.locator(".mark.leaving")).to_have_count(1)
-    expect(page.locator("#regions .events")).to_contain_text(f"removed its peer on node{source}")
+    expect(page.locator("#regions .events")).to_contain_text(f"removed its replica on node{source}")
 
     clerk.admin.split_region("orders", "t/")
 

@@ -147,8 +147,8 @@ class RegionMap:
         if not region.is_serving:
             return
         nodes, old_nodes = ({peer.node for peer in each.peers} for each in (region, before))
-        yield from (f"is adding a peer on {self._name(node)}" for node in nodes - old_nodes)
-        yield from (f"removed its peer on {self._name(node)}" for node in old_nodes - nodes)
+        yield from (f"is adding a replica on {self._name(node)}" for node in nodes - old_nodes)
+        yield from (f"removed its replica on {self._name(node)}" for node in old_nodes - nodes)
         if region.leader and self._leaders.get(region.id) not in (0, region.leader):
             yield f"is now led by {self._name(region.leader)}"
 

@@ -85,7 +85,7 @@ def test_node_that_a_region_needs_is_protected(info, down, may_stop, may_wipe):
 def test_starting_other_nodes_is_advised_only_if_that_would_help(risk, states):
     message = risk(cluster_with(region(*states), down=(3,)), 1, "node1")
 
-    assert ("other peers" in message) is ("down" in states)
+    assert ("other replicas" in message) is ("down" in states)
     assert "--force" in message
 
 
@@ -103,7 +103,7 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
     assert "no response" in safety.region_stop_risk(unknown, 1, "node1")
     assert "no response" in safety.region_rebuild_risk(unknown, 1, "node1")
     busy = cluster_with(region("down", leader=0))._replace(reporting=frozenset())
-    assert "did not list its peers" in safety.region_stop_risk(busy, 1, "node1")
+    assert "did not list its replicas" in safety.region_stop_risk(busy, 1, "node1")
     maps = iter([unknown, unknown._replace(error="")])
     assert wait_for_regions(maps, "node1", lambda _: [], lambda *_: None) == ""
     assert list(maps) == []

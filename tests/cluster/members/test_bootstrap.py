@@ -63,7 +63,7 @@ def test_an_acknowledged_write_survives_a_lost_disk(make_cluster):
 
 
 def test_every_disk_can_be_lost_in_turn(make_cluster):
-    """Each wiped node resyncs from its peers and then counts toward the quorum again."""
+    """Each wiped node resyncs from the other nodes and then counts toward the quorum again."""
     cluster = make_cluster(3)
     for node_id in (1, 2, 3, 1):
         value = b"%d" % node_id

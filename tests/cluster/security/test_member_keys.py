@@ -140,7 +140,7 @@ def stored_incarnation(cluster: Cluster, node_id: int) -> int:
 
 
 def member_keys(cluster: Cluster, node_id: int) -> CurveKeys:
-    """Return the keys that this node uses to connect to its peers."""
+    """Return the keys that this node uses to connect to the other nodes."""
     return read_member_keys(
         cluster.data(node_id), stored_incarnation(cluster, node_id), cluster.key
     )

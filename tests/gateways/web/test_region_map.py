@@ -80,8 +80,8 @@ def test_the_steps_of_a_move_are_shown_and_listed():
     regions.on_reports(4, [report(1, 4, leader=4)])
 
     assert changes(regions) == [
-        "1 is adding a peer on node4",
-        "1 removed its peer on node1",
+        "1 is adding a replica on node4",
+        "1 removed its replica on node1",
         "1 is now led by node4",
     ]
 

@@ -54,7 +54,7 @@ class Observed:
         return ClusterReports(self.controller, self.cluster, 1_000 * seconds)
 
 
-MOVE = "move its peer from node 3 to node 4"
+MOVE = "move its replica from node 3 to node 4"
 DECISIONS = {
     "dead": ({}, {"down": [3]}, MOVE, "node 3 is down"),
     "draining": ({"draining": [3]}, {}, MOVE, "node 3 is being removed"),
@@ -62,13 +62,13 @@ DECISIONS = {
     "damaged": (
         {"servers": [1, 2, 3]},
         {"changes": {3: {"flags": DAMAGED}}},
-        "replace its peer on node 3",
-        "the peer on node 3 is damaged",
+        "replace its replica on node 3",
+        "the replica on node 3 is damaged",
     ),
     "short": (
         {"record": RECORD._replace(peers=PEERS[:2]), "servers": [1, 2, 4]},
         {},
-        "add a peer on node 4",
+        "add a replica on node 4",
         "it is short of replicas",
     ),
     "large": (

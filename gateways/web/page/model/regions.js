@@ -61,7 +61,7 @@ export function activity(region) {
 export const notes = (region) =>
   [
     region.problem,
-    region.peers.some((peer) => peer.state === "damaged") && "damaged peer",
+    region.peers.some((peer) => peer.state === "damaged") && "damaged replica",
     activity(region),
     region.indivisible && "too large, but one shard key",
     region.hot && "busy",
