@@ -132,7 +132,8 @@ def test_refused_proposals_do_not_make_a_lease_look_expired(node):
 def test_a_renewal_overtakes_a_full_window_of_blocked_reads():
     cluster = DirectCluster()
     lease = cluster.call(op.grant(60))
-    long = cluster.submit(op.put_many({f"k{number}": "" for number in range(500)}), "writer")
+    deletes = [op.delete(f"k{number}") for number in range(500)]  # puts would run in a few groups
+    long = cluster.submit(op.txn(then=deletes), "writer")
     cluster.run_until(lambda: cluster.node.region.applier.is_mid_entry)
     for _ in range(WINDOW_INITIAL):
         cluster.submit(op.get("k"))
