@@ -319,7 +319,8 @@ def _write_block(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> 
 
     def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> int:
         _, results = raw
-        return read_revision.returns(results[-1])
+        revision: int = read_revision.returns(results[-1])
+        return revision
 
     read = read_revision.command
     return Request(Transaction(when, (*writes, read), (read,)), parse=parse)
