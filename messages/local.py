@@ -175,6 +175,7 @@ class SnapshotUnavailable(NamedTuple):
 
     region: int
     peer: int
+    last_included_index: int
 
 
 class SnapshotEnded(NamedTuple):

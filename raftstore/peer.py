@@ -457,6 +457,13 @@ class Peer:
         self._output.to_peers.append(message.chunk)
         core.snapshot_sent(self.raft, message.chunk, message.expected_bytes)
 
+    def _on_snapshot_unavailable(self, message: SnapshotUnavailable) -> None:
+        progress = self.raft.progress.get(message.peer)
+        install = progress.install if progress else None
+        # A slow StateWriter answers each repeated request, even after a newer transfer has begun.
+        if install and install.snapshot.last_included_index == message.last_included_index:
+            core.snapshot_failed(self.raft, message.peer)
+
     def _on_state_installed(self, _: StateInstalled) -> None:
         """Reset the Raft log, now that the leader's snapshot is durable on disk.
 
@@ -497,7 +504,7 @@ _HANDLERS: dict[type, Callable[[Peer, Any], None]] = {
     DesiredMembers: Peer._on_desired_members,
     DesiredPeers: lambda peer, message: peer._steering.on_desired_peers(message),
     ChunkRead: Peer._on_chunk_read,
-    SnapshotUnavailable: lambda peer, message: core.snapshot_failed(peer.raft, message.peer),
+    SnapshotUnavailable: Peer._on_snapshot_unavailable,
     ChunkStaged: lambda peer, message: core.snapshot_staged(peer.raft, *message[1:]),
     StagingFailed: lambda peer, message: core.snapshot_refused(peer.raft, *message[1:]),
     StateInstalled: Peer._on_state_installed,

@@ -374,7 +374,7 @@ class StateWriter(Generic[StateT]):
         try:
             reader = self._reader_for(region, chunk.target, chunk.last_included_index)
         except UnknownOffset:
-            return SnapshotUnavailable(region, chunk.target)
+            return SnapshotUnavailable(region, chunk.target, chunk.last_included_index)
         try:
             data, done = reader.chunk(chunk.offset)
         except UnknownOffset:

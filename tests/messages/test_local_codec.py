@@ -50,7 +50,7 @@ MESSAGES = [
     local.DesiredMembers(SYSTEM_REGION, ((4, "host:7204"),), (3,)),
     local.ReadChunk(SYSTEM_REGION, CHUNK),
     local.ChunkRead(SYSTEM_REGION, CHUNK, 900),
-    local.SnapshotUnavailable(SYSTEM_REGION, 3),
+    local.SnapshotUnavailable(SYSTEM_REGION, 3, 9),
     local.StageChunk(SYSTEM_REGION, CHUNK),
     local.StagingFailed(SYSTEM_REGION, 1, 7),
     local.InstallState(SYSTEM_REGION, SNAPSHOT),

@@ -429,7 +429,12 @@ def test_an_unavailable_snapshot_returns_the_follower_to_probing():
     peer = compacted_leader()
     settle(peer)
 
-    peer.on_local(SnapshotUnavailable(SYSTEM_REGION, 2))
+    install = peer.raft.progress[2].install
+    index = install.snapshot.last_included_index
+    peer.on_local(SnapshotUnavailable(SYSTEM_REGION, 2, index - 1))
+    assert peer.raft.progress[2].install is install, "that was an earlier snapshot"
+
+    peer.on_local(SnapshotUnavailable(SYSTEM_REGION, 2, index))
 
     assert peer.raft.progress[2].state is ProgressState.PROBE
 

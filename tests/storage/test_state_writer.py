@@ -172,7 +172,7 @@ def test_a_snapshot_stays_open_until_raft_ends_its_transfer(leader, failure):
 
     leader.writer.handle(SnapshotEnded(0, 2, failure))
 
-    assert leader.read(0) == SnapshotUnavailable(0, 2)
+    assert leader.read(0) == SnapshotUnavailable(0, 2, 9)
     assert leader.events[1:] == ([("snapshot_interrupted", failure)] if failure else [])
 
 
