@@ -123,10 +123,12 @@ class CatchUps:
         self._followers: dict[int, _CatchUp] = {}
         self.percent: int | None = None  # as last reported
 
-    def needed_after(self) -> int | None:
+    def needed_after(self, *, is_disk_tight: bool) -> int | None:
         """Return the index beyond which the log must not be compacted, if there is one."""
         self._observe()
         viable = [each for server, each in self._followers.items() if self._is_viable(server)]
+        if is_disk_tight:  # nothing slows the growth of a stalled follower's backlog
+            viable = [each for each in viable if not each.has_stalled(self._now_s)]
         return min((each.needed_after for each in viable), default=None)
 
     def update(self, *, is_disk_tight: bool) -> list[ToServer]:

@@ -482,7 +482,8 @@ class Peer:
 
     def _on_state_saved(self, message: StateSaved) -> None:
         core.applied(self.raft, message.saved_index)  # the Applied message may arrive later
-        core.state_saved(self.raft, message.saved_index, self._catch_ups.needed_after())
+        needed_after = self._catch_ups.needed_after(is_disk_tight=self._is_disk_tight)
+        core.state_saved(self.raft, message.saved_index, needed_after)
 
     def _on_log_written(self, message: LogWritten) -> None:
         write = self.raft.writing

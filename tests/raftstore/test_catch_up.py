@@ -199,6 +199,15 @@ def test_the_backlog_barely_grows_on_a_nearly_full_disk():
     assert move.rates[-1] == BYTES_PER_S_MIN
 
 
+def test_a_nearly_full_disk_keeps_no_backlog_for_a_stalled_follower():
+    move = Move(2_048 * MIB)
+    move.run(3, load=MIB)
+    move.peer.limit_log(0, DiskSpace(has_space=True, is_tight=True))
+    move.run(60, stores=False, load=MIB)
+
+    assert move.log_bytes <= 32 * MIB
+
+
 def test_a_new_peer_acknowledges_no_more_than_it_can_apply():
     peer = new_peer(7, 2)
     peer.on_remote(AppendEntries(7, 1, 2, 1, 1, 1, 13, (Entry(1, COMMAND, PAYLOAD),) * 12))
