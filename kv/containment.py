@@ -1,6 +1,7 @@
 """Keeps a bug from stopping the node, if it is in code that changes no replicated or stored state.
 
 A client retries its request on the next node, so such a bug would otherwise stop all of them.
+A bug anywhere else, such as in Raft, a flush or applying an entry, does stop the node.
 docs/internals/architecture.md lists the boundaries, which are the only callers of this module.
 """
 

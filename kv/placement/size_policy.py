@@ -24,11 +24,11 @@ Pair = tuple[ObservedRegion, ObservedRegion]
 class Wait(Enum):
     """Why a region does not split now."""
 
-    UNHEALTHY_OR_CHANGING = auto()
+    UNHEALTHY_OR_CHANGING = auto()  # one of its own replicas is down, moving or being repaired
     NO_SPLIT_KEY = auto()  # it is small and not hot, or all of its keys must stay together
     SMALL_ENOUGH = auto()
-    NO_NODE_TO_SHARE_LOAD = auto()
-    NODE_DOWN = auto()
+    NO_NODE_TO_SHARE_LOAD = auto()  # or balancing is off, or a copy is running anywhere
+    NODE_DOWN = auto()  # a node that holds other regions
     RESTORE_RUNNING = auto()
     SPACE_SIZE_UNKNOWN = auto()
     TRANSACTION_STUCK = auto()
@@ -67,10 +67,10 @@ def _why_not_due(
     assert region.leader is not None
     if view.cluster.feature_level < SIZING_LEVEL:
         return None  # a leader offers a split key only once it has exceeded a fixed limit
-    if region.leader.flags & DIVIDES_LOAD:  # such a key may hardly divide the data
+    if region.leader.flags & DIVIDES_LOAD:  # the split key halves the requests, not the bytes
         return None if _can_share_load(view, region, capacity) else Wait.NO_NODE_TO_SHARE_LOAD
     if region.leader.size > shape.bounds.highest:
-        return None
+        return None  # too large for any cluster, whereas `size_limit` depends on the nodes
     if region.leader.size <= shape.size_limit:
         return Wait.SMALL_ENOUGH
     return _why_not_reshape(view, region.record.space)
