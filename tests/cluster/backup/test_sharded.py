@@ -187,7 +187,7 @@ def test_an_outage_is_not_blamed_on_the_file(
         raise Unavailable("no leader")
 
     def read_during_outage(job, clerk, name):
-        monkeypatch.setattr(Clerk, "call", staticmethod(fail))
+        monkeypatch.setattr(Clerk, "submit", staticmethod(fail))
         return read(job, clerk, name)
 
     monkeypatch.setattr(Backup, step, read_during_outage)

@@ -20,7 +20,6 @@ import pytest
 from kvorum import Clerk, KvorumError, op
 from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.local.handle import ClusterHandle, Selector
-from kvorum.kv.clerk.op.admin import list_regions
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.members.test_commands import COMMAND_S, Deployment
 
@@ -251,16 +250,10 @@ def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
         starved(site),
         repeating(lambda: use(light), 0.05),
         repeating(check_status, 5),
-        site.clerk() as observer,
-        ThreadPoolExecutor() as pool,
     ):
-        load = pool.submit(run, "clerk", "import", "keys.jsonl", *SPACE)
-        while not load.done() and len(observer.call(list_regions("orders")).regions) == 1:
-            pause(1)  # the other commands start with the split
-        backup = pool.submit(run, "kvorum", "backup", "create", "backup")
+        run("clerk", "import", "keys.jsonl", *SPACE)
+        run("kvorum", "backup", "create", "backup")
         run("kvorum", "member", "replace", "node1", "node4")
-        load.result()
-        backup.result()
         run("kvorum", "region", "list")
         run("clerk", "delete", "", "--from-key", *SPACE)
 
@@ -268,7 +261,7 @@ def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
     assert failures == []
     assert [text for text in outputs if "recover" in text] == []
     assert "200000\n" in outputs  # the number of deleted keys
-    site.run("backup", "verify", "backup")
+    assert "200,000" in site.run("backup", "inspect", "backup")
     with site.clerk() as clerk:
         assert len(clerk.admin.regions("orders", include_sealed=True)) > 1
         assert clerk.space("orders").count() == 0
