@@ -192,6 +192,17 @@ def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, c
             expect(region_row(page, regions[0].id).locator(".mark.down")).to_have_count(2)
 
 
+def test_the_map_shows_the_zones_and_one_that_is_down(cluster, clerk, page):
+    zones = ["eu-1a", "eu-1a", "eu-1b", "eu-1c"]
+    clerk.batch(map(set_zone, NODES, zones))
+    expect(page.locator(".lanes").first.locator(".zone")).to_have_text(zones)
+
+    with paused(cluster, 4):
+        expect(page.locator(".outage")).to_have_text("Zone eu-1c is down.")
+    expect(page.locator(".outage")).to_be_empty()
+
+
+# This test must stay last, because it leaves authentication enabled.
 def test_bounds_are_hidden_as_soon_as_authentication_is_enabled(cluster, clerk, page):
     """That holds even though another viewer has just been sent them."""
     expect(page.locator("tbody")).to_contain_text(HOSTILE)
@@ -213,13 +224,3 @@ def is_denied(api):
     except AssertionError as error:
         return "authentication" in str(error)
     return False
-
-
-def test_the_map_shows_the_zones_and_one_that_is_down(cluster, clerk, page):
-    zones = ["eu-1a", "eu-1a", "eu-1b", "eu-1c"]
-    clerk.batch(map(set_zone, NODES, zones))
-    expect(page.locator(".lanes").first.locator(".zone")).to_have_text(zones)
-
-    with paused(cluster, 4):
-        expect(page.locator(".outage")).to_have_text("Zone eu-1c is down.")
-    expect(page.locator(".outage")).to_be_empty()
