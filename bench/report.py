@@ -144,6 +144,8 @@ def summary_table(results: Results) -> str:
         rows.append([headline.title, show(actual)])
         for each in baseline, plain:
             rows[-1] += [show(each), f"{actual / each:.2f} x"] if each else ["", ""]
+    if not any("etcd-plain" in by_system for by_system in results.values()):
+        rows = [row[:-2] for row in rows]
     return markdown(rows) if len(rows) > 1 else "There is no summary without etcd results."
 
 

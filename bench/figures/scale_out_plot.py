@@ -32,10 +32,12 @@ def _draw_load(axes: Axes, timings: Sequence[Timing]) -> None:
         rates = [timing.per_s for timing in line]
         latencies = [timing.p50_ms for timing in line]
         axes.plot(rates, latencies, "o--" if layout.clusters > 1 else "o-", label=layout.title)
-    for timing in timings:
+    last_line = [timing for timing in timings if timing.layout == timings[-1].layout]
+    for timing in last_line:  # labels on every line would overlap
         point = timing.per_s, timing.p50_ms
         axes.annotate(str(timing.clients), point, (5, -3), textcoords="offset points", fontsize=8)
     axes.set_xlabel("operations per second")
+    axes.locator_params(axis="x", nbins=5)
     axes.set_ylabel("median latency, ms")
     axes.set_xlim(0, 1.1 * axes.get_xlim()[1])
     axes.set_ylim(bottom=0)
