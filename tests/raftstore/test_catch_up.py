@@ -12,6 +12,7 @@ from kvorum.messages.local import (
     ReadChunk,
     SnapshotEnded,
     SnapshotProgress,
+    SnapshotUnavailable,
     StateSaved,
 )
 from kvorum.messages.peer import (
@@ -150,6 +151,7 @@ def test_a_transfer_continues_after_a_pause_if_its_backlog_fits(seconds, respond
     move = Move(512 * MIB)
     move.run(3, load=MIB)
     move.run(seconds, stores=False, responds=responds, load=MIB)
+    assert not move.peer.is_settled(())
     move.run(40, load=MIB)
 
     assert len(move.snapshots) == 1
@@ -163,6 +165,11 @@ def test_a_transfer_continues_after_a_pause_if_its_backlog_fits(seconds, respond
         (lambda move: move.run(19, stores=False), "than the log can keep"),
         (lambda move: move.reply(InstallSnapshotReply, min(move.snapshots), 0), "has restarted"),
         (lambda move: move.peer.on_remote(HeartbeatReply(7, 2, 1, 9, 0)), "no longer the leader"),
+        (lambda move: move.peer.on_local(DesiredPeers(7, (1,), (2,), 1)), "has been removed"),
+        (
+            lambda move: move.peer.on_local(SnapshotUnavailable(7, 2, min(move.snapshots))),
+            "can no longer be read",
+        ),
     ],
 )
 def test_an_interrupted_transfer_reports_the_reason(fault, reason):
