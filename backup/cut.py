@@ -12,7 +12,7 @@ from ..kv.commands.command import Bound, Name
 from ..messages.client import LINEARIZABLE
 
 RETAIN_INTERVAL_S = 2.0
-"""How often the regions are asked to keep their history. They do so for ten seconds."""
+"""How often the regions are asked to keep their history. They do so for at least ten seconds."""
 
 
 class RegionCut(NamedTuple):

@@ -6,8 +6,12 @@ from typing import NamedTuple
 CHECKPOINTS = 64
 """The history is discarded in about this many increments per retention period."""
 
-SCAN_IDLE_MS = 10_000
-"""How long the revision of a paginated scan stays readable after each page."""
+SCAN_IDLE_MS_MIN, SCAN_IDLE_MS_MAX = 10_000, 65_000
+"""How long the revision of a paginated scan stays readable after each page.
+
+The maximum outlasts the minute for which a backup or an export waits for a stalled cluster. The
+minimum applies if the region is full, or has written another `history_bytes` since that page.
+"""
 
 SCAN_BYTES_FACTOR = 16
 """A scan can postpone compaction only until the history is this multiple of `history_bytes`."""
@@ -50,8 +54,9 @@ class Checkpoint(NamedTuple):
 class _Hold(NamedTuple):
     """A revision that a scan or a backup still needs."""
 
-    until_ms: int
     revision: int
+    read_at_ms: int
+    applied_bytes: int  # at that time
 
 
 class AutoCompaction:
@@ -80,7 +85,7 @@ class AutoCompaction:
         self._applied_bytes = self._full_bytes = 0
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
         self._is_full = False
-        self._scans: deque[_Hold] = deque()  # ascending in both fields
+        self._scans: deque[_Hold] = deque()  # ascending in all fields
 
     @property
     def is_scanned(self) -> bool:
@@ -112,7 +117,7 @@ class AutoCompaction:
         """Keep `revision` readable for a client that is in the middle of a scan or a backup."""
         while self._scans and self._scans[-1].revision >= revision:
             self._scans.pop()
-        self._scans.append(_Hold(now_ms + SCAN_IDLE_MS, revision))
+        self._scans.append(_Hold(revision, now_ms, self._applied_bytes))
 
     def update(self, now_ms: int, revision: int, *, is_full: bool = False) -> None:
         """Recompute `self.revision`, the revision up to which the history can be compacted.
@@ -120,7 +125,7 @@ class AutoCompaction:
         The `revision` argument is the store's current revision.
         """
         self._is_full = is_full
-        while self._scans and self._scans[0].until_ms <= now_ms:
+        while self._scans and self._is_abandoned(self._scans[0], now_ms):
             self._scans.popleft()
         checkpoints = self._checkpoints
         while checkpoints and self._is_due(checkpoints[0], now_ms):
@@ -131,6 +136,12 @@ class AutoCompaction:
             self.revision = max(self.revision, expired - 1 if keeps_events else expired)
         if self._needs_checkpoint(now_ms, revision):
             checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes, self._full_bytes))
+
+    def _is_abandoned(self, scan: _Hold, now_ms: int) -> bool:
+        added_bytes = self._applied_bytes - scan.applied_bytes
+        needs_space = self._is_full or added_bytes > self._history_bytes
+        idle_ms = now_ms - scan.read_at_ms
+        return idle_ms >= (SCAN_IDLE_MS_MIN if needs_space else SCAN_IDLE_MS_MAX)
 
     def _needs_checkpoint(self, now_ms: int, revision: int) -> bool:
         if not self._checkpoints:

@@ -30,7 +30,9 @@ TINY_LIMITS: dict[ModuleType, dict[str, int]] = {
     store: {"TURN_TICKS_MAX": 4},
 }
 
-SHORT_WAITS: dict[ModuleType, dict[str, int]] = {compaction: {"SCAN_IDLE_MS": 100}}
+SHORT_WAITS: dict[ModuleType, dict[str, int]] = {
+    compaction: {"SCAN_IDLE_MS_MIN": 100, "SCAN_IDLE_MS_MAX": 100}
+}
 """Otherwise one scan would prevent all compaction for the rest of a simulation."""
 
 

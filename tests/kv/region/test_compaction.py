@@ -183,6 +183,20 @@ def test_a_paginated_scan_delays_compaction_within_bounds(writes, interval_ms, i
     assert (node.machine.compacted <= revision) is is_readable
 
 
+def test_a_long_scan_keeps_its_revision_through_a_stall_of_a_minute():
+    compaction = AutoCompaction(history_ms=1_000, history_bytes=1_000)
+    for revision in range(1, 6):  # the scan outlasts both limits
+        compaction.on_applied(1_000)
+        compaction.on_scan(1_000 * revision, 1)
+        compaction.update(1_000 * revision, revision)
+
+    compaction.update(65_000, 5)
+    assert compaction.revision == 0
+
+    compaction.update(75_000, 5)
+    assert compaction.revision == 4
+
+
 @pytest.mark.parametrize(("region_mib", "overwritten_mib"), [(100, 512), (1_024, 2_048)])
 def test_a_scan_of_a_larger_region_survives_more_writes(region_mib, overwritten_mib):
     compaction = AutoCompaction(HOUR_MS, 256 * 2**20)

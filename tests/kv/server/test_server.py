@@ -18,7 +18,7 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.put import Append
 from kvorum.kv.region.applier import APPLIED_REPORT_BYTES
 from kvorum.kv.region.batch_delay import BATCH_MS
-from kvorum.kv.region.compaction import SCAN_IDLE_MS
+from kvorum.kv.region.compaction import SCAN_IDLE_MS_MIN
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.region.replica import (
     PARKED_MAX,
@@ -267,7 +267,7 @@ def test_a_full_disk_keeps_only_the_history_that_is_being_read(node):
     node.server.on_raft(DiskSpace(has_space=False))
     node.machine.retention.on_unfinished_scan(2)
 
-    for wait_ms, is_compacted in (SCAN_IDLE_MS - 2_000, False), (4_000, True):
+    for wait_ms, is_compacted in (SCAN_IDLE_MS_MIN - 2_000, False), (4_000, True):
         advance(node, wait_ms)
         node.append()
         node.commit()
