@@ -151,14 +151,17 @@ def peer_reports(nodes: set[int]) -> Steps[dict[int, PeerReport]]:
 
 def known_members() -> Steps[list[ListedMember]]:
     """Fetch the member list from the node that served this client's last request."""
+    timeout = min((yield from current_transport()).timeout, TIMEOUT_S)
     while True:
         endpoint = yield from _current_server()
-        (response,) = (yield from ask_all([endpoint], wire.MembersRequest, None)).values()
+        request = NodeRequest[Any](endpoint, wire.MembersRequest, timeout, UNREACHABLE_S)
+        (response,) = yield from call_all([request])
         if isinstance(response, wire.MemberList):
             return list(response.members)
         if isinstance(response, InternalError):
             raise response
         yield from call(op.spaces(consistency="stale"))  # finds a node that is up
+        timeout *= 2  # it may be the same node, which is merely slow
 
 
 def node_id(node: Node) -> Steps[int]:

@@ -107,6 +107,13 @@ class Routes:
         """The highest region ID in this routing table."""
         return max(route.region for route in self.all)
 
+    @property
+    def latest_deadline(self) -> float:
+        """The latest deadline of the calls that are waiting for new routes, or 0."""
+        calls = [call for route in self.all for call in route.held]
+        calls += [call for call, _ in self.unconfirmed_errors]
+        return max((call.deadline for call in calls), default=0)
+
     def of_key(self, key: bytes) -> Route:
         """Return the route that covers a key."""
         return self.all[bisect_right(self._starts, key) - 1]

@@ -53,8 +53,8 @@ from .two_phase_commit import TURN_S, Send, find_sharded, sleep
 LIST_INTERVAL_S = 0.02
 """The pause before a space's regions are listed again."""
 
-LIST_TIMEOUT_S = 5.0
-"""The timeout of a catalog read."""
+LIST_TIMEOUT_S_MIN, LIST_TIMEOUT_S_MAX = 5.0, 60.0
+"""Within these limits, a catalog read waits for as long as the calls that need its result."""
 
 LINEARIZABLE_LIST_S = 1.0
 """How long the client waits for a linearizable catalog read before it also tries a stale one."""
@@ -590,7 +590,9 @@ class ShardRouter:
 
     def _list(self, listing: Listing, now: float) -> None:
         command = ListRegions(Name(listing.space), listing.newest_region)
-        read = ReadCall(listing, encode(command), now + LIST_TIMEOUT_S)
+        remaining_s = self._spaces[listing.space].latest_deadline - now
+        timeout_s = min(max(remaining_s, LIST_TIMEOUT_S_MIN), LIST_TIMEOUT_S_MAX)
+        read = ReadCall(listing, encode(command), now + timeout_s)
         consistency = STALE if listing.is_stale else LINEARIZABLE
         self._sessions.send_read(consistency, read, SYSTEM_REGION)
 

@@ -15,7 +15,7 @@ from kvorum.messages.client import (
     ReadResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.test_router import Harness
+from tests.kv.clerk.test_router import Harness, welcome
 
 
 def unauthenticated_client(credentials: Credentials | None) -> tuple[Harness, str, ReadRequest]:
@@ -43,6 +43,22 @@ def test_only_the_salted_secret_is_sent_never_the_password():
     client.receive(endpoint, ReadResponse(read.request_id, 1, 0, (b"v",)))
     client.turn()
     assert client.completed == [("k", Ok(b"v", 1))]
+
+
+def test_a_slow_login_is_neither_repeated_nor_moved_to_another_server():
+    client, leader, _ = unauthenticated_client(Credentials("ann", "password"))
+
+    for user, salt in ("", "salt"), ("ann", ""):
+        (_, (endpoint, login)) = client.turn()
+        assert endpoint == leader and isinstance(login, Login)
+        for _ in range(22):
+            for endpoint, message in client.turn(0.1):
+                assert isinstance(message, Hello)
+                if endpoint != leader:
+                    client.receive(endpoint, welcome(message.request_id, leader))
+        client.receive(leader, LoginResponse(login.request_id, user, salt))
+
+    assert client.turn_types() == [(leader, ReadRequest)]
 
 
 def test_calls_fail_without_credentials():
