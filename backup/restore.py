@@ -32,7 +32,7 @@ from ..messages.access import AUTH_ENABLED, USERS
 from .create import LIST_SPACES, OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry
 from .leases import RestoredLeases
-from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, ShardedRestore
+from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, OnSlowSplit, ShardedRestore
 
 T = TypeVar("T")
 
@@ -98,7 +98,7 @@ class Restore:
         """How many batches of keys in sharded spaces an interrupted restore has already written."""
         return sum(len(space.blocks_done) for space in self._sharded.values())
 
-    def run(self, on_progress: OnProgress) -> None:
+    def run(self, on_progress: OnProgress, on_slow_split: OnSlowSplit = lambda _: None) -> None:
         """Write the backup to the cluster, skipping what an earlier attempt wrote.
 
         A key with a TTL gets the time that it had left when the backup was taken, and a lease its
@@ -127,8 +127,9 @@ class Restore:
         # All are created before any is split, or their revisions could be far ahead of the clock.
         created = [space for space in self._sharded.values() if space.create()]
         for space in self._sharded.values():
-            should_split = space in created or not self._force
-            space.run(leases, on_progress, split=should_split, force=self._force)
+            if space in created or not self._force:
+                space.split(on_slow_split)
+            space.run(leases, on_progress, force=self._force)
         if self._has_second_pass:
             creates = ((block, _create_keys(block, leases)) for block in self._second_pass_blocks())
             for _ in self._send(creates, on_progress):

@@ -6,12 +6,23 @@ request, and a resumed restore compares the stored keys with the backup to find 
 """
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
-from ..client import Clerk, ErrorCode, NotApplied, Request, Unavailable, op
+from ..client import (
+    Clerk,
+    ErrorCode,
+    NotApplied,
+    OutcomeUnknown,
+    RegionBusy,
+    Request,
+    Unavailable,
+    op,
+)
 from ..client.admin.revisions import LONG_CLOCK
+from ..client.bulk import NOTICE_S
 from ..kv.clerk.op.values import space_name
 from ..kv.commands.audit import RecordRegionRestore
 from ..kv.commands.transaction import Transaction
@@ -25,6 +36,9 @@ OTHER_WRITER = (
     "another client is writing to this cluster: stop all clients, then restore into a new cluster,"
     " or use --force to overwrite their changes"
 )
+
+OnSlowSplit = Callable[[bytes], object]
+"""Called with the name of a space once one of its splits has taken several seconds."""
 
 
 class ShardedRestore:
@@ -88,23 +102,28 @@ class ShardedRestore:
         revision = LONG_CLOCK.fresh_revision(self._sharding.revision, saved_at_us)
         return self._clerk.call(request._replace(command=command._replace(revision=revision)))
 
-    def run(
-        self, leases: RestoredLeases, on_progress: OnProgress, *, split: bool, force: bool
-    ) -> None:
+    def split(self, on_slow_split: OnSlowSplit) -> None:
+        """Split the space into regions at the boundaries in the backup. Call `create` first."""
+        try:
+            for key in _middle_first(self._sharding.boundaries):
+                self._split_at(key, on_slow_split)
+        except NotApplied as error:
+            # A smaller cluster may reach its limit of peers. Restore into fewer regions then.
+            if error.code is not ErrorCode.TOO_MANY_PEERS:
+                raise
+
+    def run(self, leases: RestoredLeases, on_progress: OnProgress, *, force: bool) -> None:
         """Restore the backup's keys into the space. Call `create` first.
 
         Args:
             leases: The backup's leases, which must exist.
             on_progress: Called with the number of keys in each block of the backup, once it is
                 done.
-            split: Before writing, split the space into regions at the boundaries in the backup.
             force: Overwrite existing keys.
 
         Raises:
             BackupError: A key already exists with a different value, and `force` is not set.
         """
-        if split:
-            self._split()
         in_flight: deque[tuple[Sequence[Entry], Future[op.TxnResult]]] = deque()
 
         def finish_oldest() -> None:
@@ -127,15 +146,15 @@ class ShardedRestore:
         while in_flight:
             finish_oldest()
 
-    def _split(self) -> None:
-        automatic = set(self._sharding.automatic)
+    def _split_at(self, key: bytes, on_slow_split: OnSlowSplit) -> None:
+        keep = key not in self._sharding.automatic
+        split = partial(self._clerk.admin.split_region, self.name, key, keep=keep)
         try:
-            for key in _middle_first(self._sharding.boundaries):
-                self._clerk.admin.split_region(self.name, key, keep=key not in automatic)
-        except NotApplied as error:
-            # A smaller cluster may reach its limit of peers. Restore into fewer regions then.
-            if error.code is not ErrorCode.TOO_MANY_PEERS:
-                raise
+            split(timeout=NOTICE_S)
+        except (OutcomeUnknown, RegionBusy):
+            # The clerk does not report this wait, because its polls of the split succeed.
+            on_slow_split(self.name)
+            split(timeout=None)  # for as long as it makes progress
 
     def _write_each(self, entries: Sequence[Entry], leases: RestoredLeases, *, force: bool) -> None:
         requests = (_write_key(leases.put(entry), entry.key, force=force) for entry in entries)

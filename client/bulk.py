@@ -2,12 +2,12 @@
 
 from functools import partial
 
-from ..actors.clerk.bulk import STALL_S, BulkRunner, OnWait
+from ..actors.clerk.bulk import NOTICE_S, STALL_S, BulkRunner, OnWait
 from ..actors.clerk.connections import Target
 from ._sync.clerk import Clerk
 from .target import TIMEOUT_S
 
-__all__ = ["STALL_S", "BulkClerk", "OnWait"]
+__all__ = ["NOTICE_S", "STALL_S", "BulkClerk", "OnWait"]
 
 
 class BulkClerk(Clerk[bytes]):

@@ -211,7 +211,7 @@ def restore(
         if job.sharded_blocks_done and not job.is_finished:
             warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
         with KeyCounter(reader.summary.keys, "Restoring") as bar:
-            job.run(bar.advance)
+            job.run(bar.advance, _warn_of_slow_split)
     _report("restored", reader.header, reader.summary, started)
 
 
@@ -277,6 +277,11 @@ def _record(job: Backup, clerk: Clerk) -> None:
         job.record(clerk)
     except KvorumError as error:
         warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
+
+
+def _warn_of_slow_split(space: bytes) -> None:
+    name = space.decode(errors="replace")
+    warn(f"waiting for the cluster to split space {name}: see `kvorum region list --all`")
 
 
 def _warn_of_limitations(job: Backup) -> None:

@@ -96,6 +96,22 @@ def test_restore_recreates_options_regions_revisions_and_ttls(make_cluster, tmp_
         assert run("restore", new, tmp_path) == 0
 
 
+def test_a_restore_reports_a_slow_split_and_keeps_waiting(
+    make_cluster, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr("kvorum.backup.sharded.NOTICE_S", 0)  # makes every split a slow one
+    old, new = make_cluster(1), make_cluster(1)
+    with ShardedSpace(old) as space:
+        space.split(shard(1))
+        assert run("create", old, tmp_path) == 0
+
+    assert run("restore", new, tmp_path) == 0
+
+    assert "waiting for the cluster to split space orders" in capsys.readouterr().err
+    with Clerk(new.endpoints(), timeout=DEADLINE_S) as restored:
+        assert [region.start for region in restored.admin.regions()] == [b"", shard(1)]
+
+
 def test_an_interrupted_restore_resumes_unless_another_client_wrote(
     make_cluster, tmp_path, capsys, monkeypatch
 ):
