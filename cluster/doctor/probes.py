@@ -24,7 +24,7 @@ from ...platforms import sync
 T = TypeVar("T")
 
 PROBE_S = 1.5
-"""How long a connection attempt, a series of syncs or a trace of heartbeats may take."""
+"""How long a connection attempt, a series of syncs or a trace of answered heartbeats may take."""
 
 SYNCS, CONNECTIONS, HEARTBEATS = 50, 3, 4
 """The number of samples that each measurement aims for."""
@@ -32,7 +32,7 @@ SYNCS, CONNECTIONS, HEARTBEATS = 50, 3, 4
 TRACE_POLL_S = 0.2
 
 UNANSWERED_S = 1.0
-"""A follower counts as unreachable if it answers no heartbeat for this long."""
+"""A follower is not blamed for the heartbeats that were sent this shortly before a trace ended."""
 
 
 def in_background(function: Callable[[], T], timeout_s: float) -> Callable[[], T | OSError]:
@@ -91,22 +91,26 @@ def connect_time_ms(host: str, port: int) -> tuple[float, bool]:
     return 1000 * min(times), is_listening
 
 
-def heartbeat_times_ms(leader: Target, followers: Collection[int]) -> dict[int, float | None]:
+def heartbeat_times_ms(
+    leader: Target, followers: Collection[int], timeout_s: float
+) -> dict[int, float | None]:
     """Return the shortest round trip of the leader's heartbeats to each follower, by node ID.
 
-    The time is None if a follower does not reply. It is missing if it could not be measured.
+    The time is None if a follower does not reply within `timeout_s`. It is missing if it could not
+    be measured.
     """
     rows: list[TraceRow] = []
     times: dict[int, list[float]] = {}
     with suppress(NotApplied), Clerk(leader) as clerk:
         (endpoint,) = leader.endpoints
-        started = now_us = perform(clerk, read_raft_view(endpoint, timeout=PROBE_S)).clock_us
-        while now_us - started < PROBE_S * 1e6:
+        started = now_us = perform(clerk, read_raft_view(endpoint, timeout=timeout_s)).clock_us
+        while now_us - started < max(PROBE_S, timeout_s) * 1e6:
             time.sleep(TRACE_POLL_S)
-            view = perform(clerk, read_raft_view(endpoint, after=now_us, timeout=PROBE_S))
+            view = perform(clerk, read_raft_view(endpoint, after=now_us, timeout=timeout_s))
             rows, now_us = [*rows, *view.trace], view.clock_us
             times = _round_trips_ms(rows, now_us - int(UNANSWERED_S * 1e6))
-            if all(len(times.get(node, ())) >= HEARTBEATS for node in followers):
+            samples_min = HEARTBEATS if now_us - started < PROBE_S * 1e6 else 1
+            if all(len(times.get(node, ())) >= samples_min for node in followers):
                 break
     return {node: min(samples, default=None) for node, samples in times.items()}
 

@@ -63,7 +63,7 @@ def survey_remote(target: Target, timeout_s: float = TIMEOUT_S) -> Survey:
     """Survey the cluster at the target's endpoints, using only what its nodes report."""
     given = identify(target.endpoints, target.encryption, timeout_s)
     with monitor_of(given, target.encryption, with_counters=True, timeout_s=timeout_s) as monitor:
-        survey = _survey(monitor.read(), target.encryption)
+        survey = _survey(monitor.read(), target.encryption, timeout_s)
     found = {node.endpoint for node in survey.nodes}
     for node in given:
         endpoint = node.endpoint
@@ -93,7 +93,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
     with ClusterMonitor(
         config.cluster, config.nodes, known, encryption, with_counters=True, timeout_s=timeout_s
     ) as monitor:
-        survey = _survey(monitor.read(), encryption)
+        survey = _survey(monitor.read(), encryption, timeout_s)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
     for node in survey.nodes:
@@ -109,7 +109,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
     return survey
 
 
-def _survey(status: ClusterStatus, encryption: Encryption) -> Survey:
+def _survey(status: ClusterStatus, encryption: Encryption, timeout_s: float) -> Survey:
     """Start a survey of the nodes that have not been removed, and time the leader's heartbeats."""
     nodes = {each.id: NodeFacts(**vars(each)) for each in status.nodes}
     for node_id, member in status.listed.items():
@@ -127,7 +127,7 @@ def _survey(status: ClusterStatus, encryption: Encryption) -> Survey:
     ]
     if survey.leader and followers:
         leader = Target([survey.leader.endpoint], None, encryption)
-        survey.heartbeats_ms = heartbeat_times_ms(leader, followers)
+        survey.heartbeats_ms = heartbeat_times_ms(leader, followers, timeout_s)
     return survey
 
 

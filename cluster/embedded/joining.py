@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...client import Clerk, ErrorCode, KvorumError, Target, Unavailable
-from ...client.admin.status import poll_once
+from ...client._sync.link import perform
+from ...client.admin.monitor import identify
+from ...client.admin.nodes import read_statuses
+from ...client.target import TIMEOUT_S
 from ...config import NodeAddress, is_loopback, member_address
 from ...net.addresses import is_local
 from ...net.curve import ALWAYS, Encryption, configured_encryption
@@ -19,7 +22,6 @@ from .errors import ClusterUnreachable, ForeignDirectory, OpenError, WrongKey
 logger = logging.getLogger("kvorum")
 
 JOIN_TIMEOUT_S = 10.0
-ATTEMPT_S = 2.0
 
 VOTERS_MIN = 3
 """Learners are promoted once there are this many members. Two voters would tolerate no failure."""
@@ -44,11 +46,11 @@ def find_cluster(endpoints: Sequence[str], key: ClusterKey) -> RemoteCluster:
         f"the key was rejected by {hosts}: check the address, and pass the output of `kvorum key"
         " export` on that host"
     )
-    with Clerk(_target(endpoints, key), timeout=ATTEMPT_S) as clerk:
+    with Clerk(_target(endpoints, key), timeout=TIMEOUT_S) as clerk:
         while True:
             try:
                 current = clerk.admin.members()
-                statuses = clerk.admin.statuses(member.client for member in current)
+                statuses = perform(clerk, read_statuses(member.client for member in current))
                 for endpoint, status in statuses.items():
                     if status and (
                         status.cluster_id != key.cluster or status.key_generation > key.generation
@@ -98,9 +100,10 @@ def check_not_a_copy(cluster: ClusterHandle, endpoints: Sequence[str]) -> None:
     """
     if cluster.known_members().updated:
         return
-    node_id, others = cluster.config.nodes[0].node_id, {each: each for each in endpoints}
-    encryption = configured_encryption(cluster.config)
-    for endpoint, report in poll_once(others, ATTEMPT_S / 2, encryption).items():
+    node_id = cluster.config.nodes[0].node_id
+    others = identify(endpoints, configured_encryption(cluster.config)) if endpoints else []
+    reports = {node.endpoint: node.report for node in others if node.report}
+    for endpoint, report in reports.items():
         voters = {node for kind, node in report.status.members if kind == "voter"}
         other_voters = {*voters, report.status.leader} - {0, node_id}  # 0 means no leader
         if report.status.node == node_id or other_voters:

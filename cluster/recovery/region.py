@@ -3,13 +3,12 @@
 client/admin/recovery.py decides if it may run.
 """
 
-from contextlib import suppress
-
-from ...client import Admin, NotApplied
+from ...client import Admin
 from ...client._sync.link import perform
 from ...client.admin.nodes import read_raft_view
 from ...client.admin.recovery import descendants, survivors
 from ...client.admin.region_info import RegionInfo, is_running
+from ...client.target import TIMEOUT_S
 from ..status.regions import RegionMap, name_regions, show_range
 
 LogEnd = tuple[int, int]
@@ -36,17 +35,22 @@ def describe_fencing(regions: RegionMap, region: RegionInfo) -> str:
 
 
 def log_ends(admin: Admin, regions: RegionMap, region: RegionInfo) -> dict[int, LogEnd]:
-    """Return the `(term, index)` of the last log entry on each surviving replica, by node ID."""
-    ends = {peer.node: (0, peer.applied_index) for peer in region.peers if is_running(peer)}
-    for node, (_, applied_index) in ends.items():
-        with suppress(NotApplied):
-            view = perform(admin, read_raft_view(regions.members.endpoint(node), region=region.id))
-            state = dict(view.state)
-            # A log that is compacted to its end shows no term, but all of it is committed.
-            terms = [term for term, *_ in view.terms]
-            last_term = max(terms, default=state.get("term", 0))
-            ends[node] = last_term, state.get("last", applied_index)
-    return {node: ends[node] for node in survivors(region)}
+    """Return the `(term, index)` of the last log entry on each surviving replica, by node ID.
+
+    Raises:
+        Unavailable: A survivor does not answer. A guess could recommend the less complete log.
+    """
+    applied = {peer.node: peer.applied_index for peer in region.peers if is_running(peer)}
+    ends = {}
+    for node in survivors(region):
+        endpoint = regions.members.endpoint(node)
+        view = perform(admin, read_raft_view(endpoint, region=region.id, timeout=TIMEOUT_S))
+        state = dict(view.state)
+        # A log that is compacted to its end shows no term, but all of it is committed.
+        terms = [term for term, *_ in view.terms]
+        last_term = max(terms, default=state.get("term", 0))
+        ends[node] = last_term, state.get("last", applied[node])
+    return ends
 
 
 def describe_loss(

@@ -104,7 +104,7 @@ def test_a_star_import_keeps_the_builtin_open():
 
 def test_bad_arguments_and_directories_change_nothing(data, monkeypatch):
     monkeypatch.setattr(joining, "JOIN_TIMEOUT_S", 0)
-    monkeypatch.setattr(joining, "ATTEMPT_S", 0.1)
+    monkeypatch.setattr(joining, "TIMEOUT_S", 0.1)
     base = reserve_base_port()
     here, there = f"127.0.0.1:{base + 1}", f"127.0.0.1:{base + 2}"
     assert_refused(ValueError, "codec", data, codec="xml")

@@ -48,7 +48,8 @@ def test_a_key_that_another_user_has_planted_is_refused(tmp_path, monkeypatch):
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"], ids=["same address", "new address"])
 def test_a_copy_from_before_the_cluster_grew_is_refused(data, monkeypatch, start, host):
     status = Mock(node=2, leader=0, members=[("voter", 2), ("voter", 3)])
-    monkeypatch.setattr(joining, "poll_once", lambda *_: {"h2:7101": Mock(status=status)})
+    other = Mock(endpoint="h2:7101", report=Mock(status=status))
+    monkeypatch.setattr(joining, "identify", lambda *_: [other])
     here, key = address(data).replace("127.0.0.1", host), export_key(read_key(data))
     with pytest.raises(kvorum.ForeignDirectory, match="a copy"):
         kvorum.open(data, address=here, join="h2", key=key)

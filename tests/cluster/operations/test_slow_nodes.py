@@ -18,7 +18,9 @@ from random import Random
 import pytest
 
 from kvorum import Clerk, KvorumError, op
+from kvorum.client import Target
 from kvorum.client.target import TIMEOUT_S
+from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
 from kvorum.cluster.local.handle import ClusterHandle, Selector
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.members.test_commands import COMMAND_S, Deployment
@@ -166,6 +168,20 @@ def test_the_commands_wait_for_nodes_that_answer_seconds_late(site):
         assert "unreachable" not in site.output("clerk", "status")[1]
         for region in json.loads(site.run("region", "list", "--json"))["regions"]:
             assert region["peer_states"] == ["voter"] * 3
+
+
+def test_doctor_waits_for_the_heartbeat_replies_of_a_slow_follower(site):
+    with site.clerk() as clerk:
+        statuses = clerk.admin.statuses(timeout=COMMAND_S)
+    by_role = {status.role: (endpoint, status) for endpoint, status in statuses.items()}
+    leader, _ = by_role["leader"]
+    _, follower = by_role["follower"]
+
+    with ThreadPoolExecutor(1) as pool, frozen([follower.pid]):
+        times = pool.submit(heartbeat_times_ms, Target([leader]), [follower.node], COMMAND_S)
+        pause(2 * PROBE_S)
+
+    assert times.result()[follower.node] is not None
 
 
 def test_nodes_that_accept_connections_prompt_no_advice_to_recover(site):
