@@ -113,6 +113,9 @@ def _draw_swarm(random: Random) -> Swarm:
         apply_bytes_max=choice((1, 4_194_304, 4_194_304)),
         snapshot_retry_ticks=3,
         transfer_ticks_max=choice((5, 10)),
+        # As on real nodes. Without it, a voter that has missed a move keeps voting for itself in
+        # new terms, and can block the election of the new voter, which it does not know.
+        pre_vote=True,
     )
     return swarm._replace(
         config=config,
