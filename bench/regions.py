@@ -110,7 +110,7 @@ def expired_regions(config: Path, _rounds: int, count: int = 100) -> None:
         until(lambda: serving() <= 3, "the regions have merged", SETTLE_S)
         print(
             f"{before} expired regions: at most 3 after {time.monotonic() - started:.0f} s,"
-            f" with up to {max(peers)} peers per store"
+            f" with up to {max(peers)} replicas per node"
         )
 
 
@@ -139,7 +139,7 @@ def added_store(config: Path, _rounds: int) -> None:
         sizes.update({peer.node: region.size for peer in region.peers})
     leaders = Counter(region.leader for region in regions)
     print(
-        f"added store: balanced after {settled_at - started:.0f} s, bytes within"
+        f"added node: balanced after {settled_at - started:.0f} s, bytes within"
         f" {_spread(sizes, 5):.0%} and leaders within {_spread(leaders, 5):.0%} of even;"
         f" {len(latencies):,} writes, none failed, longest {max(latencies):.2f} s"
     )
@@ -179,7 +179,7 @@ def idle_regions(config: Path, _rounds: int) -> None:
             files = max(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)  # noqa: PTH208
             print(
                 f"{regions} idle regions: {cpu / 20:.1%} of a core, {memory / 1e6:.0f} MB and"
-                f" {files} open files per store"
+                f" {files} open files per node"
             )
         with cluster.clerk(TIMEOUT_S) as other:
             started = time.monotonic()

@@ -73,7 +73,7 @@ METRICS = {
     "per_s": ("ops/s", "{:,.0f}"),
     "p50_ms": ("p50 ms", "{:,.2f}"),
     "p99_ms": ("p99 ms", "{:,.2f}"),
-    "cpu_s_per_10k": ("server CPU s per 10,000", "{:,.2f}"),
+    "cpu_s_per_10k": ("node CPU s per 10,000", "{:,.2f}"),
     "client_cpu_s_per_10k": ("client CPU s per 10,000", "{:,.2f}"),
     "failed": ("failed", "{:,.0f}"),
     "memory_mb": ("memory per node, MB", "{:,.0f}"),
