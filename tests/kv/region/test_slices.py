@@ -300,7 +300,7 @@ def test_a_long_request_outlasts_the_clients_default_timeout(request_):
 # Leases
 
 TTL_S = 1
-SLOW = op.txn(then=[op.put(f"s{number}", "") for number in range(40)])
+SLOW = op.txn(then=[op.increment(f"s{number}") for number in range(40)])
 """A transaction that takes about two lease TTLs to apply, at 50 ms per event loop iteration."""
 
 
