@@ -43,7 +43,7 @@ BENCHMARKS = (
         "those systems and their clients",
     ),
     Benchmark("scale_out", "Do more nodes serve more requests?", "15 minutes", "root"),
-    Benchmark("regions", "How long do splits, merges and moves delay a write?", "15 minutes"),
+    Benchmark("regions", "How long do splits, merges and moves delay a write?", "20 minutes"),
     Benchmark(
         "capacity bulk",
         "How long does it take to load data, back it up, replace a node and restore?",
@@ -76,7 +76,7 @@ BENCHMARKS = (
     ),
     Benchmark("space", "How much disk and memory do a million jobs need?", "20 minutes"),
     Benchmark("damage", "Does a node recover from corrupt files?", "30 minutes"),
-    Benchmark("storage", "How fast are the log, flushes and snapshots on this disk?", "2 minutes"),
+    Benchmark("storage", "How fast are the log, flushes and snapshots on this disk?", "a minute"),
     Benchmark("work", "Did my change add function calls or disk writes?", "a minute"),
 )
 
