@@ -1,14 +1,12 @@
 # Requires only make and Python 3.11 or newer with its venv module.
-FITS := import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))
-# Prefer the distribution's Python. It is built with profile-guided optimization, without which a
-# put takes 20% longer.
-PYTHON ?= $(shell for python in /usr/bin/python3 python3.11 python3; do \
-	$$python -c '$(FITS)' 2>/dev/null && break; done; echo $$python)
+# venv.sh searches for an interpreter, unless PYTHON names one.
+export PYTHON
 WORKERS ?= auto
 SEEDS ?= 300
 FROM ?= 0
 
 BIN := .venv/bin
+VENV := .venv/pyvenv.cfg
 NODES := .venv/.nodes
 TESTERS := .venv/.testers
 CHARTS := .venv/.charts
@@ -16,13 +14,11 @@ TOOLS := .venv/.tools
 TOOZ := build/compat/tooz
 # Without Go, the gateway is compared only with the installed etcd, which may be older than 3.7.
 REFERENCE := $(if $(shell command -v go),etcd-reference)
-INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --editable
+INSTALL := sh venv.sh install
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
-NEEDED := Kvorum needs Python 3.11 or newer with its venv module: \
-	install python3.11 and python3.11-venv, or choose another one with make PYTHON=...
 
 .PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel clean
-.PHONY: bench needs-go etcd-reference compat
+.PHONY: always test-without-linux bench needs-go etcd-reference compat
 
 help:
 	@echo 'make up        Install into .venv and run a three-node cluster'
@@ -37,6 +33,7 @@ help:
 	@echo 'make check     Run test, lint, docs and coverage, then the slow tests (what CI runs)'
 	@echo 'make check-all Run check, then the mutants, long simulations, fault matrices and benchmarks'
 	@echo 'make exhaustive  Run only the tests that check-all adds to check'
+	@echo 'make test-without-linux  Run the fast tests without /proc and the calls that macOS lacks'
 	@echo 'make wheel     Build a wheel into build/wheel'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
 	@echo 'make compat    Run the tests of etcd, Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
@@ -44,28 +41,25 @@ help:
 
 env: $(TOOLS)
 
+# This always runs, but it replaces the file only if another interpreter is chosen.
+$(VENV): always
+	@sh venv.sh create
+
 # Separate steps, so that `make up`, `make test` and `make bench` wait only for what they need.
-$(NODES): pyproject.toml
-	@$(PYTHON) -c '$(FITS)' 2>/dev/null \
-		|| { echo '$(NEEDED)' >&2; exit 1; }
-	@echo 'make: installing Kvorum into .venv'
-	@$(PYTHON) -m venv .venv
-	@$(INSTALL) '.[etcd]'
+$(NODES): $(VENV) pyproject.toml
+	@$(INSTALL) etcd
 	@touch $@
 
 $(TESTERS): $(NODES)
-	@echo 'make: installing the test tools into .venv'
-	@$(INSTALL) '.[etcd,test]'
+	@$(INSTALL) etcd,test
 	@touch $@
 
 $(CHARTS): $(NODES)
-	@echo 'make: installing the benchmark tools into .venv'
-	@$(INSTALL) '.[etcd,bench]'
+	@$(INSTALL) etcd,bench
 	@touch $@
 
 $(TOOLS): $(TESTERS)
-	@echo 'make: installing the development tools into .venv'
-	@$(INSTALL) '.[etcd,test,dev,bench,docs]'
+	@$(INSTALL) etcd,test,dev,bench,docs
 	@touch $@
 
 up: $(NODES)
@@ -73,6 +67,9 @@ up: $(NODES)
 
 test: $(TESTERS)
 	@$(PYTEST)
+
+test-without-linux: $(TESTERS)
+	@$(BIN)/python -m tests.without_linux $(PYTEST)
 
 bench: $(CHARTS)
 	@$(BIN)/python -m kvorum.bench.quick
@@ -105,7 +102,7 @@ docs: env
 check: test lint docs coverage
 	@$(PYTEST) --tier=slow
 
-check-all: test lint docs coverage $(REFERENCE)
+check-all: test lint docs coverage test-without-linux $(REFERENCE)
 	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)
 
 exhaustive: env $(REFERENCE)
@@ -124,9 +121,9 @@ etcd-reference: needs-go
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdctl' go.etcd.io/etcd/etcdctl/v3
 	go build -C tests/etcd/reference -o '$(CURDIR)/build/reference/etcdutl' go.etcd.io/etcd/etcdutl/v3
 
-$(TOOZ)/.installed: tests/etcd/compat/requirements.txt
+$(TOOZ)/.installed: tests/etcd/compat/requirements.txt | $(VENV)
 	@echo 'make: installing tooz into $(TOOZ)'
-	@$(PYTHON) -m venv $(TOOZ)
+	@$(BIN)/python -m venv $(TOOZ)
 	@$(TOOZ)/bin/python -m pip install --quiet --disable-pip-version-check --requirement $<
 	@touch $@
 

@@ -1,4 +1,7 @@
-"""Entry point of the `kvorum` command. `python launcher.py up` starts a local cluster."""
+"""Entry point of the `kvorum` command. `python launcher.py up` starts a local cluster.
+
+An old Python must be able to run this file as far as `require_supported_python`.
+"""
 
 import os
 import sys
@@ -7,6 +10,7 @@ from pathlib import Path
 from typing import NoReturn
 
 ROOT = Path(__file__).resolve().parent
+PYTHON_MIN = (3, 11)
 
 
 def import_checkout() -> None:
@@ -17,14 +21,36 @@ def import_checkout() -> None:
     spec.loader.exec_module(package)
 
 
+def require_supported_python() -> None:
+    """If this Python is too old, continue in the checkout's .venv, or exit with advice."""
+    if sys.version_info >= PYTHON_MIN:
+        return
+    continue_in_venv()
+    version = sys.version.split()[0]
+    sys.exit(
+        f"kvorum needs Python 3.11 or newer, but {sys.executable} is {version}: install a newer one"
+        " if necessary, and run `make up`, which finds it"
+    )
+
+
 def use_environment(missing: ModuleNotFoundError) -> NoReturn:
-    """Handle a missing dependency: re-execute in the checkout's .venv, or exit with advice."""
+    """Handle a missing dependency: continue in the checkout's .venv, or exit with advice."""
     if (missing.name or "kvorum").partition(".")[0] == "kvorum":
         raise missing
+    continue_in_venv()
+    sys.exit(f"kvorum needs the package {missing.name}: run `make up` or `pip install .`")
+
+
+def continue_in_venv() -> None:
+    """Run this command again in .venv. Return if that is missing, too old or already in use."""
+    import subprocess  # noqa: PLC0415 - rarely needed, and Ctrl-C is not handled yet
+
     python = ROOT / ".venv" / "bin" / "python"
-    if python.exists() and Path(sys.prefix) != ROOT / ".venv":
+    if not python.exists() or Path(sys.prefix) == ROOT / ".venv":
+        return
+    check_version = f"import sys; sys.exit(sys.version_info < {PYTHON_MIN})"
+    if subprocess.call([str(python), "-c", check_version]) == 0:  # noqa: S603 - no shell
         os.execv(python, [str(python), *sys.argv])  # noqa: S606 - our own interpreter, no shell
-    sys.exit(f"kvorum needs the package {missing.name}: run `make env` or `pip install .`")
 
 
 def main() -> int:
@@ -48,5 +74,6 @@ def etcd() -> int:
 
 
 if __name__ == "__main__":
+    require_supported_python()
     import_checkout()
     sys.exit(main())

@@ -49,10 +49,20 @@ class Beat(KvorumScheduler):
         (timedelta(days=1), "2030-03-31T12:59+02:00", "2030-03-31T13:00+02:00"),
         (schedule(2 * 86400, relative=True), "2030-03-31T23:59+02:00", "2030-04-01T00:00+02:00"),
         (crontab(0, 9), "2030-03-31T08:59+02:00", "2030-03-31T09:00+02:00"),
-        (solar("sunrise", 52.5, 13.4), "2030-03-31T06:30+02:00", "2030-03-31T07:00+02:00"),
     ],
 )
 def test_an_entry_keeps_its_phase_when_each_tick_is_in_a_new_process(db, when, before, after):
+    check_fires_once_between(db, when, before, after)
+
+
+@pytest.mark.slow
+def test_a_solar_entry_keeps_its_phase(db):
+    pytest.importorskip("ephem")
+    sunrise = solar("sunrise", 52.5, 13.4)
+    check_fires_once_between(db, sunrise, "2030-03-31T06:30+02:00", "2030-03-31T07:00+02:00")
+
+
+def check_fires_once_between(db, when, before, after):
     for now, expected in [(START, []), (before, []), (after, ["report"]), (after, [])]:
         beat = Beat(db, {"report": when}, now)
         assert beat.sent_at(now) == expected

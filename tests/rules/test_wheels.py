@@ -1,0 +1,54 @@
+"""`make up` and `make test` need no compiler on the systems of docs/reference/platforms.md.
+
+These tests ask the package index, so they notice when a new release drops a wheel.
+"""
+
+import json
+import re
+import subprocess
+import sys
+import tomllib
+
+import pytest
+from packaging.requirements import Requirement
+
+from tests import ROOT
+
+pytestmark = pytest.mark.exhaustive
+
+OLDEST = "3.11"
+(NEWEST,) = re.findall(r"^NEWEST_WITH_WHEELS=(\d+)$", (ROOT / "venv.sh").read_text(), re.MULTILINE)
+
+GLIBC = ("manylinux_2_28", "manylinux2014")
+PLATFORMS = {
+    "linux-x86_64": [f"{libc}_x86_64" for libc in GLIBC],
+    "linux-aarch64": [f"{libc}_aarch64" for libc in GLIBC],
+    "darwin-x86_64": ["macosx_13_0_x86_64"],
+    "darwin-arm64": ["macosx_14_0_arm64"],
+}
+
+
+def requirements(system: str) -> list[str]:
+    """Return what `make test` installs. pip would evaluate the markers for this machine."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    selected = []
+    for requirement in map(Requirement, project["dependencies"] + extras["etcd"] + extras["test"]):
+        if not requirement.marker or requirement.marker.evaluate({"sys_platform": system}):
+            requirement.marker = None
+            selected.append(str(requirement))
+    return selected
+
+
+@pytest.mark.parametrize("python", [OLDEST, f"3.{NEWEST}"])
+@pytest.mark.parametrize("platform", PLATFORMS)
+def test_every_dependency_has_a_wheel(platform, python, tmp_path):
+    system, _ = platform.split("-")
+    command = [sys.executable, "-m", "pip", "install", "--dry-run", "--quiet", "--report=-"]
+    command += ["--ignore-installed", f"--target={tmp_path}", "--only-binary=:all:"]
+    command += [f"--python-version={python}", *(f"--platform={tag}" for tag in PLATFORMS[platform])]
+
+    report = json.loads(subprocess.check_output([*command, *requirements(system)]))
+
+    urls = {each["metadata"]["name"]: each["download_info"]["url"] for each in report["install"]}
+    assert "none-any" not in urls["lmdb"], "this wheel compiles LMDB when it is imported"

@@ -1,0 +1,144 @@
+"""`make` and launcher.py find a Python that fits, or say what to install."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests import ROOT
+
+FAKE_PYTHON = """#!/usr/bin/env real
+import os, pathlib, shutil, sys
+sys.version_info, sys.version, sys.abiflags = (3, {minor}, 0), "3.{minor}.0", ""
+match sys.argv[1:]:
+    case ["--version"]:
+        print("Python", sys.version)
+    case ["-c", code]:
+        sys.modules.update(ensurepip=sys, venv=sys)
+        sys.modules["lmdb"] = sys if os.path.exists(".venv/lmdb") else None
+        exec(code)
+    case ["-m", "venv", "--clear", ".venv"]:
+        shutil.rmtree(".venv", ignore_errors=True)
+        os.makedirs(".venv/bin")
+        shutil.copy(__file__, ".venv/bin/python")
+        pathlib.Path(".venv/bin/pip").touch()
+    case ["-m", "pip", *_]:
+        print(os.environ["PIP_OUTPUT"])
+        sys.exit(1)
+"""
+
+FAILED_BUILD = """Collecting lmdb
+  Downloading lmdb-3.0.0.tar.gz (1.1 MB)
+  error: subprocess-exited-with-error
+"""
+
+
+class Machine:
+    """A directory with venv.sh, on a machine whose only Pythons are fakes."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._programs = directory / "bin"
+        self._programs.mkdir()
+        for name in ("sh", "tr", "sed", "grep", "paste", "tail"):
+            (self._programs / name).symlink_to(str(shutil.which(name)))
+        script = (ROOT / "venv.sh").read_text()
+        (directory / "venv.sh").write_text(script.replace("/usr/bin/python3", "/missing"))
+
+    def install_python(self, name: str, minor: int) -> None:
+        # The real interpreter's path may be too long for the first line of a script.
+        real = self._programs / "real"
+        if not real.exists():
+            real.symlink_to(Path(sys.executable).resolve())
+        source = FAKE_PYTHON.format(minor=minor)
+        (self._programs / name).write_text(source)
+        (self._programs / name).chmod(0o755)
+
+    def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            ["sh", "venv.sh", *arguments],
+            cwd=self.directory,
+            env={"PATH": str(self._programs), **variables},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    def create(self, **variables: str) -> str:
+        """Run the step that creates .venv, and return the version of Python in it."""
+        assert self.run("create", **variables).returncode == 0
+        return self.run(".venv/bin/python", "--version").stdout.strip()
+
+
+@pytest.fixture
+def machine(tmp_path) -> Machine:
+    machine = Machine(tmp_path)
+    machine.install_python("python3", 9)
+    return machine
+
+
+@pytest.mark.slow
+def test_without_a_suitable_python_make_says_what_to_install_in_two_lines(machine):
+    result = machine.run("create")
+
+    problem, remedy = result.stderr.splitlines()
+    assert result.returncode == 1
+    assert "needs Python 3.11 or newer" in problem and "Install Python" in remedy
+
+
+@pytest.mark.slow
+def test_a_python_with_wheels_replaces_one_whose_installation_failed(machine):
+    machine.install_python("python3.40", 40)
+    assert machine.create() == "Python 3.40.0"
+    problem, remedy = machine.run("install", "etcd", PIP_OUTPUT=FAILED_BUILD).stderr.splitlines()
+    assert "no wheel of lmdb for Python 3.40.0" in problem and "or a C compiler" in remedy
+
+    machine.install_python("python3.12", 12)
+
+    assert machine.create() == "Python 3.12.0"
+
+
+@pytest.mark.slow
+def test_a_working_environment_is_kept_until_another_python_is_named(machine):
+    machine.install_python("python3.12", 12)
+    machine.install_python("python3.40", 40)
+    assert machine.create(PYTHON="python3.40") == "Python 3.40.0"
+    (installed := machine.directory / ".venv/lmdb").touch()
+
+    assert machine.create() == machine.create(PYTHON="python3.40") == "Python 3.40.0"
+    assert machine.run("create", PYTHON="python3").returncode == 1
+    assert installed.exists()
+    assert machine.create(PYTHON="python3.12") == "Python 3.12.0"
+
+
+@pytest.mark.slow
+def test_a_failed_download_is_not_blamed_on_the_compiler(machine):
+    machine.install_python("python3.12", 12)
+    machine.create()
+
+    errors = machine.run("install", "etcd", PIP_OUTPUT="ERROR: no network").stderr
+
+    assert "no network" in errors and "compiler" not in errors
+
+
+@pytest.mark.parametrize(("venv_exit_code", "expected"), [(0, "in .venv: up"), (1, "is 3.9.6")])
+def test_an_old_python_continues_in_the_venv_if_that_fits(tmp_path, venv_exit_code, expected):
+    """The launcher is copied alone, so importing anything of Kvorum would fail."""
+    launcher = shutil.copy(ROOT / "launcher.py", tmp_path)
+    python = tmp_path / ".venv/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text(f'#!/bin/sh\n[ "$1" = -c ] && exit {venv_exit_code}\necho "in .venv: $2"\n')
+    python.chmod(0o755)
+    old_python = (
+        "import runpy, subprocess, sys; sys.version_info, sys.version = (3, 9, 6), '3.9.6';"
+        "sys.argv.pop(0); runpy.run_path(sys.argv[0], run_name='__main__')"
+    )
+
+    command = [sys.executable, "-c", old_python, os.fspath(launcher), "up"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert expected in result.stdout + result.stderr
+    assert result.returncode == venv_exit_code
