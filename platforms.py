@@ -151,6 +151,12 @@ def _extend_with_zeros(descriptor: int, end: int) -> None:
         raise
 
 
+def file_size_limit() -> int | None:
+    """Return the size of the largest file that this process may write, or None if it has none."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
+    return None if limit == resource.RLIM_INFINITY else limit
+
+
 def drop_cached_pages(descriptor: int) -> None:
     """Make the next reads of a synced file come from the disk, if the system allows that."""
     if hasattr(os, "posix_fadvise"):

@@ -25,6 +25,7 @@ from ..host.audit import AuditLog
 from ..host.failed_entry import FailedEntry, FailedEntryFile
 from ..host.first_start import end_first_start
 from ..host.internal_errors import InternalErrorLog
+from ..host.limits import check_process_limits
 from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, is_outdated
 from ..host.resources import measure, sizes, tune_garbage_collector
@@ -48,7 +49,6 @@ from ..net.keys import ClusterKey
 from ..net.local import served_socket
 from ..net.member_key import create_member_key, read_member_keys
 from ..net.sockets import Context
-from ..platforms import raise_descriptor_limit
 from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
@@ -118,11 +118,11 @@ def run(
         gateway_counters: Returns the health of the node's etcd gateway, if it has one.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    raise_descriptor_limit()
     tune_garbage_collector()
     notifier = notifier or Notifier()
     log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
     try:
+        check_process_limits()
         process = NodeProcess(
             config, name, data, log, partitioned or Event(), notifier, gateway_counters
         )

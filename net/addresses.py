@@ -47,6 +47,15 @@ def is_free(port: int, host: str = "127.0.0.1") -> bool:
     return True
 
 
+def is_in_use(port: int, host: str) -> bool:
+    """Whether another server has this TCP port. It is False if binding fails for other reasons."""
+    try:
+        bind(host, port).close()
+    except (OSError, UnicodeError) as error:
+        return isinstance(error, OSError) and error.errno == errno.EADDRINUSE
+    return False
+
+
 def _bind(address: str, port: int) -> socket.socket:
     with ExitStack() as on_error:
         # asyncio sets TCP_NODELAY only if `proto` is set. Without it, a response took 40 ms.

@@ -23,6 +23,7 @@ from ...cluster.status.members import LocalMonitor
 from ...cluster.status.regions import RegionReader
 from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
 from ...host.audit import AuditReader, audit_files
+from ...host.limits import check_process_limits, check_threads
 from ...host.logging import format_audit
 from ...host.processes import ChildState
 from ...host.systemd import Notifier
@@ -34,6 +35,7 @@ from ..progress import spinner
 from . import screen
 from .actions import select_local
 from .connection import client_target, cluster_monitor, node_timeout_option
+from .ports import Addresses, check_ports
 from .selection import (
     cluster_options,
     node_argument,
@@ -88,22 +90,21 @@ def up(
         )
         return
     warn_if_config_ignored(cluster)
-    page = _page_url(cluster)
+    addresses = check_ports(cluster)
     if background:
         # --json describes this command's own output, not the format of the log files.
         log_format = selector.log_format
-        _start_detached(
-            cluster._replace(selector=cluster.selector._replace(log_format=log_format)), timeout
-        )
+        cluster = cluster._replace(selector=cluster.selector._replace(log_format=log_format))
+        _start_detached(cluster, addresses, timeout)
     elif sys.stdout.isatty() and not wants_json():
         location = f"Data and logs are in {cluster.data}"
-        lines = [*_addresses(cluster, clients=False), f"Ctrl-C stops the cluster. {location}"]
+        lines = [*addresses.lines(with_clients=False), f"Ctrl-C stops the cluster. {location}"]
         with screen.LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
             _supervise(cluster, live)
     else:
         printer = screen.EventPrinter(cluster.config.logging.format)
-        if page:
-            printer.on_event(f"web page: {page}")
+        if addresses.page:
+            printer.on_event(f"web page: {addresses.page}")
         _supervise(cluster, printer)
 
 
@@ -266,9 +267,11 @@ def wipe(selector: Selector, *, yes: bool) -> None:
 def _prepare(selector: Selector) -> ClusterHandle:
     """Load the cluster to start, and create its data directory and cluster.key if necessary.
 
-    Raises `ConfigError` if the cluster is already running, or has no node on this machine.
+    Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
+    more than this machine's limits allow.
     """
     cluster = select_to_start(selector)
+    check_process_limits()
     if data_directory.has_supervisor(cluster.data):
         record = data_directory.read_record(cluster.data)
         if not (record and record.is_daemon) or data_directory.is_attached(cluster.data):
@@ -289,10 +292,11 @@ def _prepare(selector: Selector) -> ClusterHandle:
             "no node of this cluster is on this machine: check `host` in the config file, or add"
             " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead"
         )
+    check_threads(len(cluster.local_nodes))
     return cluster
 
 
-def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
+def _start_detached(cluster: ClusterHandle, addresses: Addresses, timeout: float) -> None:
     command = cluster.selector.command("up", "--timeout", str(timeout))
     with spinner("Waiting for the nodes to elect a leader"):
         code, reason = detach.start_detached(command, log_path(cluster.data, "launcher"))
@@ -311,14 +315,14 @@ def _start_detached(cluster: ClusterHandle, timeout: float) -> None:
         _wait_for_gateways(cluster)
     lines = [
         f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is waiting",
-        *_addresses(cluster, clients=True),
+        *addresses.lines(with_clients=True),
         "Run `kvorum status` to check on it and `kvorum down` to stop it.",
     ]
     report(
         "\n".join(lines),
-        endpoints=[node.client for node in config.nodes],
-        etcd=list(filter(None, map(config.etcd_url, config.nodes))),
-        web=_page_url(cluster) or None,
+        endpoints=addresses.clients,
+        etcd=addresses.etcd,
+        web=addresses.page or None,
     )
 
 
@@ -361,21 +365,6 @@ def _supervise(
         # An embedded node must start even on a full disk, so it runs without a record.
         (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
     raise click.exceptions.Exit(supervisor.run())
-
-
-def _addresses(cluster: ClusterHandle, *, clients: bool) -> list[str]:
-    config = cluster.config
-    addresses = {
-        "Clients": ",".join(node.client for node in config.nodes) if clients else "",
-        "etcd API": ",".join(filter(None, map(config.etcd_url, config.nodes))),
-        "Web page": _page_url(cluster),
-    }
-    return [f"{label + ':':<10}{address}" for label, address in addresses.items() if address]
-
-
-def _page_url(cluster: ClusterHandle) -> str:
-    addresses = filter(None, map(cluster.config.page_address, cluster.local_nodes))
-    return next((f"http://{address}/" for address in addresses), "")
 
 
 def _watch(monitor: ClusterMonitor, reader: RegionReader, *, is_live: bool) -> NoReturn:

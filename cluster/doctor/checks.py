@@ -24,6 +24,7 @@ from ...client.admin.problems import (
     failed_entry_problem,
 )
 from ...config import Config, ConfigError, is_loopback, raft_config
+from ...host.limits import DESCRIPTORS_MIN
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX
 from ...messages.regions import CRAMPED_PREFIX
@@ -39,7 +40,7 @@ GIB = 2**30
 SYNC_MS_TYPICAL_MAX = 10
 SYNCS_MIN = 10
 ROUND_TRIPS_PER_TIMEOUT = 10
-DESCRIPTORS_MIN, DESCRIPTORS_ADVISED = 2 * DESCRIPTORS_RESERVED, 4_096
+DESCRIPTORS_ADVISED = 4_096
 CLOCK_SKEW_S_MAX = 300
 
 CLUSTER, THIS_HOST = "cluster", "this host"

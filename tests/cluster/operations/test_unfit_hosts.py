@@ -1,0 +1,109 @@
+"""A host that cannot run the cluster is refused at once, and the error says what to change."""
+
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+from kvorum.cli.kvorum.main import main
+from kvorum.config import ConfigError
+from kvorum.host.limits import DESCRIPTORS_MIN, check_threads
+from tests import ROOT
+from tests.ports import reserve_base_port
+
+pytestmark = pytest.mark.slow
+
+LAUNCHER = str(ROOT / "launcher.py")
+STARTS = {
+    "up": [LAUNCHER, "up"],
+    "detached": [LAUNCHER, "up", "--detach"],
+    "node": [LAUNCHER, "node", "run", "node1"],
+    "open": ["-c", "import kvorum; kvorum.open('data')"],
+    "test cluster": ["-c", "import kvorum; kvorum.Cluster(1).__enter__()"],
+}
+
+
+def run_limited(limit: str, arguments: list[str], directory) -> subprocess.CompletedProcess[str]:
+    command = ["sh", "-c", f'ulimit {limit} && exec "$@"', "sh", sys.executable, *arguments]
+    if arguments[0] == LAUNCHER:
+        command += ["--base-port", str(reserve_base_port())]
+    return subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=50, check=False
+    )
+
+
+@pytest.mark.parametrize(
+    ("limit", "start", "name"),
+    [*(("-n 256", start, "`ulimit -Hn`") for start in STARTS), ("-f 100", "up", "`ulimit -f`")],
+)
+def test_a_low_limit_is_named(tmp_path, limit, start, name):
+    result = run_limited(limit, STARTS[start], tmp_path)
+
+    assert result.returncode != 0
+    assert name in result.stderr
+
+
+def test_the_lowest_accepted_limit_on_open_files_is_enough(tmp_path):
+    program = "import kvorum\nwith kvorum.Cluster(3) as cluster: cluster.clerk(30).put('k', 'v')"
+
+    result = run_limited(f"-n {DESCRIPTORS_MIN}", ["-c", program], tmp_path)
+
+    assert result.returncode == 0, result.stderr
+
+
+def test_a_limit_on_threads_is_named(monkeypatch):
+    """The failure is imitated, because the real limit does not apply to root."""
+    start, limit = threading.Thread.start, threading.active_count() + 20
+
+    def start_limited(thread):
+        if threading.active_count() >= limit:
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", start_limited)
+
+    check_threads(nodes=1)
+    with pytest.raises(ConfigError, match="`ulimit -u`"):
+        check_threads(nodes=3)
+
+
+@pytest.fixture
+def up(tmp_path, capsys):
+    """A function that occupies ports at these offsets from the base port, and starts two nodes."""
+    base_port = reserve_base_port()
+    cluster = [f"--data={tmp_path / 'data'}", "--nodes=2", f"--base-port={base_port}"]
+    with ExitStack() as stack:
+
+        def up(*offsets: int) -> tuple[int, str, str]:
+            for offset in offsets:
+                stack.enter_context(socket.create_server(("127.0.0.1", base_port + offset)))
+            code = main(["up", "--detach", *cluster])
+            stack.callback(main, ["down", *cluster])
+            output, errors = capsys.readouterr()
+            for offset in (201, 202):
+                output = output.replace(f":{base_port + offset}/", f":BASE+{offset}/")
+            return code, output, errors
+
+        yield up
+
+
+def test_taken_ports_are_refused_with_the_option_that_moves_the_cluster(up):
+    code, _, errors = up(1, 102)
+
+    assert code == 2 and "--base-port" in errors
+
+
+def test_the_page_of_another_node_is_printed_if_the_first_port_is_taken(up):
+    code, output, errors = up(201)
+
+    assert code == 0 and "Web page: http://127.0.0.1:BASE+202/" in output
+    assert "the web port of node1, is in use" in errors
+
+
+def test_no_page_is_printed_if_all_of_their_ports_are_taken(up):
+    code, output, errors = up(201, 202)
+
+    assert code == 0 and "http://" not in output and "--base-port" in errors
