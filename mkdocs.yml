@@ -78,6 +78,7 @@ nav:
       - Overview: index.md
       - Guarantees: guarantees.md
       - Compared with other systems: comparison.md
+      - For readers of MIT 6.824 and TinyKV: courses.md
       - Changelog: CHANGELOG.md
   - Tutorials:
       - tutorials/embedded-app.md

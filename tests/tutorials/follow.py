@@ -2,7 +2,7 @@
 
 Each command in a `console` block must print what the page shows, where `...` matches any text. It
 must succeed, unless the page shows an error message. The `python` blocks share one namespace. A
-block with a title is saved as that file.
+block with a title is saved as that file. A command in a table's column "Try it" must succeed.
 """
 
 import re
@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 BLOCK = re.compile(r'^```(console|python|\w+ title="(\S+)")\n(.*?)^```', re.MULTILINE | re.DOTALL)
+TRY_IT = re.compile(r"^\|[^|]*\|[^|]*\| `([^|]+)` \|", re.MULTILINE)
 
 
 def check_command(command: str, shown: str) -> None:
@@ -30,7 +31,13 @@ def check_command(command: str, shown: str) -> None:
 
 def follow(page: Path) -> None:
     namespace: dict[str, object] = {}
-    blocks = BLOCK.findall(page.read_text())
+    source = page.read_text()
+    if "| Try it |" in source:
+        commands = TRY_IT.findall(source)
+        assert commands
+        for command in commands:
+            check_command(command, "...")
+    blocks = BLOCK.findall(source)
     assert blocks
     for language, file, text in blocks:
         if file:
