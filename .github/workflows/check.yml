@@ -47,11 +47,11 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - name: Install Kvorum
-        run: make env PYTHON="$(command -v python)"
-      - name: Test the system calls and real clusters
+      - name: Run make test
+        run: make test PYTHON="$(command -v python)"
+      - name: Test real clusters
         run: >-
-          .venv/bin/pytest tests/test_platforms.py tests/actors/test_resources.py
+          .venv/bin/pytest
           tests/cluster/operations/test_platforms.py tests/cluster/faults/test_kill_leader.py
       - name: Check the guarantees under faults
         run: .venv/bin/kvorum torture --minutes 2
