@@ -22,10 +22,14 @@ from hypothesis import settings  # noqa: E402
 
 from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
+from kvorum.platforms import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
-os.environ["PYTHONPATH"] = f"{ROOT / 'build/editable'}{os.pathsep}{ROOT}"
+search_path = [str(ROOT / "build/editable"), str(ROOT), os.environ.get("PYTHONPATH")]
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, search_path))
+
+raise_descriptor_limit()  # macOS starts with only 256
 
 # Not a fixture, because modules may read the variables while they are collected.
 for variable in list(os.environ):

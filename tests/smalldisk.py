@@ -7,10 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import HAS_PROC
+
 
 @contextmanager
 def mounted(disk: Path, size: int) -> Iterator[Path]:
     """Mount a tmpfs of `size` bytes, or skip the test if mounting is not permitted."""
+    if not HAS_PROC:
+        pytest.skip("mounting a small disk needs Linux")
     disk.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "kvorum-test", str(disk)]
     try:

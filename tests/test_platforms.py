@@ -14,6 +14,7 @@ import pytest
 
 from kvorum import Cluster, UnsupportedPlatform, platforms
 from tests.cli.kvorum.sandbox import until
+from tests.needs import needs_heap_size
 
 
 @pytest.fixture
@@ -83,6 +84,10 @@ def test_the_descriptor_limit_rises_although_the_hard_limit_is_refused(monkeypat
     assert limits == [8_192, resource.RLIM_INFINITY]
 
 
+@pytest.mark.skipif(
+    not (hasattr(socket, "TCP_INFO") or hasattr(socket, "TCP_CONNECTION_INFO")),
+    reason="the system does not count a socket's bytes",
+)
 def test_received_bytes_are_counted(file):
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
@@ -95,6 +100,7 @@ def test_received_bytes_are_counted(file):
     assert platforms.bytes_received(file) is None
 
 
+@needs_heap_size
 def test_allocated_memory_is_counted():
     held = bytes(50_000_000)
     size = platforms.allocated_bytes()
@@ -102,8 +108,9 @@ def test_allocated_memory_is_counted():
     assert size - platforms.allocated_bytes() > 40_000_000
 
 
-@pytest.mark.skipif(not Path("/bin/ps").exists(), reason="requires ps")
 def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
+    if subprocess.run(f"/bin/ps -ww -p {os.getpid()}", shell=True, check=False).returncode:
+        pytest.skip("needs a ps that accepts the options of POSIX and BSD")
     monkeypatch.setattr(platforms, "PROC", tmp_path)
     with subprocess.Popen(["cat", "-u"], stdin=subprocess.PIPE) as process:
         until(lambda: platforms.command_line(process.pid) == ["cat", "-u"], "ps shows the command")
@@ -121,7 +128,7 @@ def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
 )
 def test_windows_gets_an_explanation_instead_of_an_import_error(code, exit_code, prefix):
     windows = "import sys; sys.modules.update(fcntl=None, resource=None)"
-    command = [sys.executable, "-c", f"{windows}; {code}", "up"]
+    command = [sys.executable, "-c", f"{windows}\n{code}", "up"]  # a traceback quotes one line
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == exit_code
     assert f"{prefix}: Windows is not supported" in result.stderr

@@ -24,6 +24,7 @@ from kvorum.net.sockets import (
     SECOND_THREAD,
 )
 from tests.cluster.harness.flooder import GREETING, READY, encode_frame
+from tests.needs import needs_socket_counters
 
 DEADLINE_S = 30.0
 FRAME_BYTES_MAX = 1_000
@@ -119,6 +120,7 @@ def test_malformed_frames_expel_only_their_connection(port, monkeypatch, has_sta
     assert (port.inbox.expelled, port.listener.floods, trims) == (1, 0, [True])
 
 
+@needs_socket_counters
 @pytest.mark.parametrize("has_spoken", [True, False])
 def test_a_connection_that_inherits_a_descriptor_is_not_expelled(port, has_spoken):
     abuser, heir = port.connect(), port.connect()
@@ -148,6 +150,7 @@ def test_malformed_frames_expel_a_local_connection(port):
     port.deliver(other, b"served")
 
 
+@needs_socket_counters
 @pytest.mark.parametrize("port", ["tcp", "unix"], indirect=True)
 def test_a_message_that_never_ends_expels_only_its_connection(port, monkeypatch):
     monkeypatch.setattr(inbox, "INSPECTION_GROWTH_BYTES", -(2**40))
@@ -163,6 +166,7 @@ def test_a_message_that_never_ends_expels_only_its_connection(port, monkeypatch)
     port.deliver(busy, b"served")
 
 
+@needs_socket_counters
 def test_empty_frames_expel_their_connections_long_before_they_fill_the_heap(port, monkeypatch):
     heap = count(0, inbox.INSPECTION_GROWTH_BYTES)
     monkeypatch.setattr(inbox, "allocated_bytes", lambda: next(heap))

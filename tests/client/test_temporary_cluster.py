@@ -5,12 +5,12 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from kvorum import Cluster, ClusterFailed
 from kvorum.cluster import testing
+from kvorum.platforms import command_line
 
 pytestmark = pytest.mark.slow
 
@@ -18,12 +18,8 @@ DEADLINE_S = 20.0
 
 
 def is_alive(pid: int) -> bool:
-    """Whether the process exists and is not a zombie."""
-    try:
-        state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except OSError:
-        return False
-    return state != "Z"
+    """Whether a supervisor or node exists. A zombie has lost its command line."""
+    return any("launcher.py" in word for word in command_line(pid))
 
 
 def test_node_can_be_killed_stopped_and_started():

@@ -183,9 +183,7 @@ def test_both_processes_exit_together_and_the_data_survives(capsys):
         assert process.wait(60) == 1
 
 
-@pytest.mark.skipif(
-    not (shutil.which("etcdctl") and shutil.which("openssl")), reason="needs etcdctl and openssl"
-)
+@pytest.mark.skipif(not shutil.which("etcdctl"), reason="needs etcdctl")
 def test_no_port_is_a_way_around_client_certificates(tmp_path):
     certificate(tmp_path, "root")
     port, metrics = free_port(), free_port()

@@ -24,10 +24,17 @@ class Program:
         self._process = subprocess.Popen(
             [sys.executable, str(PROGRAMS), *arguments], stderr=subprocess.PIPE, text=True
         )
+        self._is_stopped = False
 
     def wait(self) -> None:
         """Wait until the process has stopped itself or exited."""
-        os.waitid(os.P_PID, self._process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        if self._is_stopped or self._process.returncode is not None:
+            return
+        _, status = os.waitpid(self._process.pid, os.WUNTRACED)
+        if os.WIFSTOPPED(status):
+            self._is_stopped = True
+        else:
+            self._process.returncode = os.waitstatus_to_exitcode(status)
 
     def pause(self) -> None:
         self._process.send_signal(signal.SIGSTOP)
@@ -35,6 +42,7 @@ class Program:
 
     def resume(self) -> None:
         self._process.send_signal(signal.SIGCONT)
+        self._is_stopped = False
 
     @property
     def exit_code(self) -> int | None:

@@ -32,6 +32,7 @@ from kvorum.storage.defragmentation import (
 from kvorum.storage.errors import DiskFailed
 from kvorum.storage.lmdb_env import COPY, Usage, open_environment, open_log
 from kvorum.storage.log import LogStore
+from tests.needs import needs_heap_size
 from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
 from tests.storage.test_state_writer import Node
 
@@ -238,7 +239,7 @@ def test_an_automatic_copy_waits_until_a_snapshot_has_been_sent(node):
     defragmenter.on_switched()
 
 
-@pytest.mark.skipif(not allocated_bytes(), reason="the C library does not report its heap's size")
+@needs_heap_size
 def test_a_region_is_reopened_to_free_the_buffers_of_its_flushes(node, monkeypatch):
     monkeypatch.setattr(defragmentation, "BUFFER_BYTES_MAX", 4 * MB)
     state = node.states[7]

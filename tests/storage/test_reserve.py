@@ -20,7 +20,7 @@ def test_half_of_the_reserve_survives_a_disk_filled_by_others(
     small_disk, opened, monkeypatch, has_fallocate
 ):
     if not has_fallocate:
-        monkeypatch.delattr(os, "posix_fallocate")
+        monkeypatch.delattr(os, "posix_fallocate", raising=False)
     log = LogStore(opened.log, NO_RESERVE)
     reserve = Reserve(small_disk / "reserve", SIZE)
     reserve.refill()

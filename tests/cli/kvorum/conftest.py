@@ -12,11 +12,12 @@ from tests.cli.kvorum.sandbox import FAKE, Sandbox
 
 
 @pytest.fixture
-def sandbox(tmp_path, monkeypatch) -> Iterator[Sandbox]:
+def sandbox(tmp_path, tmp_path_factory, monkeypatch) -> Iterator[Sandbox]:
     """A directory and ports for a cluster of fake nodes. A leaked process fails the test."""
     monkeypatch.setattr(handle, "LAUNCHER", FAKE)
     monkeypatch.chdir(tmp_path)
-    created = Sandbox(tmp_path / "data")
+    created = Sandbox(tmp_path / "data", tmp_path_factory.mktemp("pids"))
+    monkeypatch.setenv("SANDBOX_PID_DIRECTORY", str(created.pid_directory))
     # Commands use the default nodes until `kvorum up` has recorded its options.
     for module in ("settings", "loading"):
         monkeypatch.setattr(f"kvorum.config.{module}.BASE_PORT", created.base_port)

@@ -1,8 +1,14 @@
 """launcher.py with fake nodes. The supervisor and its nodes are started with this file too."""
 
+import fcntl
+import os
 import signal
 import sys
 from pathlib import Path
+
+# Before the slow imports, lock a file until this process exits. `Sandbox.processes` lists them.
+pid_file = Path(os.environ["SANDBOX_PID_DIRECTORY"], str(os.getpid()))
+fcntl.flock(os.open(pid_file, os.O_CREAT | os.O_WRONLY), fcntl.LOCK_EX)
 
 sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/editable", "")]
 

@@ -1,5 +1,6 @@
 """A data directory and ports for a cluster of fake nodes."""
 
+import fcntl
 import subprocess
 import sys
 import threading
@@ -25,8 +26,9 @@ def until(condition: Callable[[], object], what: str) -> None:
 class Sandbox:
     """Runs `kvorum` commands against one cluster."""
 
-    def __init__(self, data: Path) -> None:
+    def __init__(self, data: Path, pid_directory: Path) -> None:
         self.data = data
+        self.pid_directory = pid_directory
         self.base_port = reserve_base_port()
         self.up_arguments = ("--data", str(data), "--base-port", str(self.base_port))
 
@@ -56,17 +58,14 @@ class Sandbox:
         return file.read_text() if file.exists() else ""
 
     def processes(self) -> list[int]:
-        """Return the live processes whose command line mentions this data directory."""
-        return [
-            int(process.name)
-            for process in Path("/proc").iterdir()
-            if process.name.isdigit() and str(self.data) in command_line(process)
-        ]
+        """Return the IDs of the supervisors and nodes that are running."""
+        return [int(file.name) for file in self.pid_directory.iterdir() if _is_locked(file)]
 
 
-def command_line(process: Path) -> str:
-    """Return a process's command line, or "" if it has exited."""
-    try:
-        return (process / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-    except OSError:
-        return ""
+def _is_locked(file: Path) -> bool:
+    with file.open() as stream:
+        try:
+            fcntl.flock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False

@@ -264,7 +264,7 @@ def test_nodes_exit_with_a_killed_supervisor(sandbox, capsys):
 
 @pytest.mark.slow
 def test_clusters_run_side_by_side(sandbox, tmp_path, capsys):
-    other = Sandbox(tmp_path / "other")
+    other = Sandbox(tmp_path / "other", sandbox.pid_directory)
     assert sandbox.up() == 0
     assert other.up(nodes=2) == 0
     assert len(status(other, capsys)["nodes"]) == 2
@@ -483,14 +483,14 @@ def test_checkout_without_dependencies_says_how_to_install_them(bare_clone):
     assert result.returncode != 0
     assert len(result.stderr.splitlines()) == 1
     assert "needs the package" in result.stderr
-    assert "make env" in result.stderr
+    assert "make up" in result.stderr
 
 
 def test_launcher_switches_to_the_venv_of_its_checkout(bare_clone):
     clone, run = bare_clone
     python = clone / ".venv" / "bin" / "python"
     python.parent.mkdir(parents=True)
-    python.write_text('#!/bin/sh\necho "its own: $*"\n')
+    python.write_text('#!/bin/sh\n[ "$1" = -c ] || echo "its own: $*"\n')
     python.chmod(0o755)
     assert run("up", "--detach").stdout == f"its own: {clone}/launcher.py up --detach\n"
 

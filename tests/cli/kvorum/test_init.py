@@ -13,6 +13,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.config import load
 from kvorum.gateways.etcd.transport.tls import tls_context
 from kvorum.net.keys import write_private_file
+from tests.needs import needs_program
 
 OUTPUT = Path("kvorum-deploy")
 
@@ -92,7 +93,7 @@ def test_commands_in_the_wrong_directory_say_so_and_delete_no_key(monkeypatch, c
     assert Path("cluster.key").exists()
 
 
-def test_secrets_are_private_ignored_by_git_and_never_overwritten(capsys):
+def test_secrets_are_private_and_never_overwritten(capsys):
     assert main(["init", "--hosts", "a,b,c", "--etcd"]) == 0
     before = secrets()
     assert main(["init", "--hosts", "x,y,z"]) == 2
@@ -101,6 +102,13 @@ def test_secrets_are_private_ignored_by_git_and_never_overwritten(capsys):
 
     assert secrets().items() > before.items()
     assert {file.stat().st_mode & 0o777 for file in secrets()} == {0o600}
+
+
+@needs_program("git")
+def test_git_ignores_the_deployment_files():
+    assert main(["init", "--hosts", "a,b,c", "--etcd"]) == 0
+    assert main(["init", "--add", "d"]) == 0
+
     subprocess.run(["git", "init", "--quiet"], check=True)
     assert subprocess.check_output(["git", "status", "--porcelain"]) == b""
 

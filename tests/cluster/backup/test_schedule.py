@@ -13,6 +13,7 @@ from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.kv.clerk.op.admin import backup_record, record_backup
 from tests.cluster.backup.test_backup import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.needs import needs_prlimit
 
 pytestmark = pytest.mark.exhaustive
 
@@ -79,6 +80,7 @@ def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
         user.get("b")
 
 
+@needs_prlimit
 def test_a_schedule_survives_a_full_disk_and_stops_on_sigterm(make_cluster, tmp_path):
     cluster, directory = make_cluster(1), tmp_path / "backups"
     cluster.leader()

@@ -109,6 +109,8 @@ def test_a_release_replaces_the_supervisor_and_the_node(stack, tmp_path):
 
 def container(stack: ExitStack, data: Path, mount: Path) -> App:
     """Run an application as PID 1, without a network, where `data` is only visible at `mount`."""
+    if not shutil.which("unshare"):
+        pytest.skip("containers need Linux's unshare")
     if subprocess.run([*CONTAINER, "true"], check=False, capture_output=True).returncode:
         pytest.skip("containers need root")
     mount.mkdir()

@@ -31,6 +31,7 @@ from kvorum.cluster.local.data_directory import (
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.cluster.local.logs import last_reason
 from tests.cluster.harness.cluster import until
+from tests.needs import HAS_PROC
 from tests.ports import reserve_base_port
 
 OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
@@ -72,6 +73,8 @@ def supervisor_pid(data: Path) -> int:
 
 def tcp_sockets(pid: int) -> set[str]:
     """Return the inodes of a process's TCP sockets, whether they listen or not."""
+    if not HAS_PROC:
+        pytest.skip("listing the sockets of a process needs Linux's /proc")
     tables = [*Path(f"/proc/{pid}/net").glob("tcp*")]
     assert tables
     inodes = {line.split()[9] for table in tables for line in table.read_text().splitlines()}

@@ -30,6 +30,7 @@ from tests.cluster.harness.clients import (
 from tests.cluster.harness.cluster import HOST, until
 from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
+from tests.needs import needs_proc
 from tests.smalldisk import mounted
 
 pytestmark = pytest.mark.exhaustive
@@ -378,6 +379,7 @@ def test_nodes_with_100k_keys_serve_soon_after_a_kill(make_cluster):
     assert get(cluster, b"key/000000001") == b"1" * 20
 
 
+@needs_proc
 def test_a_node_stops_whichever_thread_receives_sigterm(make_cluster):
     """The kernel may pick any thread, but Python runs handlers only in the main one."""
     cluster = make_cluster(1)

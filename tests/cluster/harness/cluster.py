@@ -15,6 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any, TypeVar
 
+import pytest
 import yaml
 
 from kvorum.client import Target
@@ -25,6 +26,7 @@ from kvorum.net.curve import Encryption
 from kvorum.net.keys import KeySource, make_key
 from tests.cluster.harness.forked import ForkedProcess
 from tests.cluster.harness.links import Links, client_link, peer_link
+from tests.needs import HAS_PROC
 
 HOST = "127.0.0.1"
 DEADLINE_S = 60.0
@@ -380,6 +382,8 @@ class Cluster:
 
 def resident_bytes(pid: int) -> int:
     """Return a process's resident memory, excluding mapped files."""
+    if not HAS_PROC:
+        pytest.skip("measuring a node's memory needs Linux's /proc")
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) << 10 for line in lines if line.startswith("RssAnon"))
 

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import shutil
 import subprocess
 import sys
 from base64 import b64encode
@@ -103,6 +104,8 @@ class Host:
 @pytest.fixture
 def machines() -> Iterator[tuple[Host, Host]]:
     """A server host and a client host, connected by a veth pair."""
+    if not all(map(shutil.which, ("unshare", "nsenter", "ip"))):
+        pytest.skip("needs Linux's unshare, nsenter and ip")
     with ExitStack() as stack:
         servers, clients = Host(), Host()
         stack.callback(servers.close)

@@ -14,6 +14,7 @@ from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
 from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
+from tests.needs import needs_prlimit
 
 pytestmark = pytest.mark.exhaustive
 
@@ -104,6 +105,7 @@ def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
     assert "2 of 3 nodes up" in output and "config" not in output
 
 
+@needs_prlimit
 def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, doctor, monkeypatch):
     cluster = make_cluster(1, **SLOW_ELECTIONS)
     remote = "--endpoints", cluster.nodes[cluster.leader()].endpoint

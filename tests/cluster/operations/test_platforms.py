@@ -2,11 +2,9 @@
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
-from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
@@ -17,15 +15,10 @@ from kvorum.net.addresses import is_free
 from kvorum.storage.lmdb_env import BLOCK_BYTES, RESERVE, RESERVE_BYTES
 from tests import ROOT
 from tests.cli.kvorum.sandbox import until
-from tests.cluster.harness import without_linux
 from tests.ports import reserve_base_port
+from tests.without_linux import without_calls, without_proc
 
 pytestmark = pytest.mark.slow
-
-HIDE_PROC = (
-    *("unshare", "--map-root-user", "--mount", "sh", "-c"),
-    *('mount -t tmpfs none /proc && mount -t tmpfs none /sys && exec "$@"', "sh"),
-)
 
 USE_TEST_CLUSTER = """
 import ctypes, os, socket, kvorum
@@ -42,22 +35,27 @@ with kvorum.Cluster(1) as cluster, cluster.clerk(30) as clerk:
 
 
 @pytest.fixture
-def python(tmp_path):
+def python():
     """A function that runs Python without Linux's features, and returns its output."""
-    prefix = HIDE_PROC if Path("/proc/self").exists() else ()
-    if subprocess.run([*prefix, "true"], check=False).returncode:
+    prefix = without_proc()
+    if prefix is None:
         pytest.skip("hiding /proc needs a mount namespace")
-    shutil.copy(without_linux.__file__, tmp_path / "sitecustomize.py")
-    path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
+    environment = without_calls()
 
     def run(*arguments: object, check: bool = True) -> str:
         command = [*prefix, sys.executable, *map(str, arguments)]
-        environment = os.environ | {"PYTHONPATH": path}
         return subprocess.run(
             command, env=environment, stdout=subprocess.PIPE, text=True, timeout=120, check=check
         ).stdout
 
     return run
+
+
+def test_every_test_module_can_be_imported():
+    command = [sys.executable, "-m", "tests.without_linux", sys.executable, "-m", "pytest"]
+    command += ["--collect-only", "--quiet", "--quiet", "-p", "no:cacheprovider"]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout[-4_000:]
 
 
 def test_a_test_cluster_can_be_paused_and_resumed(python):

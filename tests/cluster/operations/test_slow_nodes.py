@@ -24,6 +24,7 @@ from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
 from kvorum.cluster.local.handle import ClusterHandle, Selector
 from tests.cluster.harness.cluster import pause, until
 from tests.cluster.members.test_commands import COMMAND_S, Deployment
+from tests.needs import needs_proc
 
 pytestmark = pytest.mark.exhaustive
 
@@ -235,6 +236,7 @@ def test_bulk_commands_outlast_a_pause_of_all_nodes_and_say_that_they_wait(site)
         assert clerk.count() == keys
 
 
+@needs_proc
 def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
     site.write_export(200_000)
     waits: list[float] = []

@@ -28,9 +28,10 @@ from kvorum.messages.access import operator_secret
 from kvorum.net.keys import client_port_keys, read_key
 from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
+from tests.needs import needs_loopback_range
 from tests.ports import reserve_base_port
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, needs_loopback_range]
 
 DEADLINE_S = 60
 PASSWORD, VALUE = "a-secret-password", "a-secret-value"

@@ -1,29 +1,29 @@
 """More idle connections than a node has file descriptors."""
 
+import resource
 import socket
 from contextlib import ExitStack, suppress
 from functools import partial
-from resource import RLIMIT_NOFILE, prlimit
 
 import pytest
 
 from kvorum.host.resources import DESCRIPTORS_RESERVED
-from kvorum.platforms import raise_descriptor_limit
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST, until
+from tests.needs import needs_prlimit
 
 pytestmark = pytest.mark.exhaustive
 
 DESCRIPTORS = 2 * DESCRIPTORS_RESERVED
 
 
+@needs_prlimit
 def test_silent_connections_do_not_crash_a_node(make_cluster):
     """Each one holds a descriptor for up to 2 s, while libzmq waits for its handshake."""
-    raise_descriptor_limit()
     cluster = make_cluster(3)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     for node in cluster.nodes.values():
-        prlimit(node.pid, RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
+        resource.prlimit(node.pid, resource.RLIMIT_NOFILE, (DESCRIPTORS, DESCRIPTORS))
     with ExitStack() as attackers:
 
         def flood(node_id: int) -> bool:

@@ -25,6 +25,7 @@ from kvorum.platforms import raise_descriptor_limit
 from tests import ROOT
 from tests.cluster.harness.cluster import Ports, until
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
+from tests.needs import needs_proc
 
 pytestmark = pytest.mark.exhaustive
 
@@ -104,6 +105,7 @@ def test_a_sidecar_starts_and_stops_with_its_node(cluster: Cluster):
     assert response["count"] == "1"
 
 
+@needs_proc
 def test_a_sidecar_reaches_its_node_through_a_unix_socket(cluster: Cluster):
     until(lambda: "header" in call(PORT, "/v3/kv/range", key="YQ=="))
     (path,) = cluster.directory.glob("*/node1.ipc")
