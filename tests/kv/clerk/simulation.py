@@ -5,7 +5,7 @@ leave their proposals in doubt, and servers refuse requests.
 """
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, NamedTuple, cast
 
@@ -50,6 +50,7 @@ from tests.kv.conftest import FLUSH_LIMITS, LAYOUT, unwrapped
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
 STEP_S = 0.005
+PADDINGS = 0, 0, 0, 50, 150, 300  # the last one exceeds the size limit
 LIMITS = Limits(
     key_bytes_max=16,
     value_bytes_max=200,
@@ -193,7 +194,11 @@ class Token(NamedTuple):
 
 
 class Simulation:
-    """Clients, their network, and the outcome of every call."""
+    """Clients, their network, and the outcome of every call.
+
+    Attributes:
+        is_lost: Decides whether to drop a message to or from a node, besides the random losses.
+    """
 
     def __init__(self, seed: int, clerks: int = 2) -> None:
         self.random = Random(seed)
@@ -205,13 +210,14 @@ class Simulation:
         self.tokens: list[Token] = []
         self.loss = self.random.choice((0.0, 0.02, 0.2))
         self.delay_s = self.random.choice((0.0, 0.01, 0.5))
+        self.is_lost: Callable[[int, object], bool] = lambda _node, _message: False
         self._in_flight: list[tuple[float, Callable[[], object]]] = []
         self._acknowledged: dict[bytes, list[bytes]] = defaultdict(list)
 
-    def write(self, clerk: int, timeout_s: float) -> None:
+    def write(self, clerk: int, timeout_s: float, paddings: Sequence[int] = PADDINGS) -> None:
         """Append a unique value, sometimes inside a transaction."""
         number = len(self.tokens)
-        padding = b"." * self.random.choice((0, 0, 0, 50, 150, 300))
+        padding = b"." * self.random.choice(paddings)
         value = b"<%d.%d%s>" % (clerk, number, padding)
         token = Token(clerk, number, self.random.choice(KEYS), value, b"")
         self.tokens.append(token)
@@ -244,12 +250,15 @@ class Simulation:
         for node in NODES:
             self.group.apply(node, self.random.randint(0, 3))
             for client, reply in self.group.turn(node, int(self.now * 1000)):
-                self._reply(node, int(client), encode(reply))
+                if not self.is_lost(node, reply):
+                    self._reply(node, int(client), encode(reply))
         for clerk, router in enumerate(self.clerks):
             requests, completed = router.turn(self.now)
             self.record(completed)
             for endpoint, request in requests:
-                self._request(clerk, endpoint, encode(request))
+                node = node_of(endpoint)
+                if not self.is_lost(node, request):
+                    self._request(clerk, node, encode(request))
 
     def inject_fault(self) -> None:
         """Occasionally change the leader, fill a disk, break a connection or expire sessions."""
@@ -293,8 +302,7 @@ class Simulation:
         assert len(values) == 1, "the servers differ"
         return values.pop() or b""
 
-    def _request(self, clerk: int, endpoint: str, frame: bytes) -> None:
-        node = NODES[[endpoint_of(node) for node in NODES].index(endpoint)]
+    def _request(self, clerk: int, node: int, frame: bytes) -> None:
         server = self.group.servers[node]
         self._send(lambda: server.on_frame(b"%d" % clerk, frame))
 
@@ -311,6 +319,10 @@ class Simulation:
 
 def endpoint_of(node: int) -> str:
     return f"node{node}:7100"
+
+
+def node_of(endpoint: str) -> int:
+    return next(node for node in NODES if endpoint_of(node) == endpoint)
 
 
 def check(simulation: Simulation) -> None:
