@@ -19,6 +19,7 @@ import zmq
 
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.decisions import Reason
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials, Forwarding
 from ...kv.clerk.op import Request
@@ -242,11 +243,11 @@ class Connection:
 
 
 class _LoggingObserver(Observer):
-    def on_retry(self, endpoint: str, cause: str) -> None:
-        logger.debug("retrying the requests sent to %s: %s", endpoint, cause)
+    def on_retry(self, old: str, new: str, reason: Reason) -> None:
+        logger.debug("retrying the requests sent to %s: %s; sending them to %s", old, reason, new)
 
-    def on_server_change(self, old: str, new: str) -> None:
-        logger.info("leader or node changed from %s to %s", old, new)
+    def on_server_change(self, old: str, new: str, reason: Reason) -> None:
+        logger.info("leader or node changed from %s to %s: %s", old, new, reason)
 
 
 class Connections:

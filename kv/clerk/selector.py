@@ -1,10 +1,39 @@
-"""Chooses the server for a region, and decides when to give up on it."""
+"""Decides where a session's requests go, and when they are sent again.
+
+The session reports events, and applies the decisions (decisions.py). The log quotes their reasons.
+A server is *overdue* after 0.3 s without a result, and *silent* after 0.6 s without any message.
+
+| Event                                | Decision                    | Reason in the log           |
+|--------------------------------------|-----------------------------|-----------------------------|
+| The connection fails                 | Switch to the next server   | unreachable                 |
+| The server is overdue                | Probe it and one other      |                             |
+| - and any server names a new leader  | Switch to that leader       | not the leader              |
+| The server is silent, another one is |                             |                             |
+|   not, and names it as the leader    | Stay, and probe again soon  |                             |
+| - but all calls are stale reads      | Switch to that other server | not responding              |
+| - names another leader, or none      | Switch to the leader, or it | not responding              |
+| The server's Welcome names a leader  | Switch to that leader       | not the leader              |
+| - but all calls are stale reads      | Stay; greet when that ends  |                             |
+| An error redirects (reactions.py)    | Switch to the named server  | not the leader              |
+| The server does not host the region  | Switch to the named server  | the region is not on this.. |
+| A read's revision went backwards     | Switch to the next server   | stale response              |
+| The server demands a login           | Start over at this server   | login required              |
+| The server refuses to check a login  | Switch to the next server   | logins are rate limited     |
+| No result for 2 s, but not silent    | Resend                      | no result yet               |
+| The server refuses a write for now   | Back off                    | it cannot accept writes now |
+| The server refuses a read or a watch | Back off                    | overloaded                  |
+
+If no server is named, or the named one has just been unreachable or silent, the next one is tried.
+"""
 
 from collections.abc import Iterable
-from enum import Enum, auto
 from random import Random
+from typing import Protocol
 
+from ...messages.client import ErrorResponse
+from .decisions import BackOff, Greet, Probe, Reason, Resend, Switch
 from .outcomes import NEVER
+from .servers import ServerList
 
 SILENCE_S = 0.3
 """How long a client waits for a result before it asks other servers who the leader is.
@@ -59,22 +88,25 @@ ROUTE_CHECK_S = 1.0
 Normally a region's peers report that it has been split, but they may all be down.
 """
 
-ENDPOINTS_MAX = 128
 
+class PendingCalls(Protocol):
+    """What the selector needs to know about a session's calls."""
 
-class Action(Enum):
-    """What a client does next while it waits for responses.
+    @property
+    def has_work(self) -> bool:
+        """Whether any call is pending."""
 
-    It keeps waiting, looks for the leader, or resends its requests.
-    """
+    @property
+    def needs_leader(self) -> bool:
+        """Whether a follower is of no use for the pending calls."""
 
-    WAIT = auto()
-    FIND_LEADER = auto()
-    RESEND = auto()
+    @property
+    def bytes_in_flight(self) -> int:
+        """The size of the writes that were sent and have no result yet."""
 
 
 class ServerSelector:
-    """Chooses the server that a client sends its requests to.
+    """Keeps the times of a session's events, and makes the decisions in the table above.
 
     A silent server may be merely slow, and resending the requests would then only add load. The
     client therefore leaves it only once another server responds, and does not name it as leader.
@@ -82,30 +114,43 @@ class ServerSelector:
     Attributes:
         endpoint: The current server.
         not_before: Nothing is sent before this time.
+        is_at_follower: The current server has named another leader, but serves the stale reads.
     """
 
-    def __init__(self, endpoints: Iterable[str], random: Random, now: float) -> None:
-        self.endpoints = list(dict.fromkeys(endpoints))
-        assert self.endpoints
-        self.endpoint = random.choice(self.endpoints)
+    def __init__(
+        self, endpoints: Iterable[str], calls: PendingCalls, random: Random, now: float
+    ) -> None:
+        self.servers = ServerList(endpoints, random)
+        self.endpoint = self.servers.first
         self.not_before = now
-        self._configured = tuple(self.endpoints)
+        self.is_at_follower = False
+        self._calls = calls
         self._random = random
-        self._cursor = self.endpoints.index(self.endpoint)
-        self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
+        self._resend_s = RESEND_S
+        self._silence_s = 2 * SILENCE_S
         self._redirects = 0
-        self._hint = ""
+        self._hint = ""  # the server to probe next, if a redirect has named one
         self._route_check_at = NEVER
-        self._avoid_until: dict[str, float] = {}
-        self.reset_timers(now)
+        self.on_idle(now)
 
-    def reset_timers(self, now: float) -> None:
-        self._message_at = self._result_at = self._searched_at = now
+    def due(self, now: float) -> float:
+        """Return when `on_waiting` must next be called."""
+        if now < self.not_before:
+            return self.not_before
+        return self._ask_again_at if now < self._ask_again_at < NEVER else now + CHECK_S
+
+    def learn(self, members: Iterable[str]) -> None:
+        """Replace the servers that were learned from the cluster with its current members."""
+        self.servers.replace_learned([self.endpoint, *members])
+
+    # Events that only update the facts
+
+    def on_idle(self, now: float) -> None:
+        self._message_at = self._result_at = self._probed_at = now
         self._ask_again_at = NEVER
 
     def on_message(self, endpoint: str, now: float) -> None:
-        if endpoint in self._avoid_until:
-            del self._avoid_until[endpoint]
+        self.servers.on_message(endpoint)
         if endpoint == self.endpoint:
             self._message_at = now
 
@@ -113,123 +158,143 @@ class ServerSelector:
         self._result_at = now
         self._redirects = 0
         self._route_check_at = NEVER
-        self._resend_s, self._silence_s = RESEND_S, 2 * SILENCE_S
+        self._resend_s = RESEND_S
+        self._silence_s = 2 * SILENCE_S
 
-    def record_search(self, now: float) -> bool:
+    # Events that lead to decisions
+
+    def on_waiting(self, now: float) -> Resend | Probe | None:
+        """Check the timers, in a turn in which the session waits for the current server."""
+        resend_s = self._resend_s + self._calls.bytes_in_flight // RESEND_BYTES_PER_S
+        if now - self._result_at >= resend_s and not self._is_silent(now):
+            self._result_at = now
+            self._resend_s *= 2
+            return Resend(Reason.NO_RESULT)
+        is_probe_due = now - self._probed_at >= SILENCE_S or now >= self._ask_again_at
+        if is_probe_due and self._is_overdue(now):
+            return self._probe(now)
+        return None
+
+    def on_unreachable(self, endpoint: str, now: float) -> Switch | None:
+        self.servers.avoid(endpoint, now + AVOID_UNREACHABLE_S)
+        if endpoint == self.endpoint:
+            return self._try_next(Reason.UNREACHABLE, now)
+        self._ask_again(now)
+        return None
+
+    def on_welcome(
+        self, endpoint: str, leader: str, now: float, *, is_current: bool
+    ) -> Switch | None:
+        """Handle a Welcome. `is_current` is False for another server, or an earlier visit."""
+        if self._is_silent(now):
+            return self._leave_silent_server(endpoint, leader, now)
+        if leader in ("", self.endpoint):
+            return None
+        if (is_current and self._calls.needs_leader) or self._is_overdue(now):
+            return self._follow(Reason.NOT_LEADER, leader, now)
+        if is_current:
+            self.is_at_follower = True
+        return None
+
+    def on_calls_at_follower(self) -> Greet | None:
+        if not self._calls.needs_leader:
+            return None
+        self.is_at_follower = False
+        return Greet()
+
+    def on_redirect(self, leader: str, now: float) -> Switch:
+        return self._follow(Reason.NOT_LEADER, leader, now)
+
+    def on_region_missing(self, host: str, now: float, *, is_current: bool) -> Switch | None:
+        """Handle a server that does not have the region, and may know a `host` that does."""
+        if is_current:
+            return self._follow(Reason.NO_REGION, host, now)
+        self._ask_again(now, host)
+        return None
+
+    def on_stale_response(self, endpoint: str, now: float) -> Switch | None:
+        return self._try_next(Reason.STALE_RESPONSE, now) if endpoint == self.endpoint else None
+
+    def on_login_required(self, now: float) -> Switch:
+        return self._follow(Reason.LOGIN_REQUIRED, self.endpoint, now)
+
+    def on_login_refused(self, now: float) -> Switch:
+        return self._try_next(Reason.LOGIN_REFUSED, now)
+
+    def on_refused(self, refusal: ErrorResponse, *, is_write: bool) -> BackOff:
+        return BackOff(Reason.WRITES_REFUSED if is_write else Reason.OVERLOADED, refusal)
+
+    # The current server's health
+
+    def _is_overdue(self, now: float) -> bool:
+        return now - self._result_at >= SILENCE_S
+
+    def _is_silent(self, now: float) -> bool:
+        upload_s = self._calls.bytes_in_flight // UPLOAD_BYTES_PER_S
+        return self._calls.has_work and now - self._message_at >= self._silence_s + upload_s
+
+    # Probing
+
+    def _probe(self, now: float) -> Probe:
+        """Ask the current server, at most every SILENCE_S, and the next other one in turn."""
+        checks_route = self._is_silent(now) and self._take_route_check(now)
+        targets = []
+        if now - self._probed_at >= SILENCE_S:
+            self._probed_at = now
+            targets.append(self.endpoint)
+        if self._hint not in ("", self.endpoint):
+            targets.append(self._hint)
+        elif len(self.servers.endpoints) > 1:
+            targets.append(self.servers.next_after(self.endpoint, now))
+        self._hint = ""
+        self._ask_again_at = NEVER
+        return Probe(targets, checks_route)
+
+    def _ask_again(self, now: float, hint: str = "") -> None:
+        """Probe again soon if the server is silent, since an election may replace it any time."""
+        if self._is_silent(now):
+            self._hint = hint
+            self._ask_again_at = min(self._ask_again_at, now + ASK_AGAIN_S)
+
+    def _take_route_check(self, now: float) -> bool:
         """Record an attempt to find another server, and return whether a route check is due."""
         is_due = now >= self._route_check_at
         if is_due or self._route_check_at == NEVER:
             self._route_check_at = now + ROUTE_CHECK_S
         return is_due
 
-    def on_silence(self, now: float) -> None:
-        """Avoid the current server, which has stopped responding, and double the silence timeout.
+    # Switching
 
-        The longer timeout gives the next server more time to respond.
-        """
-        self.avoid(self.endpoint, now + AVOID_SILENT_S)
+    def _leave_silent_server(self, other: str, leader: str, now: float) -> Switch | None:
+        """Leave for a server that responds, unless that would only redirect back."""
+        if leader == self.endpoint and self._calls.needs_leader:
+            self._ask_again(now)
+            return None
+        self.servers.avoid(self.endpoint, now + AVOID_SILENT_S)
         self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
         self._resend_s = max(self._resend_s, self._silence_s + RESEND_S)
+        return self._follow(Reason.SILENT, other if leader in ("", self.endpoint) else leader, now)
 
-    def on_resend(self, now: float) -> None:
-        self._result_at = now
-        self._resend_s *= 2
-
-    def ask_again(self, now: float, hint: str) -> None:
-        """Ask another server soon, because an election may replace the silent one at any time.
-
-        That server is `hint` if a redirect has named one, and otherwise the next in turn.
-        """
-        self._hint = hint
-        self._ask_again_at = min(self._ask_again_at, now + ASK_AGAIN_S)
-
-    def check_timeouts(self, now: float, bytes_in_flight: int) -> Action:
-        resend_s = self._resend_s + bytes_in_flight // RESEND_BYTES_PER_S
-        if now - self._result_at >= resend_s and not self.is_silent(now, bytes_in_flight):
-            return Action.RESEND
-        is_search_due = now - self._searched_at >= SILENCE_S or now >= self._ask_again_at
-        if is_search_due and self.is_overdue(now):
-            return Action.FIND_LEADER
-        return Action.WAIT
-
-    def is_silent(self, now: float, bytes_in_flight: int) -> bool:
-        """Return whether the current server has sent nothing for too long, not even a Welcome."""
-        return now - self._message_at >= self._silence_s + bytes_in_flight // UPLOAD_BYTES_PER_S
-
-    def is_overdue(self, now: float) -> bool:
-        """Return whether the current server has returned no result for SILENCE_S seconds.
-
-        The client then asks the other servers who the leader is, and follows their redirects.
-        """
-        return now - self._result_at >= SILENCE_S
-
-    def due(self, now: float) -> float:
-        if now < self.not_before:
-            return self.not_before
-        return self._ask_again_at if now < self._ask_again_at < NEVER else now + CHECK_S
-
-    def search_targets(self, now: float) -> list[str]:
-        """Return the servers to ask for the leader's address.
-
-        These are the current server, at most every SILENCE_S, and the next other one in turn.
-        """
-        self._ask_again_at = NEVER
-        targets = []
-        if now - self._searched_at >= SILENCE_S:
-            self._searched_at = now
-            targets.append(self.endpoint)
-        if self._hint not in ("", self.endpoint):
-            targets.append(self._hint)
-        elif len(self.endpoints) > 1:
-            targets.append(self._next_endpoint(now))
-        self._hint = ""
-        return targets
-
-    def learn(self, members: Iterable[str]) -> None:
-        """Add the addresses of the cluster's members to the list of known servers.
-
-        The configured addresses stay in the list, because they may be aliases for the same servers.
-        """
-        endpoints = dict.fromkeys([*self._configured, self.endpoint, *members])
-        self.endpoints = list(endpoints)[:ENDPOINTS_MAX]
-        self._cursor %= len(self.endpoints)
-
-    def follow(self, leader: str, now: float) -> None:
-        """Follow a redirect, or try the next server if the leader is unknown or unreachable."""
+    def _follow(self, reason: Reason, named: str, now: float) -> Switch:
         self._redirects += 1
-        if not leader or self._is_avoided(leader, now):
-            self.try_next(now)
-            return
-        self._select(leader, now)
+        if not named or self.servers.is_avoided(named, now):
+            return self._try_next(reason, now)
         if self._redirects > REDIRECTS_MAX:
             self._pause(now)
+        return self._switch(reason, named, now)
 
-    def try_next(self, now: float) -> None:
-        """Switch to the next server after a short pause, which gives an election time to end."""
-        self._select(self._next_endpoint(now), now)
-        self._pause(now)
-
-    def _next_endpoint(self, now: float) -> str:
-        count = len(self.endpoints)
-        order = [self.endpoints[(self._cursor + step) % count] for step in range(1, count + 1)]
-        others = [endpoint for endpoint in order if endpoint != self.endpoint] or order
-        preferred = [endpoint for endpoint in others if not self._is_avoided(endpoint, now)]
-        endpoint = (preferred or others)[0]
-        self._cursor = self.endpoints.index(endpoint)
-        return endpoint
-
-    def avoid(self, endpoint: str, until: float) -> None:
-        """Avoid choosing `endpoint` until the time `until`, or until a message arrives from it."""
-        self._avoid_until[endpoint] = until
-
-    def _select(self, endpoint: str, now: float) -> None:
-        if endpoint not in self.endpoints and len(self.endpoints) < ENDPOINTS_MAX:
-            self.endpoints.append(endpoint)
-        self.endpoint = endpoint
-        self.reset_timers(now)
-
-    def _is_avoided(self, endpoint: str, now: float) -> bool:
-        return now < self._avoid_until.get(endpoint, -NEVER)
+    def _try_next(self, reason: Reason, now: float) -> Switch:
+        self._pause(now)  # gives an election time to end
+        return self._switch(reason, self.servers.next_after(self.endpoint, now), now)
 
     def _pause(self, now: float) -> None:
         self.not_before = now + SWITCH_DELAY_S * self._random.uniform(0.5, 1.0)
+
+    def _switch(self, reason: Reason, new: str, now: float) -> Switch:
+        checks_route = self._calls.has_work and self._take_route_check(now)
+        decision = Switch(reason, self.endpoint, new, checks_route)
+        self.servers.add(new)
+        self.endpoint = new
+        self.is_at_follower = False
+        self.on_idle(now)
+        return decision

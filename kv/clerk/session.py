@@ -1,8 +1,9 @@
-"""A client's conversation with one region: finding the leader, retrying and backing off.
+"""A client's conversation with one region: sending its requests, and handling the responses.
 
 A session talks to one server at a time, the one it believes to be the leader. Any request can be
 resent to any server: reads change nothing, and servers deduplicate writes by session ID and
-sequence number.
+sequence number. The session reports what happens to its selector, which decides where requests go
+and when they are sent again. `_apply` carries out those decisions.
 """
 
 from collections.abc import Callable, Iterable
@@ -29,11 +30,14 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
+from .decisions import BackOff, Decision, Greet, Probe, Reason, Resend, Switch
 from .flow_control import FlowControl
+from .handshake import Handshake, Phase
 from .login import Authenticator
 from .outcomes import NEVER, Completion
+from .reactions import Reaction, rule_for
 from .reads import ReadQueue
-from .selector import AVOID_UNREACHABLE_S, CHECK_S, Action, ServerSelector
+from .selector import CHECK_S, ServerSelector
 from .subscriptions import REFUSALS, Subscriptions
 from .writer import CALLS_MAX, Writer
 
@@ -43,16 +47,9 @@ MEMBERS_S = 5.0
 Otherwise the client would lose the cluster once all the nodes it knows have been replaced.
 """
 
-REDIRECTS = {
-    ErrorCode.NOT_LEADER,
-    ErrorCode.LEADERSHIP_LOST,
-    ErrorCode.STOPPING,
-    ErrorCode.REGION_NOT_FOUND,
-}
-"""Errors that mean "try another server". After any other error, the same server is retried."""
+_DUE, _GREETING, _LOGGING_IN = Phase.DUE, Phase.GREETING, Phase.LOGGING_IN  # faster to look up
 
-FATAL = {ErrorCode.BAD_VERSION, ErrorCode.INVALID_CREDENTIALS}
-"""Errors that fail all pending calls, because every server would give the same response."""
+_REGION_REACTIONS = Reaction.FIND_REGION, Reaction.REROUTE_WRITES, Reaction.REROUTE_ALL
 
 _SEALED = ErrorCode.REGION_SEALED, 0
 """The result with which a sealed region refuses a read.
@@ -67,11 +64,11 @@ Outgoing = tuple[str, ClientRequest]
 class Observer:
     """Receives events that are worth logging. This base class ignores them."""
 
-    def on_retry(self, endpoint: str, cause: str) -> None:
-        """Log that the requests sent to `endpoint` are being retried, and why."""
+    def on_retry(self, old: str, new: str, reason: Reason) -> None:
+        """Log that requests that were sent to `old` are sent to `new`, which may be the same."""
 
-    def on_server_change(self, old: str, new: str) -> None:
-        """Log that results now come from a different server, usually a new leader."""
+    def on_server_change(self, old: str, new: str, reason: Reason) -> None:
+        """Log that results now come from a different server, and why the old one was left."""
 
 
 class SharedState(NamedTuple):
@@ -82,40 +79,6 @@ class SharedState(NamedTuple):
     watch_check_s: float
     check_route: Callable[[int, float], None]  # takes the region and the time
     members_listed_at: Callable[[], float]  # when any session last received the list of members
-
-
-class Handshake:
-    """Tracks a client's handshake with a server, which starts with a Hello message.
-
-    The client also repeats the Hello to check that a silent server is still alive.
-
-    Attributes:
-        is_sent: A Hello has been sent to the current server.
-        is_unanswered: The server has sent nothing since the last Hello.
-        is_logging_in: A Login request is in flight, and other requests must wait for it.
-    """
-
-    def __init__(self) -> None:
-        self.is_sent = False
-        self.is_unanswered = False
-        self.is_logging_in = False
-
-    def on_sent(self, *, with_login: bool) -> None:
-        self.is_sent = self.is_unanswered = True
-        self.is_logging_in |= with_login
-
-    def on_message(self) -> None:
-        self.is_unanswered = False
-
-    def on_login_ended(self) -> None:
-        self.is_logging_in = False
-
-    def repeat(self) -> None:
-        self.is_sent = False
-
-    def on_server_changed(self) -> None:
-        """Start over, so that the new server is not expected to answer the old one's requests."""
-        self.is_sent = self.is_unanswered = self.is_logging_in = False
 
 
 class RegionSession:
@@ -146,18 +109,17 @@ class RegionSession:
         self._region = region
         self._shared = shared
         self._completed: list[Completion] = []  # until the current method returns
-        self._selector = ServerSelector(endpoints, random, now)
-        self._handshake = Handshake()
-        self._handshake_ids = range(0)  # of the requests of the latest handshake
+        self._selector = ServerSelector(endpoints, self, random, now)
+        self._handshake = Handshake(region, shared.authenticator)
         self._writer = Writer(region, random, now)
         self.writes = self._writer.queue
         self.reads = ReadQueue(CALLS_MAX, region)
         self.watches = Subscriptions(region, shared.watch_check_s)
         self._read_flow_control = FlowControl(random)
-        self._outbox: list[Outgoing] = []  # for a previous server, to be sent in the next turn
+        self._outbox: list[Outgoing] = []  # until the end of the next turn
         self._members_at = now + MEMBERS_S if len(self.endpoints) > 1 else now
-        self._is_at_follower = False  # stayed there because all reads were stale reads
-        self._result_from = ""
+        self._result_from = ""  # the server that has last returned a result
+        self._left_because = Reason.NOT_LEADER  # why the session has left that server
         self._now = now
         # A random start keeps responses meant for an earlier client from matching.
         self._request_id = id_base + random.getrandbits(40)
@@ -174,6 +136,16 @@ class RegionSession:
         return self.writes.pending > 0 or self.reads.pending > 0 or self.watches.pending > 0
 
     @property
+    def needs_leader(self) -> bool:
+        """Whether a follower is of no use for the pending calls."""
+        return bool(self.writes.pending or self.watches.pending or not self.reads.all_stale)
+
+    @property
+    def bytes_in_flight(self) -> int:
+        """The size of the writes that were sent and have no result yet."""
+        return self.writes.bytes_in_flight
+
+    @property
     def endpoint(self) -> str:
         """The server that receives this session's requests."""
         return self._selector.endpoint
@@ -181,7 +153,7 @@ class RegionSession:
     @property
     def endpoints(self) -> tuple[str, ...]:
         """All known servers."""
-        return tuple(self._selector.endpoints)
+        return tuple(self._selector.servers.endpoints)
 
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         """Complete every pending call with this error."""
@@ -208,7 +180,7 @@ class RegionSession:
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> list[Completion]:
         self._now = now
         self._selector.on_message(endpoint, now)
-        if self._handshake.is_unanswered and endpoint == self._selector.endpoint:
+        if self._handshake.phase is _GREETING and endpoint == self._selector.endpoint:
             self._handshake.on_message()
         if handler := self._HANDLERS.get(type(reply)):
             handler(self, endpoint, reply)
@@ -225,28 +197,27 @@ class RegionSession:
 
     def on_unreachable(self, endpoint: str, now: float) -> None:
         self._now = now
-        self._selector.avoid(endpoint, now + AVOID_UNREACHABLE_S)
         self.writes.write_off(endpoint)
-        if endpoint == self._selector.endpoint:
+        is_current = endpoint == self.endpoint
+        if is_current:
             self.reads.resend_lost()
-            self._switch("unreachable")
+        self._apply(self._selector.on_unreachable(endpoint, now))
+        if is_current:
             self._outbox.clear()
-        else:
-            self._keep_searching()
 
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Return the messages to send, and the calls that have timed out."""
         self._now = now
-        watches = self.watches
         if now >= self.writes.due or now >= self.reads.due:
             self._expire(now)
-        messages, self._outbox = self._outbox, []
-        if watches.closes:
-            messages += self._closes()
+        if self.watches.closes:
+            self._send_closes(self.endpoint)
         if self.has_work and now >= self._selector.not_before:
-            messages += self._requests()
+            self._report_waiting()
+            self._send_requests()
         if now >= self._writer.acknowledge_at and not self.writes.pending:
-            messages.append((self.endpoint, self._writer.acknowledge(now)))
+            self._outbox.append((self.endpoint, self._writer.acknowledge(now)))
+        messages, self._outbox = self._outbox, []
         return messages, self._take_completed() if self._completed or self._writer.completed else []
 
     def due(self, now: float) -> float:
@@ -255,7 +226,8 @@ class RegionSession:
         ack_at = NEVER if writes.pending else self._writer.acknowledge_at
         if not self.has_work:
             return now if watches.closes else ack_at
-        if writes.pending or reads.pending or self._handshake.is_unanswered or watches.has_unsent:
+        is_greeting = self._handshake.phase in (_GREETING, _LOGGING_IN)
+        if writes.pending or reads.pending or is_greeting or watches.has_unsent:
             due = self._selector.due(now)
         else:
             due = watches.check_at if watches.check_at > now else now + CHECK_S
@@ -265,14 +237,6 @@ class RegionSession:
                 due = resume_at
         return due
 
-    @property
-    def _needs_leader(self) -> bool:
-        return bool(self.writes.pending or self.watches.pending or not self.reads.all_stale)
-
-    @property
-    def _is_server_silent(self) -> bool:
-        return self.has_work and self._selector.is_silent(self._now, self.writes.bytes_in_flight)
-
     def _take_completed(self) -> list[Completion]:
         completed, self._completed = self._completed, []
         return completed + self._writer.take_completed() if self._writer.completed else completed
@@ -281,34 +245,85 @@ class RegionSession:
         self._completed += self.writes.expire(now, self._writer.flow_control.code)
         self._completed += self.reads.expire(now, self._read_flow_control.code)
 
-    def _closes(self) -> list[Outgoing]:
-        return [(self.endpoint, each) for each in self.watches.take_closes()]
+    # Decisions
 
-    def _requests(self) -> list[Outgoing]:
-        messages: list[Outgoing] = []
-        selector, handshake, now = self._selector, self._handshake, self._now
+    def _report_waiting(self) -> None:
+        selector, phase = self._selector, self._handshake.phase
         awaits_result = self.reads.in_flight or self.writes.in_flight
         awaits_result = awaits_result or (
-            self.writes.pending and handshake.is_sent and self._writer.is_opening
+            self.writes.pending and phase is not _DUE and self._writer.is_opening
         )
-        if awaits_result or handshake.is_unanswered or handshake.is_logging_in:
-            action = selector.check_timeouts(now, self.writes.bytes_in_flight)
-            if action is Action.FIND_LEADER:
-                messages = self._find_leader()
-            elif action is Action.RESEND:
-                self._on_resend_timeout()
-        else:
-            selector.reset_timers(now)
+        if not (awaits_result or phase in (_GREETING, _LOGGING_IN)):
+            selector.on_idle(self._now)
+        elif decision := selector.on_waiting(self._now):
+            self._apply(decision)
+        if selector.is_at_follower:
+            self._apply(selector.on_calls_at_follower())
 
+    def _apply(self, decision: Decision | None) -> None:
+        """Carry out a decision of the selector, and log it if requests are sent again."""
+        log_retry = self._shared.observer.on_retry
+        match decision:
+            case Switch(reason, old, new, checks_route):
+                if self.has_work:
+                    log_retry(old, new, reason)
+                if checks_route:
+                    self._check_route()
+                self._start_over(old, reason)
+            case Resend(reason):
+                log_retry(self.endpoint, self.endpoint, reason)
+                self._resend()
+            case BackOff(reason, refusal):
+                log_retry(self.endpoint, self.endpoint, reason)
+                if reason is Reason.WRITES_REFUSED:
+                    self._writer.back_off(refusal, self._now)
+                else:
+                    self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
+            case Probe(targets, checks_route):
+                if checks_route:
+                    self._check_route()
+                hello = Hello(self._next_id(), VERSION, self._region)
+                self._outbox += [(target, hello) for target in targets]
+            case Greet():
+                self._handshake.repeat()
+
+    def _start_over(self, old: str, reason: Reason) -> None:
+        """Leave the server `old`, and queue the handshake and all pending calls again."""
+        if old == self._result_from:
+            self._left_because = reason
+        self.watches.reopen_all()
+        self._send_closes(old)  # the watches count against that server's limits
+        self._handshake.repeat()
+        self._first_id = self._request_id + 1
+        self._writer.flow_control.reset()
+        self._read_flow_control.reset()
+        self._writer.resend_all()
+        self.reads.resend_all()
+
+    def _resend(self) -> None:
+        if self._handshake.phase is _LOGGING_IN:
+            self._handshake.repeat()
+        self.writes.write_off(self.endpoint)
+        self._writer.resend_all()
+        self.reads.resend_all()
+
+    def _check_route(self) -> None:
+        if self._region:
+            self._shared.check_route(self._region, self._now)
+
+    # Requests
+
+    def _send_closes(self, endpoint: str) -> None:
+        self._outbox += [(endpoint, each) for each in self.watches.take_closes()]
+
+    def _send_requests(self) -> None:
+        endpoint, handshake, now = self._selector.endpoint, self._handshake, self._now
         requests: list[ClientRequest] = []
-        if not handshake.is_sent or (self._is_at_follower and self._needs_leader):
-            self._is_at_follower = False  # the Welcome will name the leader
-            first_id = self._request_id + 1
-            requests += self._start_handshake()
-            self._handshake_ids = range(first_id, self._request_id + 1)
-        if not handshake.is_logging_in:
+        if handshake.phase is _DUE:
+            requests += handshake.start(self._next_id)
+        if handshake.phase is not _LOGGING_IN:
             if self.writes.pending:
-                requests += self._writer.requests(selector.endpoint, self._next_id, now)
+                requests += self._writer.requests(endpoint, self._next_id, now)
             has_reads = self.reads.pending or self.watches.pending
             if has_reads and now >= self._read_flow_control.not_before:
                 requests += self._read_requests()
@@ -317,8 +332,7 @@ class RegionSession:
         forwarding = self._shared.authenticator.forwarding
         if forwarding and forwarding.source and requests:  # ZeroMQ may have reconnected silently
             requests.insert(0, forwarding.request(self._next_id()))
-        messages += zip(repeat(selector.endpoint), requests)
-        return messages
+        self._outbox += zip(repeat(endpoint), requests)
 
     def _members_request(self) -> list[ClientRequest]:
         """Ask for the members, unless the client has a recent list, which all sessions share."""
@@ -327,17 +341,6 @@ class RegionSession:
             return []
         self._members_at = self._now + MEMBERS_S
         return [MembersRequest(self._next_id())]
-
-    def _start_handshake(self) -> list[ClientRequest]:
-        authenticator = self._shared.authenticator
-        self._handshake.on_sent(with_login=authenticator.is_required)
-        requests: list[ClientRequest] = [Hello(self._next_id(), VERSION, self._region)]
-        if forwarding := authenticator.forwarding:
-            requests.append(forwarding.request(self._next_id()))
-        if authenticator.is_required:
-            return [*requests, authenticator.request(self._next_id())]
-        self._handshake.on_login_ended()  # another region's session may have given up on the login
-        return requests
 
     def _read_requests(self) -> list[ClientRequest]:
         requests: list[ClientRequest] = []
@@ -348,57 +351,26 @@ class RegionSession:
         if self.watches.pending:
             requests += self.watches.requests(self._next_id, self._now)
             if self._now >= self.watches.check_at:
-                self._handshake.on_sent(with_login=False)  # the Welcome reveals a new leader
-                hello = Hello(self._next_id(), VERSION, self._region)
+                hello = self._handshake.greet(self._next_id())  # the Welcome reveals a new leader
                 requests += hello, self.watches.check(self._next_id(), self._now)
         return requests
-
-    def _find_leader(self) -> list[Outgoing]:
-        if self._is_server_silent:
-            self._check_route()
-        hello = Hello(self._next_id(), VERSION, self._region)
-        return [(target, hello) for target in self._selector.search_targets(self._now)]
-
-    def _keep_searching(self, hint: str = "") -> None:
-        if self._is_server_silent:
-            self._selector.ask_again(self._now, hint)
-
-    def _check_route(self) -> None:
-        if self._region and self._selector.record_search(self._now):
-            self._shared.check_route(self._region, self._now)
-
-    def _on_resend_timeout(self) -> None:
-        self._shared.observer.on_retry(self.endpoint, "no result yet")
-        self._selector.on_resend(self._now)
-        if self._handshake.is_logging_in:
-            self._handshake.repeat()
-        self.writes.write_off(self.endpoint)
-        self._resend_all()
 
     def _next_id(self) -> int:
         self._request_id += 1
         return self._request_id
 
+    # Responses
+
+    def _is_current(self, endpoint: str, request_id: int) -> bool:
+        """Return whether a request was sent to the current server, and since the last switch."""
+        return endpoint == self.endpoint and request_id >= self._first_id
+
     def _on_welcome(self, endpoint: str, reply: Welcome) -> None:
         self._writer.on_welcome(reply)
-        if self._is_server_silent:
-            self._on_other_server_found(endpoint, reply.leader)
-            return
-        is_current = endpoint == self.endpoint and reply.request_id >= self._first_id
-        if reply.leader in ("", self.endpoint):
-            return
-        if (is_current and self._needs_leader) or self._selector.is_overdue(self._now):
-            self._switch("not the leader", reply.leader)
-        elif is_current:
-            self._is_at_follower = True
-
-    def _on_other_server_found(self, endpoint: str, leader: str) -> None:
-        """Leave a silent server for one that responds, unless that would only redirect back."""
-        if leader == self.endpoint and self._needs_leader:
-            self._keep_searching()
-            return
-        self._selector.on_silence(self._now)
-        self._switch("not responding", endpoint if leader in ("", self.endpoint) else leader)
+        is_current = self._is_current(endpoint, reply.request_id)
+        self._apply(
+            self._selector.on_welcome(endpoint, reply.leader, self._now, is_current=is_current)
+        )
 
     def _on_login_response(self, endpoint: str, reply: LoginResponse) -> None:
         if endpoint != self.endpoint:
@@ -406,7 +378,7 @@ class RegionSession:
         if self._shared.authenticator.on_response(reply.salt):
             self._handshake.on_login_ended()
         else:
-            self._log_in(endpoint)
+            self._log_in()
 
     def _on_session_opened(self, endpoint: str, reply: SessionOpened) -> None:
         if self._writer.on_session_opened(reply, self._now):
@@ -429,8 +401,7 @@ class RegionSession:
             self.reads.resend(reply.request_id)
             if reply.revision < request.revision:  # otherwise a newer response has overtaken it
                 self.stale_responses += 1
-                if endpoint == self.endpoint:
-                    self._switch("stale response")
+                self._apply(self._selector.on_stale_response(endpoint, self._now))
             return
         completed = self.reads.on_response(reply)
         self._completed += completed
@@ -449,8 +420,8 @@ class RegionSession:
             for watch_id in update.watches:  # this ignores the watches that have ended
                 self._on_error(endpoint, ErrorResponse(0, watch_id, update.code, ""))
         # Events must not postpone the resending of a lost request.
-        is_waiting = self.writes.pending or self.reads.pending or self._handshake.is_logging_in
-        if not (refused or is_waiting):
+        is_waiting = self.writes.pending or self.reads.pending
+        if not (refused or is_waiting or self._handshake.phase is _LOGGING_IN):
             self._selector.on_result(self._now)
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:
@@ -467,110 +438,6 @@ class RegionSession:
     def _on_members(self, _: str, reply: MemberList) -> None:
         self.learn(reply.members)
 
-    def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
-        """Handle an error response by following a redirect, logging in or backing off.
-
-        Errors for requests that were already resent are ignored. Otherwise each of them would
-        trigger another resend of all requests, causing a retry storm.
-        """
-        is_current = endpoint == self.endpoint
-        if self._on_session_error(reply, is_current=is_current) or (
-            self._region and self._on_region_error(endpoint, reply)
-        ):
-            return
-        is_write = self._writer.owns(reply)
-        if is_write and reply.code == ErrorCode.SESSION_EXPIRED:
-            self._handshake.repeat()  # for a new OpenSession deadline, and to check the cluster
-        if is_write:
-            is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
-        else:
-            is_latest = self._on_request_refused(reply)
-        is_acknowledgement = is_write and not self.has_work
-        if not is_current or not (is_latest or is_acknowledgement):
-            return
-        if reply.code == ErrorCode.UNAUTHENTICATED:
-            self._log_in(endpoint)
-        elif reply.code in REDIRECTS:
-            self._switch("not the leader", reply.leader)
-        elif is_write:
-            self._shared.observer.on_retry(endpoint, "it cannot accept writes now")
-            self._writer.back_off(reply, self._now)
-        elif reply.code == ErrorCode.TOO_LARGE:
-            self._read_flow_control.shrink()
-        else:
-            self._shared.observer.on_retry(endpoint, "overloaded")
-            self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
-
-    def _on_request_refused(self, reply: ErrorResponse) -> bool:
-        """Handle the refusal of anything but a write. Return whether it will be sent again."""
-        if reply.code != ErrorCode.INTERNAL:
-            return self.reads.resend(reply.number) or self.watches.reopen(reply.number)
-        self._completed += self.reads.fail(reply.number, ErrorCode.INTERNAL)
-        self._completed += self.watches.fail(reply.number, ErrorCode.INTERNAL)
-        if reply.number in self._handshake_ids:  # all calls depend on the handshake
-            self._completed += self.fail_all(ErrorCode.INTERNAL)
-            self._handshake.repeat()
-        return False
-
-    def _on_session_error(self, reply: ErrorResponse, *, is_current: bool) -> bool:
-        """Handle an error that affects all pending requests, and return whether it was one.
-
-        A protocol version mismatch or invalid credentials fail all requests, but only if
-        `is_current`, which means that the reply came from the server now in use. A rate-limited
-        login makes the client switch servers.
-        """
-        if reply.code in FATAL:
-            if is_current:
-                self._shared.authenticator.on_refused()
-                self._handshake.on_login_ended()
-                code = ErrorCode(reply.code)
-                if code is ErrorCode.INVALID_CREDENTIALS:
-                    code = self._shared.authenticator.refusal
-                else:
-                    self._handshake.repeat()  # or later calls would skip the check of the version
-                self._completed += self.fail_all(code)
-            return True
-        if self._handshake.is_logging_in and reply.code == ErrorCode.OVERLOADED:
-            self._switch("logins are rate limited")
-            return True
-        return False
-
-    def _on_region_error(self, endpoint: str, reply: ErrorResponse) -> bool:
-        """Handle an error that says that `endpoint` does not serve the region.
-
-        The region is sealed (closed to writes for a split or a deletion), no longer exists, or is
-        not on that node. Returns False if `reply` is some other error.
-        """
-        if reply.code == ErrorCode.REGION_NOT_FOUND and not reply.leader:
-            self._shared.check_route(self._region, self._now)
-        if reply.code == ErrorCode.REGION_GONE:
-            self._completed += self.reads.fail_all(ErrorCode.REGION_GONE)
-            self._completed += self.watches.fail_all(ErrorCode.REGION_GONE)
-            self._writer.on_region_gone(endpoint, reply)
-        elif reply.code == ErrorCode.REGION_SEALED:  # it refuses to open a session
-            self._fail_writes_without_session()
-        elif reply.code == ErrorCode.REGION_NOT_FOUND and not reply.session:
-            if endpoint == self.endpoint and reply.number >= self._first_id:
-                self._switch("the region is not on this node", reply.leader)
-            else:
-                self._keep_searching(reply.leader)
-        else:
-            return False
-        return True
-
-    def _fail_writes_without_session(self) -> None:
-        if not self.writes.session:
-            self._writer.fail_all(ErrorCode.REGION_SEALED)
-            self._writer.resend_all()  # forgets the OpenSession in flight
-
-    def _log_in(self, endpoint: str) -> None:
-        if self._shared.authenticator.require():
-            self._switch("login required", endpoint)
-        else:
-            self._completed += self.fail_all(ErrorCode.UNAUTHENTICATED)
-            if forwarding := self._shared.authenticator.forwarding:  # the connection may be new
-                self._outbox.append((endpoint, forwarding.request(self._next_id())))
-
     def _on_result(self, endpoint: str, flow_control: FlowControl) -> None:
         self._selector.on_result(self._now)
         if endpoint != self._selector.endpoint:
@@ -578,32 +445,104 @@ class RegionSession:
         flow_control.on_result()
         if endpoint != self._result_from:
             if self._result_from:
-                self._shared.observer.on_server_change(self._result_from, endpoint)
+                self._shared.observer.on_server_change(
+                    self._result_from, endpoint, self._left_because
+                )
             self._result_from = endpoint
 
-    def _switch(self, cause: str, leader: str | None = None) -> None:
-        """Switch to another server, and resend all pending calls to that server.
+    # Errors
 
-        The new server is `leader` if a redirect named one, and otherwise the next known server.
-        """
-        if self.has_work:
-            self._shared.observer.on_retry(self.endpoint, cause)
-            self._check_route()
-        self.watches.reopen_all()
-        self._outbox += self._closes()  # they count against the old server's limits
-        if leader is None:
-            self._selector.try_next(self._now)
+    def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
+        reaction = rule_for(reply.code).reaction
+        if reaction is Reaction.FAIL_ALL:
+            if endpoint == self.endpoint:
+                self._on_fatal_error(ErrorCode(reply.code))
+        elif self._handshake.phase is _LOGGING_IN and reply.code == ErrorCode.OVERLOADED:
+            self._apply(self._selector.on_login_refused(self._now))
+        elif reaction is Reaction.FAIL_REQUEST and self._handshake.owns(reply):
+            self._completed += self.fail_all(ErrorCode.INTERNAL)  # all calls depend on it
+            self._handshake.repeat()
+        elif self._region and reaction in _REGION_REACTIONS:
+            self._on_region_error(endpoint, reply, reaction)
         else:
-            self._selector.follow(leader, self._now)
-        self._handshake.on_server_changed()
-        self._first_id = self._request_id + 1
-        self._writer.flow_control.reset()
-        self._read_flow_control.reset()
-        self._resend_all()
+            self._on_call_refused(endpoint, reply, reaction)
 
-    def _resend_all(self) -> None:
-        self._writer.resend_all()
-        self.reads.resend_all()
+    def _on_fatal_error(self, code: ErrorCode) -> None:
+        authenticator = self._shared.authenticator
+        authenticator.on_refused()
+        if code is ErrorCode.INVALID_CREDENTIALS:
+            self._handshake.on_login_ended()
+            self._completed += self.fail_all(authenticator.refusal)
+        else:
+            self._handshake.repeat()  # or later calls would skip the check of the version
+            self._completed += self.fail_all(code)
+
+    def _on_region_error(self, endpoint: str, reply: ErrorResponse, reaction: Reaction) -> None:
+        """Handle an error that says that the region is gone, sealed or not on that node."""
+        if reaction is Reaction.REROUTE_ALL:
+            self._completed += self.reads.fail_all(ErrorCode.REGION_GONE)
+            self._completed += self.watches.fail_all(ErrorCode.REGION_GONE)
+            self._writer.on_region_gone(endpoint, reply)
+            return
+        if reaction is Reaction.REROUTE_WRITES:
+            self._fail_writes_without_session()
+            return
+        if not reply.leader:
+            self._check_route()
+        if reply.session:
+            self._on_call_refused(endpoint, reply, reaction)
+        else:
+            is_current = self._is_current(endpoint, reply.number)
+            self._apply(
+                self._selector.on_region_missing(reply.leader, self._now, is_current=is_current)
+            )
+
+    def _on_call_refused(self, endpoint: str, reply: ErrorResponse, reaction: Reaction) -> None:
+        """Pass a refusal to the queue that sent the request, and report it to the selector.
+
+        Errors for requests that were already resent are not reported. Otherwise each of them would
+        trigger another resend of all requests, causing a retry storm.
+        """
+        is_current = endpoint == self.endpoint
+        is_write = self._writer.owns(reply)
+        if is_write and reaction is Reaction.REOPEN_SESSION:
+            self._handshake.repeat()  # for a new OpenSession deadline, and to check the cluster
+        if is_write:
+            is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
+        else:
+            is_latest = self._on_read_refused(reply, reaction)
+        is_acknowledgement = is_write and not self.has_work
+        if not is_current or not (is_latest or is_acknowledgement):
+            return
+        if reaction is Reaction.LOG_IN:
+            self._log_in()
+        elif reaction in (Reaction.REDIRECT, Reaction.FIND_REGION):
+            self._apply(self._selector.on_redirect(reply.leader, self._now))
+        elif reaction is Reaction.FAIL_OR_SPLIT and not is_write:
+            self._read_flow_control.shrink()
+        else:
+            self._apply(self._selector.on_refused(reply, is_write=is_write))
+
+    def _on_read_refused(self, reply: ErrorResponse, reaction: Reaction) -> bool:
+        """Handle the refusal of a read or a watch. Return whether it will be sent again."""
+        if reaction is not Reaction.FAIL_REQUEST:
+            return self.reads.resend(reply.number) or self.watches.reopen(reply.number)
+        self._completed += self.reads.fail(reply.number, ErrorCode(reply.code))
+        self._completed += self.watches.fail(reply.number, ErrorCode(reply.code))
+        return False
+
+    def _fail_writes_without_session(self) -> None:
+        if not self.writes.session:
+            self._writer.fail_all(ErrorCode.REGION_SEALED)
+            self._writer.resend_all()  # forgets the OpenSession in flight
+
+    def _log_in(self) -> None:
+        if self._shared.authenticator.require():
+            self._apply(self._selector.on_login_required(self._now))
+        else:
+            self._completed += self.fail_all(ErrorCode.UNAUTHENTICATED)
+            if forwarding := self._shared.authenticator.forwarding:  # the connection may be new
+                self._outbox.append((self.endpoint, forwarding.request(self._next_id())))
 
     _HANDLERS: ClassVar[dict[type, Callable[["RegionSession", str, Any], None]]] = {
         Welcome: _on_welcome,

@@ -17,6 +17,7 @@ from ...messages.errors import ErrorCode
 from ..commands.when_full import fits_full_disk
 from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
+from .reactions import Reaction, rule_for
 from .write_queue import Bounds, WriteQueue
 
 CALLS_MAX = 65_536
@@ -43,33 +44,7 @@ ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
 Acknowledging results lets servers discard them. A busy client does so with its next write.
 """
 
-PERMANENT = {
-    ErrorCode.TOO_LARGE,
-    ErrorCode.UNSUPPORTED,
-    ErrorCode.PERMISSION_DENIED,
-    ErrorCode.QUOTA_EXCEEDED,
-    ErrorCode.SPACE_QUOTA_EXCEEDED,
-    ErrorCode.WRONG_REGION,
-    ErrorCode.CROSS_SHARD,
-    ErrorCode.LEASE_NOT_PINNED,
-    ErrorCode.INTERNAL,
-}
-"""Errors that a retry would only repeat. All but INTERNAL are about a single write."""
-
-NOT_EXECUTED = {
-    *PERMANENT,
-    ErrorCode.REGION_GONE,
-    ErrorCode.NOT_LEADER,
-    ErrorCode.REGION_NOT_FOUND,
-    ErrorCode.OVERLOADED,
-    ErrorCode.DISK_FULL,
-    ErrorCode.LOCKED,
-    ErrorCode.SESSION_EXPIRED,
-    ErrorCode.UNACKNOWLEDGED,
-    ErrorCode.UNAUTHENTICATED,
-}
-"""Errors that prove a request had no effect. LEADERSHIP_LOST does not: the next leader may still
-commit what the old one proposed."""
+_FAILING = Reaction.FAIL_WRITE, Reaction.FAIL_OR_SPLIT, Reaction.FAIL_REQUEST
 
 
 class Writer:
@@ -191,26 +166,27 @@ class Writer:
         Returns:
             True if the caller must also act on the error, by following a redirect or backing off.
         """
+        reaction = rule_for(reply.code).reaction
         if not reply.session:
             self._open_request_id = None
-            if reply.code == ErrorCode.SESSION_EXPIRED:
+            if reaction is Reaction.REOPEN_SESSION:
                 self._open_before_ms = None  # the deadline from the last Welcome has passed
                 return False
-            if reply.code == ErrorCode.INTERNAL:
-                self.fail_all(ErrorCode.INTERNAL)
+            if reaction is Reaction.FAIL_REQUEST:
+                self.fail_all(ErrorCode(reply.code))
                 return False
             return True
         if reply.session != self.queue.session:
             return False
-        if reply.code == ErrorCode.OUT_OF_ORDER:
+        if reaction is Reaction.RESEND_MISSING:
             if is_current:
                 self._on_out_of_order(endpoint, reply.number)
             return False
         is_latest = self._on_transmission_refused(endpoint, reply)
-        if is_current and reply.code in PERMANENT:
+        if is_current and reaction in _FAILING:
             self.queue.resend()  # the refused write has become a no-op
             return False
-        if is_current and reply.code == ErrorCode.SESSION_EXPIRED:
+        if is_current and reaction is Reaction.REOPEN_SESSION:
             self._restart(0)
             return False
         return is_current and is_latest
@@ -229,18 +205,18 @@ class Writer:
             self.queue.resend(0 if has_results else reply.number)
 
     def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
-        is_certain = reply.code in NOT_EXECUTED
+        reaction, is_certain = rule_for(reply.code)
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
-        if reply.code == ErrorCode.DISK_FULL:
+        if reaction is Reaction.FAIL_IF_GROWING:
             # The others were refused only because they shared a request with these.
             refused = [call for call in refusal.cleared if not fits_full_disk(call.operation)]
             not_executed = [
                 call for call in refused or refusal.cleared if not call.unresolved_sends
             ]
             self.completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
-        elif reply.code == ErrorCode.INTERNAL:
-            self.completed += self.queue.abandon(refusal.calls, ErrorCode.INTERNAL)
-        elif reply.code in PERMANENT:
+        elif reaction is Reaction.FAIL_REQUEST:
+            self.completed += self.queue.abandon(refusal.calls, ErrorCode(reply.code))
+        elif reaction in _FAILING:
             call = self.queue.find(reply.number)
             self.completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))
         return refusal.is_latest

@@ -8,7 +8,6 @@ from kvorum.kv.clerk.admin import NodeRequest
 from kvorum.kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Unknown
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.router import Router
-from kvorum.kv.clerk.selector import ServerSelector
 from kvorum.kv.clerk.session import MEMBERS_S
 from kvorum.kv.clerk.writer import ACKNOWLEDGE_S, SESSION_BITS
 from kvorum.kv.commands import encode
@@ -609,23 +608,39 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere():
     assert other_server != server and resent.request_id != request.request_id
 
 
-def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
-    selector = ServerSelector(["a", "b"], Random(1), 0)
+def wait_until_left(client: Harness) -> float:
+    """Return how long the client stays with a silent server, while another knows no leader."""
+    no_leader = welcome(1, "")._replace(value_bytes_max=VALUE_BYTES_LIMIT)
+    server, began_at = client.router.session().endpoint, client.now
+    while client.router.session().endpoint == server:
+        assert client.now < began_at + 30
+        client.turn(0.125)
+        client.receive("a" if server != "a" else "b", no_leader)
+    client.turn()
+    return client.now - began_at
 
-    assert selector.is_silent(1, bytes_in_flight=0)
-    assert not selector.is_silent(1, VALUE_BYTES_LIMIT)
-    assert selector.is_silent(5, VALUE_BYTES_LIMIT)
+
+def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
+    client = Harness()
+    server = client.open()
+    client.receive(server, welcome(1, server)._replace(value_bytes_max=VALUE_BYTES_LIMIT))
+    client.put("large", timeout_s=99, value=bytes(VALUE_BYTES_LIMIT))
+    client.turn()
+
+    assert 4 < wait_until_left(client) < 5
 
 
 def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives():
-    selector = ServerSelector(["a", "b"], Random(1), 0)
-    for _ in range(3):
-        selector.on_silence(0)
+    client = Harness()
+    client.open()
+    client.put("first", timeout_s=99)
+    client.turn()
+    assert [wait_until_left(client) for _ in range(3)] == [0.625, 1.25, 2.5]
 
-    assert not selector.is_silent(4.5, bytes_in_flight=0)
-    assert selector.is_silent(5, bytes_in_flight=0)
-    selector.on_result(0)
-    assert selector.is_silent(1, bytes_in_flight=0)
+    client.executed(client.router.session().endpoint, 2)
+    client.put("second")
+    client.turn()
+    assert wait_until_left(client) == 0.625
 
 
 def test_an_idle_session_is_replaced_before_it_expires():
