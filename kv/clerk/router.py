@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...messages.client import (
     LINEARIZABLE,
@@ -52,6 +52,21 @@ _CLUSTER_REPLIES = Welcome, MemberList
 _OWN_TOKENS = frozenset({FollowedCall, *ROUTED_TOKENS})
 
 
+class SessionKey(NamedTuple):
+    """Names one of a client's sessions.
+
+    A region's two-phase commands have a session of their own. In the ordinary one, the command that
+    releases a lock could be stuck behind a write that waits for one. The system region has no
+    locks, and so needs only one session.
+    """
+
+    region: int
+    is_two_phase: bool = False
+
+
+_SYSTEM = SessionKey(SYSTEM_REGION)
+
+
 class Router:
     """Tracks a client's pending calls and decides which messages to send to which server.
 
@@ -93,11 +108,11 @@ class Router:
             lambda: self._members_listed_at,
         )
         self._has_unsent_follow_ups = False
-        self._sessions: dict[int, RegionSession] = {}  # by region, or by `_two_phase_key`
+        self._sessions: dict[SessionKey, RegionSession] = {}
         self._id_ranges: dict[int, RegionSession] = {}
         self._next_id_range = 0
-        self._active: dict[int, RegionSession] = {}  # by region: those with calls or timers
-        self._retired: set[int] = set()
+        self._active: dict[SessionKey, RegionSession] = {}  # those with calls or timers
+        self._retired: set[SessionKey] = set()
         self._members: tuple[ListedMember, ...] = ()
         if self._initial_endpoints:
             self.session(SYSTEM_REGION)
@@ -105,10 +120,13 @@ class Router:
 
     def session(self, region: int = SYSTEM_REGION) -> RegionSession:
         """Return this client's session with a region, creating it on first use."""
-        session = self._sessions.get(region)
+        return self._activate(SessionKey(region))
+
+    def _activate(self, key: SessionKey) -> RegionSession:
+        session = self._sessions.get(key)
         if session is None:
-            session = self._sessions[region] = self._new_session(abs(region))
-        self._active[region] = session
+            session = self._sessions[key] = self._new_session(key.region)
+        self._active[key] = session
         return session
 
     @property
@@ -129,7 +147,7 @@ class Router:
     @property
     def revision(self) -> int:
         """The highest revision that this client has seen from the cluster's main Raft group."""
-        return (self._sessions.get(SYSTEM_REGION) or self.session()).revision
+        return (self._sessions.get(_SYSTEM) or self.session()).revision
 
     @property
     def secret(self) -> bytes:
@@ -178,7 +196,10 @@ class Router:
         idle_timeout_s: float,
     ) -> None:
         """Submit a validated write to one region."""
-        session = self._active.get(region) or self.session(region)
+        key = _SYSTEM
+        if region != SYSTEM_REGION:
+            key = SessionKey(region, operation[OPCODE] in TWO_PHASE_OPCODES)
+        session = self._active.get(key) or self._activate(key)
         if operation[OPCODE] in PARTIAL_OPCODES:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
         if not session.writes.submit(token, operation, deadline, idle_timeout_s):
@@ -192,8 +213,7 @@ class Router:
         elif failure := _validate(self._write_validator, operation):
             self.complete(token, failure)
         else:
-            key = _two_phase_key(region) if operation[OPCODE] in TWO_PHASE_OPCODES else region
-            self.send_write(token, operation, step.deadline, key, 0)
+            self.send_write(token, operation, step.deadline, region, 0)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
@@ -213,7 +233,8 @@ class Router:
 
     def send_read(self, consistency: int, call: ReadCall, region: int) -> None:
         """Submit a validated read to one region."""
-        session = self._active.get(region) or self.session(region)
+        key = _SYSTEM if region == SYSTEM_REGION else SessionKey(region)
+        session = self._active.get(key) or self._activate(key)
         if call.operation[OPCODE] in PARTIAL_OPCODES and type(call.token) is not FollowedCall:
             call.token = FollowedCall(
                 call.token,
@@ -264,10 +285,11 @@ class Router:
         """Discard the session with a split or dropped region, once it has no pending calls."""
         for key in self._session_keys(region) if region != SYSTEM_REGION else ():
             self._retired.add(key)
-            self.session(key)
+            self._activate(key)
 
-    def _session_keys(self, region: int) -> list[int]:
-        return [key for key in (region, _two_phase_key(region)) if key in self._sessions]
+    def _session_keys(self, region: int) -> list[SessionKey]:
+        keys = SessionKey(region), SessionKey(region, is_two_phase=True)
+        return [key for key in keys if key in self._sessions]
 
     def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
         """Submit a request for one specific node."""
@@ -287,7 +309,7 @@ class Router:
         ):
             self._on_write_reply(endpoint, reply, now)
         elif isinstance(reply, (Busy, WatchEvents)):
-            if session := self._sessions.get(reply.region):
+            if session := self._sessions.get(SessionKey(reply.region)):
                 self._completed += session.on_reply(endpoint, reply, now)
         else:
             request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id
@@ -370,17 +392,17 @@ class Router:
         return None
 
     def _deactivate_idle_sessions(self, now: float) -> None:
-        for region, session in list(self._active.items()):
-            if region == SYSTEM_REGION or session.has_work:
+        for key, session in list(self._active.items()):
+            if key == _SYSTEM or session.has_work:
                 continue
-            if region in self._retired:
-                self._retired.remove(region)
-                del self._active[region], self._sessions[region]
+            if key in self._retired:
+                self._retired.remove(key)
+                del self._active[key], self._sessions[key]
                 self._id_ranges = {
                     n: each for n, each in self._id_ranges.items() if each is not session
                 }
             elif session.due(now) == NEVER:
-                del self._active[region]
+                del self._active[key]
 
     def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
         """Handle one part of a result that is too large for a single response.
@@ -469,9 +491,9 @@ class Router:
     ) -> None:
         # An idle session also needs the responses to writes that have timed out. Without them, it
         # could not tell which attempt a later error refers to, and would report an unknown outcome.
-        for region, session in self._sessions.items():
+        for key, session in self._sessions.items():
             if session.writes.session == reply.session:
-                self._active[region] = session
+                self._active[key] = session
                 self._completed += session.on_reply(endpoint, reply, now)
                 return
         # A response for an expired session still shows that the server is up.
@@ -481,8 +503,8 @@ class Router:
     def _is_ignored(self, endpoint: str, reply: ClientReply) -> bool:
         """Leave a server that is outdated, and believe only what it says about itself."""
         if type(reply) is Welcome and self.lineage.on_welcome(endpoint, reply):
-            for region, session in self._sessions.items():
-                if region != SYSTEM_REGION:  # its ID may now be that of another region
+            for key, session in self._sessions.items():
+                if key != _SYSTEM:  # its ID may now be that of another region
                     session.forget_revision()
         request_id = getattr(reply, "request_id", getattr(reply, "number", 0))
         if endpoint not in self.lineage.outdated or request_id >> ID_BITS == NODE_CALLS_RANGE:
@@ -520,15 +542,6 @@ class Router:
         self.limits = limits
         self._write_validator = Validator(limits)
         self._read_validator = Validator(limits, reads=True)
-
-
-def _two_phase_key(region: int) -> int:
-    """Return the key of the session that carries a region's two-phase commands.
-
-    In the ordinary session, the command that releases a lock could be stuck behind a write that
-    waits for one. The system region has no locks, and so needs only one session.
-    """
-    return -region
 
 
 def _validate(validator: Validator, operation: Operation) -> Failed | None:
