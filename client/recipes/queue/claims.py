@@ -22,6 +22,7 @@ from ....kv.commands.sequences import MoveFirst
 from ....kv.commands.transaction import COUNT, Compare
 from ...lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms, state_of
 from ..common import CLOCK_CHECK_S, process_name
+from .idleness import Idleness, State
 from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
 from .surveys import IDLE_SURVEY_S, Surveys
 
@@ -162,18 +163,13 @@ _spares = WeakKeyDictionary[object, dict[object, list[_Spare]]]()
 
 
 class BaseClaimer:
-    """One worker's lease, its place among the idle workers, and its last look at the queue.
-
-    Attributes:
-        may_sleep: Whether the last claim has left nothing to do until this worker is woken.
-    """
+    """One worker's lease, its place among the idle workers, and its last look at the queue."""
 
     def __init__(
         self, keeper: LeaseKeeper | AsyncLeaseKeeper, space: bytes, tickets: Tickets, ttl: float
     ) -> None:
         self.tickets = tickets
         self.look = Look()
-        self.may_sleep = False
         self.space = space
         self._ttl = ttl
         self._keeper = keeper
@@ -181,10 +177,13 @@ class BaseClaimer:
         self._lease: Lease | AsyncLease | None = None
         self._surveys = Surveys(tickets)
         self._noted: ClaimTime | None = None  # the latest entry of the stored `WorkerNote`
-        self._idle_key = b""  # set while it may exist
-        self._idle_since = 0  # the revision at which it was last known to exist, or else 0
+        self._idleness = Idleness()
         self._unconfirmed: list[bytes] = []  # the prefixes of claims whose jobs nobody has received
-        self._uses_alarm = True
+
+    @property
+    def may_sleep(self) -> bool:
+        """Whether the last claim has left nothing to do until this worker is woken."""
+        return self._idleness.state in (State.IDLE, State.POLLING)
 
     def reuse_lease(self) -> None:
         """Continue with the lease and the look of an earlier claimer, if one is spare."""
@@ -317,7 +316,8 @@ class BaseClaimer:
     def _cleanup(self) -> list[Request[Any]]:
         """Stop being idle, and return the jobs that failed claims may have taken."""
         tickets = self.tickets
-        requests: list[Request[Any]] = [op.delete(self._idle_key)] if self._idle_key else []
+        idle_key = self._idleness.key
+        requests: list[Request[Any]] = [op.delete(idle_key)] if idle_key else []
         for prefix in self._unconfirmed:
             start, end = map(Bound, key_range(prefix))
             requests.append(Request(MoveFirst(start, end, Key(tickets.waiting), tickets.batch_max)))
@@ -327,7 +327,7 @@ class BaseClaimer:
 
     def _on_uncertain(self, offer: Offer) -> None:
         """Remember a claim that may have been applied, for `_cleanup`."""
-        self._idle_key = offer.idle_key
+        self._idleness.on_claim_uncertain(offer.idle_key)
         self._unconfirmed.append(offer.prefix)
 
     def _put_back(self, key: bytes, ticket: Ticket, *, has_runner: bool) -> Step | None:
@@ -398,13 +398,15 @@ class BaseClaimer:
             delayed=tuple(self.tickets.ticket_of(item.key) for item in delayed),
             timer_ms=-math.inf if timer_s is None else wall_ms + 1000 * timer_s,
         )
-        self._idle_key = idle_key if is_idle else b""
-        self._idle_since = revision if is_idle else 0
+        if is_idle:
+            self._idleness.on_key_found(idle_key, revision)
+        else:
+            self._idleness.on_key_gone()
 
     def _alarm_at(self) -> float:
         """Return when an idle worker claims the next delayed job."""
         look = self.look
-        if not (look.delayed and self._uses_alarm):
+        if not (look.delayed and self._idleness.has_alarm):
             return math.inf
         return look.seen_at + (look.delayed[0].due_ms + 1 - look.wall_ms) / 1000
 

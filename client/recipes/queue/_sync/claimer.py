@@ -16,6 +16,7 @@ from ....watch import Watch
 from ..._sync.base import ClerkLike, is_sharded, read_clock, read_together
 from ...common import random_lease_id
 from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
+from ..idleness import Cause, State, Wakeup
 from ..keys import TIMER_MS, Step, Tickets
 from ..surveys import Listing
 
@@ -44,7 +45,6 @@ class Claimer(BaseClaimer):
 
         After an error, the next call of `claim` or `leave` returns any jobs that were claimed.
         """
-        self.may_sleep = False
         if self._surveys.is_due:
             self.survey()
         terms = Terms.starting_now(self._ttl, None)
@@ -76,9 +76,11 @@ class Claimer(BaseClaimer):
         if self.look.is_timer_late and not written.is_full:
             self._write(partial(self.tickets.wake, 1))
         self._unconfirmed = []
-        will_be_woken = self._idle_since > 0 and self._is_timer_set(offer)
-        self.may_sleep = (will_be_woken or written.is_full) and not self.look.next
-        self._uses_alarm |= bool(claims)
+        if claims:
+            self._idleness.on_jobs_claimed()
+        if not self.look.next:
+            is_timer_set = self._is_timer_set(offer)
+            self._idleness.on_drained(is_timer_set=is_timer_set, is_full=written.is_full)
         return claims
 
     def finish(self, endings: Sequence[Ending]) -> None:
@@ -97,7 +99,7 @@ class Claimer(BaseClaimer):
         if cleanup := self._cleanup():
             with suppress(KvorumError):  # the lease and the idle key expire instead
                 self._clerk.txn(then=cleanup)
-                self._idle_key = b""
+                self._idleness.on_key_gone()
                 self._unconfirmed = []
 
     def revoke(self) -> None:
@@ -108,23 +110,22 @@ class Claimer(BaseClaimer):
 
     def sleep(self, deadline: float) -> None:
         """After a claim that has set `may_sleep`, wait until another claim is worthwhile."""
-        if not self._idle_since:  # the store is too full for an idle key
+        if self._idleness.state is State.POLLING:
             self._wait(min(deadline, time.monotonic() + TIMER_MS / 1000))
-        while self._idle_since and not self.look.next:
+        while self._is_idle:
             alarm_at = self._alarm_at()
-            woken_by = self._wait(min(deadline, alarm_at, self._survey_at()))
-            if self._idle_key in woken_by or self._is_interrupted or time.monotonic() >= deadline:
+            cause, revision = self._wait(min(deadline, alarm_at, self._survey_at()))
+            now = time.monotonic()
+            if cause in (Cause.CHOSEN, Cause.INTERRUPTED) or now >= deadline:
                 return
-            # Only the worker that gets a delayed job sets an alarm for the next one.
-            self._uses_alarm = bool(woken_by) or (self._uses_alarm and time.monotonic() < alarm_at)
-            if time.monotonic() >= alarm_at:
+            self._idleness.on_wakeup(cause, is_alarm_due=now >= alarm_at)
+            if now >= alarm_at:
                 return
-            is_timer = self.tickets.timer in woken_by
-            if woken_by and not is_timer:
-                self._on_workers_ended(revision=max(woken_by.values()))
-                continue
-            self.survey()
-            if is_timer and self._idle_since and not self.look.next:
+            if cause is Cause.WORKERS_ENDED:
+                self._on_workers_ended(revision)
+            else:
+                self.survey()
+            if cause is Cause.TIMER and self._is_idle:
                 time.sleep(FALSE_ALARM_S)
 
     def interrupt(self) -> None:
@@ -141,9 +142,9 @@ class Claimer(BaseClaimer):
             revision, (workers, latest_start, *look) = self._read(
                 self._surveys.read(),
                 op.sort(tickets.starts, limit=1, reverse=True),
-                *self._look_at(self._idle_key or tickets.idle),
+                *self._look_at(self._idleness.key or tickets.idle),
             )
-            self._on_look(self._idle_key, revision, look)
+            self._on_look(self._idleness.key, revision, look)
             listing = self._surveys.on_read(workers)
             future_start, _ = tickets.future_starts(self.look.wall_ms)
             if listing is None:
@@ -155,6 +156,10 @@ class Claimer(BaseClaimer):
             else:
                 self._end_survey(listing, revision)
                 return
+
+    @property
+    def _is_idle(self) -> bool:
+        return self._idleness.state is State.IDLE and not self.look.next
 
     def _recover(self, orphans: list[bytes]) -> None:
         size = self.tickets.batch_max
@@ -184,7 +189,7 @@ class Claimer(BaseClaimer):
             (turn,) = written.results
             if not turn.succeeded:
                 self._surveys.skip()
-                self._idle_since = revision
+                self._idleness.on_key_found(self._idleness.key, revision)
                 return
         # Workers of older versions join without deleting the census.
         self._surveys.distrust_census()
@@ -202,7 +207,7 @@ class Claimer(BaseClaimer):
 
     def _send_offer(self, offer: Offer) -> _Written:
         ended_at_ms = self._now_for(offer.demand.endings)
-        self._idle_since = 0
+        self._idleness.on_claim_sent()
         try:
             return self._write(partial(self._claim, offer, ended_at_ms))
         except NotApplied:
@@ -280,29 +285,27 @@ class Claimer(BaseClaimer):
         second_results = self._write_all(build, jobs[half:])
         return first_results + second_results
 
-    def _wait(self, deadline: float) -> dict[bytes, int]:
-        """Wait until this worker's idle key, the timer or any worker's key is deleted.
-
-        Returns:
-            The revision at which each such key was deleted. It is empty after the deadline.
-        """
-        timer = self.tickets.timer
+    def _wait(self, deadline: float) -> Wakeup:
+        """Wait until this worker's idle key, the timer or any worker's key is deleted."""
+        timer, idle_key = self.tickets.timer, self._idleness.key
         _, end = key_range(self.tickets.workers)
         with self._clerk.watch(
-            start=self._idle_key or timer, end=end, after=self._idle_since or None, puts=False
+            start=idle_key or timer, end=end, after=self._idleness.revision or None, puts=False
         ) as self._watch:
-            try:
-                while not self._is_interrupted:
-                    seconds = deadline - time.monotonic()
-                    if seconds <= 0:
-                        break
-                    deleted = {
-                        event.key: event.revision
-                        for event in self._watch.poll_batch(seconds)
-                        if event.key == self._idle_key or event.key >= timer
-                    }
-                    if deleted:
-                        return deleted
-            except Compacted:
-                return {timer: 0}
-        return {}
+            while not self._is_interrupted:
+                seconds = deadline - time.monotonic()
+                if seconds <= 0:
+                    return Wakeup(Cause.TIMEOUT)
+                try:
+                    deletions = self._watch.poll_batch(seconds)
+                except Compacted:
+                    return Wakeup(Cause.TIMER)
+                keys = {event.key for event in deletions}
+                if idle_key in keys:
+                    return Wakeup(Cause.CHOSEN)
+                if timer in keys:
+                    return Wakeup(Cause.TIMER)
+                # The idle keys of other workers sort before the timer, and the workers after it.
+                if revisions := [event.revision for event in deletions if event.key > timer]:
+                    return Wakeup(Cause.WORKERS_ENDED, max(revisions))
+        return Wakeup(Cause.INTERRUPTED)
