@@ -7,7 +7,6 @@ import asyncio
 import inspect
 import logging
 import math
-import sys
 import threading
 import time
 import weakref
@@ -19,7 +18,7 @@ from functools import partial
 from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
-from ..actors.clerk.forks import after_fork, current_process
+from ..actors.clerk.forks import after_fork, current_process, is_forked_by_subprocess
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import (
     current_domain,
@@ -426,11 +425,8 @@ _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
 
 
 def _after_fork() -> None:
-    # `subprocess` runs fork hooks if it has a `preexec_fn`, which may need to be the only thread.
-    caller = sys._getframe().f_back  # noqa: SLF001 - documented, despite its name
-    is_subprocess = caller is not None and caller.f_globals.get("__name__") == "subprocess"
     # If a callback forks a worker for each event, the workers must not fork their own.
-    if is_subprocess or threading.current_thread().name == THREAD_NAME:
+    if is_forked_by_subprocess() or threading.current_thread().name == THREAD_NAME:
         _resume_in_child.clear()
     for resume in list(_resume_in_child.values()):
         resume()
