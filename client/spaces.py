@@ -10,10 +10,10 @@ from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
 from .errors import InvalidRequest, OutcomeUnknown
-from .steps import POLL_S, Sleep, Steps, call, current_transport
+from .steps import POLL_S, ClientSteps, Sleep, call, current_transport
 
 
-def create_space(request: Request[bool]) -> Steps[bool]:
+def create_space(request: Request[bool]) -> ClientSteps[bool]:
     is_created = yield from call(request)
     if not is_created:
         spaces = yield from call(op.spaces(timeout=request.timeout))
@@ -21,7 +21,7 @@ def create_space(request: Request[bool]) -> Steps[bool]:
     return is_created
 
 
-def drop_space(name: Text, timeout: float | None) -> Steps[bool]:
+def drop_space(name: Text, timeout: float | None) -> ClientSteps[bool]:
     existed = yield from call(op.drop_space(name, timeout=timeout))
     listing = list_regions(name, timeout=timeout)
     transport = yield from current_transport()

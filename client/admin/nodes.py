@@ -12,7 +12,7 @@ from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, InternalError, NotApplied, WrongVersion
-from ..steps import Steps, call, call_all, current_transport
+from ..steps import ClientSteps, call, call_all, current_transport
 from ..target import TIMEOUT_S
 
 STATUS_TIMEOUT_S = 1.0
@@ -25,7 +25,7 @@ Node = str | int
 
 def read_statuses(
     endpoints: Iterable[str] | None = None, *, timeout: float | None = None
-) -> Steps[dict[str, Status | None]]:
+) -> ClientSteps[dict[str, Status | None]]:
     transport = yield from current_transport()
     if endpoints is None:
         endpoints = transport.router.endpoints if transport.router else transport.target.endpoints
@@ -47,7 +47,7 @@ def read_raft_view(
     every: int = 1,
     region: int = SYSTEM_REGION,
     timeout: float = STATUS_TIMEOUT_S,
-) -> Steps[wire.RaftView]:
+) -> ClientSteps[wire.RaftView]:
     """Return a node's Raft state and the Raft messages that it has recently recorded.
 
     A node records messages only for a few seconds after each call, so call this repeatedly.
@@ -69,7 +69,7 @@ def read_raft_view(
 
 def read_samples(
     node: Node, *, timeout: float = STATUS_TIMEOUT_S
-) -> Steps[tuple[wire.TraceRow, ...]]:
+) -> ClientSteps[tuple[wire.TraceRow, ...]]:
     """Return a node's metrics for each second of the last ten minutes.
 
     Raises:
@@ -79,7 +79,7 @@ def read_samples(
     return response.rows
 
 
-def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[wire.ClientList]:
+def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientSteps[wire.ClientList]:
     """Return the most recently active client sessions, and the key ranges watched on a node.
 
     Raises:
@@ -91,7 +91,7 @@ def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[wire
     return clients
 
 
-def defragment(endpoint: str, *, timeout: float) -> Steps[str]:
+def defragment(endpoint: str, *, timeout: float) -> ClientSteps[str]:
     """Have a node replace its files with compact copies. Return why it could not, or else "".
 
     `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
@@ -106,7 +106,7 @@ def defragment(endpoint: str, *, timeout: float) -> Steps[str]:
     return response.error
 
 
-def _log_in(endpoint: str, timeout: float) -> Steps[None]:
+def _log_in(endpoint: str, timeout: float) -> ClientSteps[None]:
     transport = yield from current_transport()
     if credentials := transport.target.credentials:
         if not credentials.secret:
@@ -119,7 +119,7 @@ def _log_in(endpoint: str, timeout: float) -> Steps[None]:
 
 def list_members(
     node: Node | None = None, *, timeout: float | None = None
-) -> Steps[list[ListedMember]]:
+) -> ClientSteps[list[ListedMember]]:
     if node is not None:
         response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
         return list(response.members)
@@ -134,13 +134,13 @@ def list_members(
     return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
 
 
-def read_peers(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Steps[list[PeerReport]]:
+def read_peers(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientSteps[list[PeerReport]]:
     """Return a status report for each region replica on a node. Reports are up to 1 s old."""
     response: wire.PeerList = yield from ask(node, wire.PeersRequest, timeout)
     return _peer_reports(response)
 
 
-def peer_reports(nodes: set[int]) -> Steps[dict[int, PeerReport]]:
+def peer_reports(nodes: set[int]) -> ClientSteps[dict[int, PeerReport]]:
     """Fetch the status of every region replica (peer) hosted on `nodes`, keyed by peer ID."""
     members = (yield from known_members()) if nodes else []
     endpoints = [each.client for each in members if each.node in nodes and each.client]
@@ -149,7 +149,7 @@ def peer_reports(nodes: set[int]) -> Steps[dict[int, PeerReport]]:
     return {report.peer: report for each in lists for report in _peer_reports(each)}
 
 
-def known_members() -> Steps[list[ListedMember]]:
+def known_members() -> ClientSteps[list[ListedMember]]:
     """Fetch the member list from the node that served this client's last request."""
     timeout = min((yield from current_transport()).timeout, TIMEOUT_S)
     while True:
@@ -164,14 +164,16 @@ def known_members() -> Steps[list[ListedMember]]:
         timeout *= 2  # it may be the same node, which is merely slow
 
 
-def node_id(node: Node) -> Steps[int]:
+def node_id(node: Node) -> ClientSteps[int]:
     for member in (yield from list_members()):
         if node in (member.node, member.name, member.client):
             return member.node
     raise LookupError(f"the cluster has no node {node!r}; see `kvorum member list`")
 
 
-def ask(node: Node, build: Callable[[int], ClientRequest], timeout: float | None) -> Steps[Any]:
+def ask(
+    node: Node, build: Callable[[int], ClientRequest], timeout: float | None
+) -> ClientSteps[Any]:
     """Send a request to one node, and return its response."""
     endpoint = yield from _resolve(node, timeout)
     return (yield from call(NodeRequest[Any](endpoint, build, timeout)))
@@ -179,7 +181,7 @@ def ask(node: Node, build: Callable[[int], ClientRequest], timeout: float | None
 
 def ask_all(
     endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: float | None
-) -> Steps[dict[str, Any]]:
+) -> ClientSteps[dict[str, Any]]:
     """Send a request to several nodes at once. Return each one's response or error, by endpoint.
 
     Without `timeout`, a connected node gets the clerk's timeout, but at most the default one, so
@@ -195,7 +197,7 @@ def ask_all(
     return dict(zip(requests, results, strict=True))
 
 
-def _resolve(node: Node, timeout: float | None) -> Steps[str]:
+def _resolve(node: Node, timeout: float | None) -> ClientSteps[str]:
     if isinstance(node, str) and ":" in node:
         return node
     statuses = yield from read_statuses(timeout=timeout)
@@ -205,7 +207,7 @@ def _resolve(node: Node, timeout: float | None) -> Steps[str]:
     raise LookupError(f"node {node!r} is unknown or unreachable; tried {', '.join(statuses)}")
 
 
-def _current_server() -> Steps[str]:
+def _current_server() -> ClientSteps[str]:
     router = (yield from current_transport()).router
     assert router is not None
     return router.session().endpoint

@@ -18,7 +18,7 @@ from ...kv.commands.regions import (
 from ...messages.errors import ErrorCode
 from ...messages.regions import Boundary, RegionRecord, ShardedSpace
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
-from ..steps import POLL_S, Sleep, Steps, call
+from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .recovery import pending_successor, recovery_obstacle, survivors
 from .region_info import CopyTracker, RegionInfo, describe_region, holds_key
@@ -46,13 +46,13 @@ class _Wait:
     def is_over(self) -> bool:
         return time.monotonic() >= self._deadline
 
-    def pause(self, change: str) -> Steps[None]:
+    def pause(self, change: str) -> ClientSteps[None]:
         """Sleep until the next attempt, or raise `OutcomeUnknown` if the wait is over."""
         if self.is_over:
             raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
         yield from self.sleep()
 
-    def sleep(self) -> Steps[None]:
+    def sleep(self) -> ClientSteps[None]:
         yield Sleep(POLL_S)
         if self._timeout is None and time.monotonic() - self._polled_at >= PROGRESS_POLL_S:
             with suppress(NotApplied):  # it says nothing about the change
@@ -68,7 +68,7 @@ def list_all(
     include_sealed: bool = False,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Steps[list[RegionInfo]]:
+) -> ClientSteps[list[RegionInfo]]:
     spaces, records = yield from read_catalog(space, consistency, timeout)
     reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
     regions = [describe_region(record, spaces[record.space], reports) for record in records]
@@ -80,7 +80,7 @@ def list_all(
     return sorted(listed, key=lambda region: (region.space, region.start, region.id))
 
 
-def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> Steps[bool]:
+def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> ClientSteps[bool]:
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     wait = _Wait(timeout, lambda each: holds_key(each, name, command.key))
@@ -99,7 +99,7 @@ def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -
         yield from wait.pause("the split")
 
 
-def merge(first: int, second: int, *, timeout: float | None) -> Steps[int]:
+def merge(first: int, second: int, *, timeout: float | None) -> ClientSteps[int]:
     wait = _Wait(timeout, lambda each: each.id in (first, second))
     _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
@@ -118,7 +118,7 @@ def merge(first: int, second: int, *, timeout: float | None) -> Steps[int]:
         yield from wait.pause("the merge")
 
 
-def move(region: int, source: Node, target: Node, *, timeout: float | None) -> Steps[bool]:
+def move(region: int, source: Node, target: Node, *, timeout: float | None) -> ClientSteps[bool]:
     wait = _Wait(timeout, lambda each: each.id == region)
     source_id = yield from node_id(source)
     target_id = yield from node_id(target)
@@ -147,7 +147,7 @@ def move(region: int, source: Node, target: Node, *, timeout: float | None) -> S
     return is_new
 
 
-def transfer(region: int, node: Node, *, timeout: float | None) -> Steps[None]:
+def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[None]:
     wait = _Wait(timeout, lambda each: each.id == region)
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
@@ -165,7 +165,9 @@ def transfer(region: int, node: Node, *, timeout: float | None) -> Steps[None]:
         raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
 
 
-def recover(region: int, node: Node, *, empty: bool = False, timeout: float | None) -> Steps[int]:
+def recover(
+    region: int, node: Node, *, empty: bool = False, timeout: float | None
+) -> ClientSteps[int]:
     wait = _Wait(timeout, lambda each: each.id == region)
     survivor_id = yield from node_id(node)
     command = RecoverRegion(region, survivor_id, int(empty))
@@ -196,7 +198,7 @@ def read_catalog(
     space: Text,
     consistency: Consistency = "linearizable",
     timeout: float | None = None,
-) -> Steps[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
+) -> ClientSteps[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
     spaces: dict[bytes, ShardedSpace] = {}
     records: list[RegionRecord] = []
     has_more = True
@@ -209,7 +211,7 @@ def read_catalog(
     return spaces, records
 
 
-def _change_region(request: Request[T], wait: _Wait) -> Steps[T]:
+def _change_region(request: Request[T], wait: _Wait) -> ClientSteps[T]:
     while True:
         try:
             return (yield from call(request))
@@ -219,7 +221,7 @@ def _change_region(request: Request[T], wait: _Wait) -> Steps[T]:
         yield from wait.sleep()
 
 
-def _region(region: int) -> Steps[RegionInfo | None]:
+def _region(region: int) -> ClientSteps[RegionInfo | None]:
     """Fetch a region's status, or return None if it was dropped or replaced, as by a split."""
     page = yield from call(list_regions(after=region - 1))
     record = page.regions[0] if page.regions else None

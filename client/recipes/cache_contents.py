@@ -16,7 +16,7 @@ from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.results import Event, ScopedWatchResponse
 from ...kv.clerk.op.values import Codec, V, decode_value, key_range, to_bytes
-from ...kv.clerk.txn_buffer import Steps
+from ...kv.clerk.txn_buffer import RequestSteps
 from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
 from ...kv.commands.watch import NOW, Changes
@@ -93,7 +93,7 @@ class Contents:
         self._prefix = prefix
         self._publishing = threading.Lock()
 
-    def refresh(self) -> Steps[None]:
+    def refresh(self) -> RequestSteps[None]:
         behind = list(self.snapshot.positions)
         try:
             while behind:
@@ -101,7 +101,7 @@ class Contents:
         except Compacted:
             yield from self.load()
 
-    def _catch_up(self, start: bytes, end: bytes, after: int) -> Steps[list[Position]]:
+    def _catch_up(self, start: bytes, end: bytes, after: int) -> RequestSteps[list[Position]]:
         """Apply a range's changes so far. If it spans regions, return its parts instead."""
         latest = NOW
         while after < latest:
@@ -119,13 +119,13 @@ class Contents:
                 self.publish([(start, end, after)], response.events)
         return []
 
-    def load(self, timeout: float | None = None) -> Steps[None]:
+    def load(self, timeout: float | None = None) -> RequestSteps[None]:
         for _ in range(LOAD_ATTEMPTS - 1):
             with suppress(Compacted):
                 return (yield from self._load_once(timeout))
         return (yield from self._load_once(timeout))
 
-    def _load_once(self, timeout: float | None) -> Steps[None]:
+    def _load_once(self, timeout: float | None) -> RequestSteps[None]:
         paginator = Paginator(self._prefix, timeout=timeout)
         before = self.snapshot
         _, end = key_range(self._prefix)

@@ -16,7 +16,7 @@ from ...client.admin.monitor import ClusterMonitor, NodeStatus, Processes
 from ...client.admin.nodes import read_clients, read_peers, read_raft_view, read_samples
 from ...client.admin.region_admin import read_catalog
 from ...client.link import perform
-from ...client.steps import Steps
+from ...client.steps import ClientSteps
 from ...host.members_file import KnownMembers, Nodes
 from ...version import __version__
 from .model.cluster import ClusterModel
@@ -150,7 +150,7 @@ class LiveCluster:
         ]
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
-    async def _request_all(self, request: Callable[[str], Steps[T]]) -> dict[str, T]:
+    async def _request_all(self, request: Callable[[str], ClientSteps[T]]) -> dict[str, T]:
         """Send a request to every node. Nodes that fail or time out are left out.
 
         Raises:

@@ -12,7 +12,7 @@ from ....messages.errors import ErrorCode
 from ...commands.transaction import Transaction
 from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .routes import RoutedCall
-from .two_phase_commit import CONTACT_S, Contact, Send, Steps, TwoPhaseCommit
+from .two_phase_commit import CONTACT_S, CommitSteps, Contact, Send, TwoPhaseCommit
 from .two_phase_plan import SpanRoutes
 
 RUNNING_MAX = 64
@@ -32,7 +32,7 @@ _NUMBER = attrgetter("number")
 @dataclass(slots=True, eq=False)
 class _Task:
     call: RoutedCall
-    steps: Steps[Any]
+    steps: CommitSteps[Any]
     on_done: Callable[[Any], None]
     commit: TwoPhaseCommit | None = None
     outcomes: dict[int, Outcome] = field(default_factory=dict)
@@ -95,7 +95,9 @@ class Coordinator:
         """Run a transaction for a call, as soon as few enough others are running."""
         self._queued[call], self.is_busy = _Queued(transaction, routes, on_done), True
 
-    def run(self, call: RoutedCall, steps: Steps[Any], on_done: Callable[[Any], None]) -> None:
+    def run(
+        self, call: RoutedCall, steps: CommitSteps[Any], on_done: Callable[[Any], None]
+    ) -> None:
         """Run steps that write nothing for a call, and pass their result to `on_done`."""
         self._tasks[_Task(call, steps, on_done)], self.is_busy = 0.0, True
 
