@@ -131,10 +131,11 @@ class ServerSelector:
         self._redirects = 0
         self._hint = ""  # the server to probe next, if a redirect has named one
         self._route_check_at = NEVER
-        self.on_idle(now)
+        self._timed_out_at = -NEVER
+        self._reset_timers(now)
 
     def due(self, now: float) -> float:
-        """Return when `on_waiting` must next be called."""
+        """Return when `on_turn` must next be called."""
         if now < self.not_before:
             return self.not_before
         return self._ask_again_at if now < self._ask_again_at < NEVER else now + CHECK_S
@@ -145,9 +146,8 @@ class ServerSelector:
 
     # Events that only update the facts
 
-    def on_idle(self, now: float) -> None:
-        self._message_at = self._result_at = self._probed_at = now
-        self._ask_again_at = NEVER
+    def on_timeout(self, now: float) -> None:
+        self._timed_out_at = now
 
     def on_message(self, endpoint: str, now: float) -> None:
         self.servers.on_message(endpoint)
@@ -163,8 +163,16 @@ class ServerSelector:
 
     # Events that lead to decisions
 
-    def on_waiting(self, now: float) -> Resend | Probe | None:
-        """Check the timers, in a turn in which the session waits for the current server."""
+    def on_turn(self, now: float, *, is_waiting: bool) -> Resend | Probe | None:
+        """Check the timers. `is_waiting` says whether any request is in flight."""
+        if not is_waiting:
+            # A server owes an idle client nothing, unless a call has timed out. Otherwise calls
+            # with short timeouts would keep resetting the timers, and never leave a frozen server.
+            if self._message_at >= self._timed_out_at:
+                self._message_at = now
+            if self._result_at >= self._timed_out_at:
+                self._result_at = now
+                return None
         resend_s = self._resend_s + self._calls.bytes_in_flight // RESEND_BYTES_PER_S
         if now - self._result_at >= resend_s and not self._is_silent(now):
             self._result_at = now
@@ -296,5 +304,9 @@ class ServerSelector:
         self.servers.add(new)
         self.endpoint = new
         self.is_at_follower = False
-        self.on_idle(now)
+        self._reset_timers(now)
         return decision
+
+    def _reset_timers(self, now: float) -> None:
+        self._message_at = self._result_at = self._probed_at = now
+        self._ask_again_at = NEVER

@@ -213,7 +213,7 @@ class RegionSession:
         if self.watches.closes:
             self._send_closes(self.endpoint)
         if self.has_work and now >= self._selector.not_before:
-            self._report_waiting()
+            self._report_turn()
             self._send_requests()
         if now >= self._writer.acknowledge_at and not self.writes.pending:
             self._outbox.append((self.endpoint, self._writer.acknowledge(now)))
@@ -242,20 +242,22 @@ class RegionSession:
         return completed + self._writer.take_completed() if self._writer.completed else completed
 
     def _expire(self, now: float) -> None:
-        self._completed += self.writes.expire(now, self._writer.flow_control.code)
-        self._completed += self.reads.expire(now, self._read_flow_control.code)
+        expired = self.writes.expire(now, self._writer.flow_control.code)
+        expired += self.reads.expire(now, self._read_flow_control.code)
+        if expired:
+            self._selector.on_timeout(self._now)
+            self._completed += expired
 
     # Decisions
 
-    def _report_waiting(self) -> None:
+    def _report_turn(self) -> None:
         selector, phase = self._selector, self._handshake.phase
         awaits_result = self.reads.in_flight or self.writes.in_flight
         awaits_result = awaits_result or (
             self.writes.pending and phase is not _DUE and self._writer.is_opening
         )
-        if not (awaits_result or phase in (_GREETING, _LOGGING_IN)):
-            selector.on_idle(self._now)
-        elif decision := selector.on_waiting(self._now):
+        is_waiting = bool(awaits_result) or phase in (_GREETING, _LOGGING_IN)
+        if decision := selector.on_turn(self._now, is_waiting=is_waiting):
             self._apply(decision)
         if selector.is_at_follower:
             self._apply(selector.on_calls_at_follower())

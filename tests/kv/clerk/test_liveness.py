@@ -57,16 +57,15 @@ class Traffic:
         self.simulation.is_lost = lambda _node, _message: next(positions) == position
 
 
-@pytest.mark.xfail(reason="a read that times out resets the timers")
 @pytest.mark.parametrize("kind", ["read", "write"])
 @pytest.mark.parametrize("still_delivered", [(), (Hello, Welcome)], ids=["frozen", "only-greets"])
 @pytest.mark.parametrize(
-    ("timeout_s", "interval_s"), [(PROMPT_S, 0.26), (PROMPT_S, 1.0), (5.0, 0.26)]
+    ("timeout_s", "interval_s"), [(0.08, 0.26), (PROMPT_S, 0.26), (PROMPT_S, 1.0), (5.0, 0.26)]
 )
 def test_a_clerk_leaves_a_failed_leader(kind, still_delivered, timeout_s, interval_s):
     traffic = Traffic()
     simulation = traffic.simulation
-    assert traffic.has_succeeded(traffic.keep_calling(kind, timeout_s, 0.3, calls=1))
+    assert traffic.has_succeeded(traffic.keep_calling(kind, 5.0, 0.3, calls=1))
     failed = node_of(simulation.clerks[0].session().endpoint)
 
     simulation.is_lost = lambda node, sent: node == failed and type(sent) not in still_delivered
