@@ -4,6 +4,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from ...messages.client import ErrorResponse
+from .waits import Wait
 
 
 class Reason(StrEnum):
@@ -31,9 +32,10 @@ class Switch(NamedTuple):
 
 
 class Resend(NamedTuple):
-    """Send the requests in flight to the current server again."""
+    """Send the requests with these timers to the current server again."""
 
     reason: Reason
+    lost: set[Wait]
 
 
 class BackOff(NamedTuple):

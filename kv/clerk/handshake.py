@@ -5,6 +5,7 @@ from enum import Enum, auto
 
 from ...messages.client import VERSION, ClientRequest, ErrorResponse, Hello
 from .login import Authenticator
+from .waits import Wait
 
 
 class Phase(Enum):
@@ -24,8 +25,15 @@ class Handshake:
         self._region = region
         self._authenticator = authenticator
         self._request_ids: list[int] = []
+        self._login_wait: Wait | None = None
+        self._login_resends = 0
 
-    def start(self, next_id: Callable[[], int]) -> list[ClientRequest]:
+    @property
+    def wait(self) -> Wait | None:
+        """The timer of the Login in flight."""
+        return self._login_wait if self.phase is Phase.LOGGING_IN else None
+
+    def start(self, next_id: Callable[[], int], now: float) -> list[ClientRequest]:
         """Return the requests of a new handshake."""
         self._request_ids = []
 
@@ -39,6 +47,7 @@ class Handshake:
         if self._authenticator.is_required:
             requests.append(self._authenticator.request(own_id()))
             self.phase = Phase.LOGGING_IN
+            self._login_wait = Wait(now, now, self._login_resends)
         return requests
 
     def greet(self, request_id: int) -> Hello:
@@ -57,6 +66,11 @@ class Handshake:
     def on_login_ended(self) -> None:
         if self.phase is Phase.LOGGING_IN:
             self.phase = Phase.DONE
+            self._login_resends = 0
+
+    def on_login_lost(self) -> None:
+        self._login_resends += 1
+        self.repeat()
 
     def repeat(self) -> None:
         self.phase = Phase.DUE

@@ -1,7 +1,7 @@
 """Tracks a session's pending reads. Reads change nothing, so any of them can be resent."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from itertools import islice
 from typing import Any
 
@@ -17,6 +17,7 @@ from ..commands.scan import Count, Scan
 from ..commands.spec import Cost, Scope
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
 from .stream import Stream
+from .waits import Wait
 
 REQUEST_KEY_BYTES = 1_048_576
 """No more reads are added to a request once its keys total this many bytes."""
@@ -47,6 +48,7 @@ class ReadCall(Struct, eq=False):
     deadline: float
     idle_timeout_s: float = 0  # if set, each progress report restarts this timeout
     stream: Stream | None = None  # for a watch
+    resends: int = 0  # as in `Wait`
 
 
 class SentRequest(Struct):
@@ -55,6 +57,7 @@ class SentRequest(Struct):
     consistency: int
     calls: list[ReadCall]
     revision: int  # the highest that the client had seen when it sent the request
+    wait: Wait
     values: dict[int, Any] | None = None  # by position, if the response comes in several parts
 
     @property
@@ -115,7 +118,9 @@ class ReadQueue:
             self.due = call.deadline
         return True
 
-    def requests(self, first_id: int, calls_max: int, revision: int = 0) -> list[ReadRequest]:
+    def requests(
+        self, first_id: int, calls_max: int, revision: int = 0, now: float = 0
+    ) -> list[ReadRequest]:
         """Return the requests to send, keeping at most `calls_max` reads in flight.
 
         Request IDs count up from `first_id`. A resent read gets a new ID, so that the parts of
@@ -129,11 +134,16 @@ class ReadQueue:
                 calls = _next_batch(unsent[: min(window - self.in_flight, OPERATIONS_MAX)])
                 del unsent[: len(calls)]
                 request_id = first_id + len(requests)
-                self._sent[request_id] = SentRequest(consistency, calls, revision)
+                wait = Wait(now, now, calls[0].resends, is_in_line=consistency != RENEW)
+                self._sent[request_id] = SentRequest(consistency, calls, revision, wait)
                 self.in_flight += len(calls)
                 operations = tuple([call.operation for call in calls])
                 requests.append(ReadRequest(request_id, consistency, operations, self._region))
         return requests
+
+    def waits(self) -> list[Wait]:
+        """Return the timers of the requests in flight."""
+        return [request.wait for request in self._sent.values()]
 
     def find(self, request_id: int) -> SentRequest | None:
         """Return the request with this ID, unless its response is no longer of use."""
@@ -193,6 +203,15 @@ class ReadQueue:
         self._superseded |= self._sent
         self.resend_lost()
 
+    def resend_overdue(self, waits: Container[Wait]) -> None:
+        """Like `resend_all`, for only the requests with these timers."""
+        for request_id, request in list(self._sent.items()):
+            if request.wait in waits:
+                for call in request.calls:
+                    call.resends += 1
+                self._superseded[request_id] = request
+                self.resend(request_id)
+
     def resend_lost(self) -> None:
         """Queue all reads in flight again, because their connection has failed."""
         for request_id in list(self._sent):
@@ -202,13 +221,20 @@ class ReadQueue:
         """Postpone the deadlines of a request's reads, because the server is making progress.
 
         Each read that has an idle timeout gets the deadline `now` plus that timeout. A `request_id`
-        of 0 selects all pending reads.
+        of 0 selects all pending reads, which a long write delays.
         """
         if request_id:
             request = self.find(request_id)
-            groups = [request.calls] if request else []
+            delayed = [request] if request else []
+            groups = [each.calls for each in delayed]
         else:
+            # Stale reads and renewals do not wait for writes, so they are still resent if lost.
+            delayed = [
+                each for each in self._sent.values() if each.consistency not in (STALE, RENEW)
+            ]
             groups = [*(sent.calls for sent in self._sent.values()), *self._unsent.values()]
+        for each in delayed:
+            each.wait.on_progress(now)
         for calls in groups:
             for call in calls:
                 if call.idle_timeout_s:

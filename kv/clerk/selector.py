@@ -34,6 +34,7 @@ from ...messages.client import ErrorResponse
 from .decisions import BackOff, Greet, Probe, Reason, Resend, Switch
 from .outcomes import NEVER
 from .servers import ServerList
+from .waits import Wait
 
 SILENCE_S = 0.3
 """How long a client waits for a result before it asks other servers who the leader is.
@@ -54,10 +55,10 @@ ASK_AGAIN_S = 0.04
 CHECK_S = 0.1
 """How often a client checks whether its server has stopped responding."""
 
-RESEND_S = 2.0
-"""How long a client waits for a result from a responsive server before resending its requests.
+RESEND_S, RESEND_DOUBLINGS_MAX = 2.0, 2
+"""How long a request may go without progress at a responsive server before it is resent.
 
-The timeout doubles with each attempt.
+The interval doubles each time that the same call is resent, up to eight seconds.
 """
 
 RESEND_BYTES_PER_S = 524_288
@@ -104,6 +105,9 @@ class PendingCalls(Protocol):
     def bytes_in_flight(self) -> int:
         """The size of the writes that were sent and have no result yet."""
 
+    def waits(self) -> list[Wait]:
+        """Return the timers of the requests in flight."""
+
 
 class ServerSelector:
     """Keeps the times of a session's events, and makes the decisions in the table above.
@@ -126,12 +130,13 @@ class ServerSelector:
         self.is_at_follower = False
         self._calls = calls
         self._random = random
-        self._resend_s = RESEND_S
         self._silence_s = 2 * SILENCE_S
         self._redirects = 0
         self._hint = ""  # the server to probe next, if a redirect has named one
         self._route_check_at = NEVER
         self._timed_out_at = -NEVER
+        self._checked_at = now  # when the requests' timers were last checked
+        self._earliest_answered = NEVER  # the least `sent_at` among the results since then
         self._reset_timers(now)
 
     def due(self, now: float) -> float:
@@ -154,11 +159,13 @@ class ServerSelector:
         if endpoint == self.endpoint:
             self._message_at = now
 
-    def on_result(self, now: float) -> None:
+    def on_result(self, now: float, sent_at: float = NEVER) -> None:
+        """Note a result or another sign of progress, and when its request was sent."""
+        if sent_at < self._earliest_answered:
+            self._earliest_answered = sent_at
         self._result_at = now
         self._redirects = 0
         self._route_check_at = NEVER
-        self._resend_s = RESEND_S
         self._silence_s = 2 * SILENCE_S
 
     # Events that lead to decisions
@@ -173,11 +180,8 @@ class ServerSelector:
             if self._result_at >= self._timed_out_at:
                 self._result_at = now
                 return None
-        resend_s = self._resend_s + self._calls.bytes_in_flight // RESEND_BYTES_PER_S
-        if now - self._result_at >= resend_s and not self._is_silent(now):
-            self._result_at = now
-            self._resend_s *= 2
-            return Resend(Reason.NO_RESULT)
+        if now - self._checked_at >= CHECK_S and (lost := self._find_lost(now)):
+            return Resend(Reason.NO_RESULT, lost)
         is_probe_due = now - self._probed_at >= SILENCE_S or now >= self._ask_again_at
         if is_probe_due and self._is_overdue(now):
             return self._probe(now)
@@ -241,6 +245,27 @@ class ServerSelector:
         upload_s = self._calls.bytes_in_flight // UPLOAD_BYTES_PER_S
         return self._calls.has_work and now - self._message_at >= self._silence_s + upload_s
 
+    # Resending
+
+    def _find_lost(self, now: float) -> set[Wait]:
+        """Return the timers of the requests that have gone without progress for too long.
+
+        A result counts as progress for the requests that were sent later, which may have been
+        waiting behind it. A long pipeline is therefore not resent while it drains.
+        """
+        waits = self._calls.waits()
+        for wait in waits:
+            if wait.is_in_line and wait.sent_at >= self._earliest_answered:
+                wait.on_progress(self._result_at)
+        self._checked_at = now
+        self._earliest_answered = NEVER
+        if self._is_silent(now):
+            return set()
+        # Nothing is resent to a server that is about to count as silent.
+        extra_s = self._silence_s - 2 * SILENCE_S
+        extra_s += self._calls.bytes_in_flight // RESEND_BYTES_PER_S
+        return {wait for wait in waits if now - wait.progress_at >= _resend_s(wait) + extra_s}
+
     # Probing
 
     def _probe(self, now: float) -> Probe:
@@ -280,7 +305,6 @@ class ServerSelector:
             return None
         self.servers.avoid(self.endpoint, now + AVOID_SILENT_S)
         self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
-        self._resend_s = max(self._resend_s, self._silence_s + RESEND_S)
         return self._follow(Reason.SILENT, other if leader in ("", self.endpoint) else leader, now)
 
     def _follow(self, reason: Reason, named: str, now: float) -> Switch:
@@ -310,3 +334,7 @@ class ServerSelector:
     def _reset_timers(self, now: float) -> None:
         self._message_at = self._result_at = self._probed_at = now
         self._ask_again_at = NEVER
+
+
+def _resend_s(wait: Wait) -> float:
+    return RESEND_S * (1 << min(wait.resends, RESEND_DOUBLINGS_MAX))

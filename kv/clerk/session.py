@@ -39,6 +39,7 @@ from .reactions import Reaction, rule_for
 from .reads import ReadQueue
 from .selector import CHECK_S, ServerSelector
 from .subscriptions import REFUSALS, Subscriptions
+from .waits import Wait
 from .writer import CALLS_MAX, Writer
 
 MEMBERS_S = 5.0
@@ -155,6 +156,11 @@ class RegionSession:
         """All known servers."""
         return tuple(self._selector.servers.endpoints)
 
+    def waits(self) -> list[Wait]:
+        """Return the timers of the requests in flight."""
+        write_wait = self._writer.wait if self.writes.pending else None
+        return [*filter(None, (self._handshake.wait, write_wait)), *self.reads.waits()]
+
     def fail_all(self, code: ErrorCode) -> list[Completion]:
         """Complete every pending call with this error."""
         return (
@@ -251,12 +257,12 @@ class RegionSession:
     # Decisions
 
     def _report_turn(self) -> None:
-        selector, phase = self._selector, self._handshake.phase
-        awaits_result = self.reads.in_flight or self.writes.in_flight
-        awaits_result = awaits_result or (
-            self.writes.pending and phase is not _DUE and self._writer.is_opening
+        selector = self._selector
+        is_waiting = bool(
+            self.reads.in_flight
+            or (self.writes.pending and self._writer.wait)
+            or self._handshake.phase in (_GREETING, _LOGGING_IN)
         )
-        is_waiting = bool(awaits_result) or phase in (_GREETING, _LOGGING_IN)
         if decision := selector.on_turn(self._now, is_waiting=is_waiting):
             self._apply(decision)
         if selector.is_at_follower:
@@ -272,9 +278,9 @@ class RegionSession:
                 if checks_route:
                     self._check_route()
                 self._start_over(old, reason)
-            case Resend(reason):
+            case Resend(reason, lost):
                 log_retry(self.endpoint, self.endpoint, reason)
-                self._resend()
+                self._resend(lost)
             case BackOff(reason, refusal):
                 log_retry(self.endpoint, self.endpoint, reason)
                 if reason is Reason.WRITES_REFUSED:
@@ -302,12 +308,14 @@ class RegionSession:
         self._writer.resend_all()
         self.reads.resend_all()
 
-    def _resend(self) -> None:
-        if self._handshake.phase is _LOGGING_IN:
-            self._handshake.repeat()
-        self.writes.write_off(self.endpoint)
-        self._writer.resend_all()
-        self.reads.resend_all()
+    def _resend(self, lost: set[Wait]) -> None:
+        if self._handshake.wait in lost:
+            self._handshake.on_login_lost()
+        if self._writer.wait in lost:
+            if self._writer.needs_welcome:
+                self._handshake.repeat()
+            self._writer.resend_overdue(self.endpoint)
+        self.reads.resend_overdue(lost)
 
     def _check_route(self) -> None:
         if self._region:
@@ -322,7 +330,7 @@ class RegionSession:
         endpoint, handshake, now = self._selector.endpoint, self._handshake, self._now
         requests: list[ClientRequest] = []
         if handshake.phase is _DUE:
-            requests += handshake.start(self._next_id)
+            requests += handshake.start(self._next_id, now)
         if handshake.phase is not _LOGGING_IN:
             if self.writes.pending:
                 requests += self._writer.requests(endpoint, self._next_id, now)
@@ -348,7 +356,7 @@ class RegionSession:
         requests: list[ClientRequest] = []
         if self.reads.pending:
             window = self._read_flow_control.window
-            requests += self.reads.requests(self._request_id + 1, window, self.revision)
+            requests += self.reads.requests(self._request_id + 1, window, self.revision, self._now)
             self._request_id += len(requests)
         if self.watches.pending:
             requests += self.watches.requests(self._next_id, self._now)
@@ -387,8 +395,9 @@ class RegionSession:
             self._on_result(endpoint, self._writer.flow_control)
 
     def _on_write_response(self, endpoint: str, reply: WriteResponse) -> None:
+        sent_at = self.writes.oldest_sent_at
         if self._writer.on_response(reply, self._now):
-            self._on_result(endpoint, self._writer.flow_control)
+            self._on_result(endpoint, self._writer.flow_control, sent_at)
             if reply.revision > self.revision:
                 self.revision = reply.revision
 
@@ -408,9 +417,11 @@ class RegionSession:
         completed = self.reads.on_response(reply)
         self._completed += completed
         if completed:
-            self._on_result(endpoint, self._read_flow_control)
+            self._on_result(endpoint, self._read_flow_control, request.wait.sent_at)
         else:
-            self._selector.on_result(self._now)  # a partial response must not widen the window
+            # A partial response must not widen the window.
+            request.wait.on_progress(self._now)
+            self._selector.on_result(self._now, request.wait.sent_at)
 
     def _on_watch_events(self, endpoint: str, reply: WatchEvents) -> None:
         if endpoint != self.endpoint:
@@ -421,9 +432,7 @@ class RegionSession:
         for update in refused:
             for watch_id in update.watches:  # this ignores the watches that have ended
                 self._on_error(endpoint, ErrorResponse(0, watch_id, update.code, ""))
-        # Events must not postpone the resending of a lost request.
-        is_waiting = self.writes.pending or self.reads.pending
-        if not (refused or is_waiting or self._handshake.phase is _LOGGING_IN):
+        if not refused:
             self._selector.on_result(self._now)
 
     def _on_sealed(self, _: str, reply: Sealed) -> None:
@@ -432,16 +441,16 @@ class RegionSession:
     def _on_busy(self, endpoint: str, reply: Busy) -> None:
         if endpoint != self.endpoint:
             return
-        self._selector.on_result(self._now)  # resending would only add to the server's work
+        self._selector.on_result(self._now)
         self.reads.extend(self._now, reply.request_id)
         if not reply.request_id:
-            self.writes.extend(self._now)
+            self._writer.on_busy(self._now)
 
     def _on_members(self, _: str, reply: MemberList) -> None:
         self.learn(reply.members)
 
-    def _on_result(self, endpoint: str, flow_control: FlowControl) -> None:
-        self._selector.on_result(self._now)
+    def _on_result(self, endpoint: str, flow_control: FlowControl, sent_at: float = NEVER) -> None:
+        self._selector.on_result(self._now, sent_at)
         if endpoint != self._selector.endpoint:
             return
         flow_control.on_result()

@@ -71,6 +71,7 @@ class Transmission(Struct):
     first_sequence: int
     last_sequence: int
     calls: list[QueuedWrite]
+    sent_at: float
     may_be_refused: bool = True
     is_latest: bool = True  # False once everything has been resent
 
@@ -110,6 +111,11 @@ class WriteQueue:
         self._forgotten = 0  # the highest sequence number of a forgotten transmission
         self.has_unacknowledged = False
 
+    @property
+    def oldest_sent_at(self) -> float:
+        """When the oldest request that has no response was sent."""
+        return self._transmissions[0].sent_at if self._transmissions else NEVER
+
     def acknowledgement(self) -> WriteRequest:
         """Return a request with no writes, which acknowledges the results received so far.
 
@@ -136,7 +142,7 @@ class WriteQueue:
             self.due = deadline
         return True
 
-    def requests(self, endpoint: str, calls_max: int) -> list[WriteRequest]:
+    def requests(self, endpoint: str, calls_max: int, now: float = 0) -> list[WriteRequest]:
         """Return the requests to send, keeping at most `calls_max` writes in flight."""
         requests: list[WriteRequest] = []
         while self.pending and self.in_flight < len(self._calls):
@@ -147,7 +153,7 @@ class WriteQueue:
             self.in_flight += len(calls)
             if self.in_flight > self._ever_sent:
                 self._ever_sent = self.in_flight
-            self._remember(Transmission(endpoint, first, self._first + self.in_flight - 1, calls))
+            self._remember(Transmission(endpoint, first, first + len(calls) - 1, calls, now))
             operations = tuple([call.operation for call in calls])
             fields = self.session, first, self._first, operations, self._region
             requests.append(tuple.__new__(WriteRequest, fields))  # faster than calling the class

@@ -18,6 +18,7 @@ from ..commands.when_full import fits_full_disk
 from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
 from .reactions import Reaction, rule_for
+from .waits import Wait
 from .write_queue import Bounds, WriteQueue
 
 CALLS_MAX = 65_536
@@ -60,16 +61,25 @@ class Writer:
         self._open_before_ms: int | None = None  # from the latest Welcome
         self._new_session_id = 0
         self._resent_from = 0  # the sequence number of the latest OUT_OF_ORDER
+        self._wait: Wait | None = None  # None until the next turn starts a new one
+        self._resends = 0
         self._used_at = now
         self.acknowledge_at = NEVER  # applies only while no write is pending
         self._acknowledge_s = ACKNOWLEDGE_S
 
     @property
-    def is_opening(self) -> bool:
-        """Whether writes wait for a session, or for the Welcome before it."""
-        # OpenSession must carry a deadline, which the client learns from the Welcome.
-        needs_welcome = not self.queue.session and self._open_before_ms is None
-        return bool(self._open_request_id or needs_welcome)
+    def needs_welcome(self) -> bool:
+        """Whether OpenSession lacks its deadline, which the client learns from a Welcome."""
+        return not self.queue.session and self._open_before_ms is None
+
+    @property
+    def wait(self) -> Wait | None:
+        """The timer of the oldest write in flight, or of the session that it waits for.
+
+        One is enough, because no write is executed before the earlier ones.
+        """
+        is_waiting = self.queue.in_flight or self._open_request_id or self.needs_welcome
+        return self._wait if is_waiting else None
 
     def take_completed(self) -> list[Completion]:
         completed, self.completed = self.completed, []
@@ -86,13 +96,15 @@ class Writer:
         """Return write requests that are ready to send, or OpenSession if no session exists."""
         if self._open_request_id is not None or now < self.flow_control.not_before:
             return ()
+        if self.wait is None:
+            self._wait = Wait(now, now, self._resends)
         if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
             self._restart(0)
             if not self.queue.pending:
                 return ()  # every write had an unknown outcome and ended with the old session
         if self.queue.session:
             self._used_at = now
-            return self.queue.requests(endpoint, self.flow_control.window)
+            return self.queue.requests(endpoint, self.flow_control.window, now)
         if self._open_before_ms is None:
             return ()
         request_id = self._open_request_id = next_id()
@@ -102,7 +114,19 @@ class Writer:
     def resend_all(self) -> None:
         self._open_request_id = None
         self._resent_from = 0
+        self._wait = None
         self.queue.resend_all()
+
+    def resend_overdue(self, endpoint: str) -> None:
+        """Send all writes again, and treat the earlier requests to `endpoint` as lost."""
+        self._resends += 1
+        self.queue.write_off(endpoint)
+        self.resend_all()
+
+    def on_busy(self, now: float) -> None:
+        self.queue.extend(now)
+        if self._wait:
+            self._wait.on_progress(now)
 
     def fail_all(self, code: ErrorCode) -> None:
         self.completed += self.queue.abandon_all(code)
@@ -126,6 +150,8 @@ class Writer:
         if reply.session != self.queue.session:
             return False
         self._resent_from = 0
+        self._wait = None
+        self._resends = 0
         self._acknowledge_s = ACKNOWLEDGE_S
         self.completed += self.queue.on_executed(reply.through, reply.batches)
         self.acknowledge_at = now + ACKNOWLEDGE_S if self.queue.has_unacknowledged else NEVER
@@ -229,6 +255,7 @@ class Writer:
             self.queue.resend(sequence)
 
     def _restart(self, session: int) -> None:
+        self._resends = 0
         self._open_request_id = None
         self._new_session_id, self.acknowledge_at = 0, NEVER
         self.completed += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)

@@ -75,7 +75,6 @@ def test_a_clerk_leaves_a_failed_leader(kind, still_delivered, timeout_s, interv
     check(simulation)
 
 
-@pytest.mark.xfail(reason="all requests share one timer")
 @pytest.mark.parametrize("position", range(16))
 def test_a_lost_message_delays_only_its_own_call(position):
     traffic = Traffic()

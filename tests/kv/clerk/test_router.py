@@ -454,19 +454,6 @@ def test_another_server_can_name_the_new_leader_while_the_current_one_hangs():
     assert client.turn_types() == [(other, Hello), (other, ReadRequest)]
 
 
-def test_resends_to_a_slow_server_back_off_exponentially():
-    client = Harness()
-    client.get("k", timeout_s=99)
-    server = client.turn()[0][0]
-    times = []
-    for _ in range(200):
-        if (server, ReadRequest) in client.turn_types(0.125):
-            times.append(client.now)
-        client.receive(server, welcome(1, server))
-
-    assert times == [2.0, 6.0, 14.0]
-
-
 def test_an_overloaded_server_gets_exponential_backoff():
     client = Harness()
     leader = client.open()

@@ -1,0 +1,125 @@
+"""When a request is sent again, and where: the selector's table, driven message by message."""
+
+from collections import deque
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from kvorum.kv.clerk.decisions import Reason
+from kvorum.kv.clerk.login import Credentials
+from kvorum.kv.clerk.outcomes import Failed, Ok
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.router import Router
+from kvorum.kv.commands import encode
+from kvorum.kv.commands.leases import Renew
+from kvorum.kv.commands.two_phase import Finish
+from kvorum.messages.client import (
+    RENEW,
+    STALE,
+    Busy,
+    ErrorResponse,
+    Hello,
+    Login,
+    OpenSession,
+    ReadRequest,
+    ReadResponse,
+    SessionOpened,
+    WriteRequest,
+)
+from kvorum.messages.errors import ErrorCode
+from tests.kv.clerk.test_login import unauthenticated_client
+from tests.kv.clerk.test_router import Harness, welcome
+
+STEP_S = 0.125
+
+
+def run(client, seconds, leader, every_step=lambda: None):
+    """Let all servers answer only the Hellos. Return the other requests, with their times."""
+    sent = []
+    for _ in range(round(seconds / STEP_S)):
+        for endpoint, request in client.turn(STEP_S):
+            if isinstance(request, Hello):
+                client.receive(endpoint, welcome(request.request_id, leader))
+            else:
+                sent.append((client.now, request))
+        every_step()
+    return sent
+
+
+def times_of(kind, sent):
+    return [time for time, request in sent if isinstance(request, kind)]
+
+
+def test_a_retry_is_logged_with_both_servers_and_the_reason():
+    client, observer = Harness(), Mock()
+    client.router = Router(("a", "b"), Random(1), client.now, observer=observer)
+    old = client.open()
+    client.put("k")
+    client.turn()
+
+    client.router.on_unreachable(old, client.now)
+    new, _ = client.turn(0.02)[-1]
+    client.executed(new, 2)
+
+    observer.on_retry.assert_called_once_with(old, new, Reason.UNREACHABLE)
+    observer.on_server_change.assert_called_once_with(old, new, Reason.UNREACHABLE)
+
+
+@pytest.mark.parametrize("kind", [ReadRequest, WriteRequest, Login])
+def test_the_resend_interval_doubles_up_to_a_limit(kind):
+    client = Harness()
+    client.router = Router(("a", "b"), Random(1), client.now, Credentials("ann", "password"))
+    leader = client.open()
+    if kind is WriteRequest:
+        client.put("k", timeout_s=99)
+    else:
+        client.get("k", timeout_s=99)
+    ((_, request),) = client.turn()
+    if kind is Login:
+        assert isinstance(request, ReadRequest)
+        client.receive(leader, ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, ""))
+        client.turn()
+
+    assert times_of(kind, run(client, 31, leader)) == [2, 6, 14, 22, 30]
+
+
+@pytest.mark.parametrize("kinds", ["rr", "ww", "rw", "wr"])
+def test_a_long_pipeline_is_not_resent_while_it_drains(kinds):
+    client = Harness()
+    leader = client.open()
+    pipeline = deque()
+    for kind in kinds[0] * 30 + kinds[1] * 30:
+        (client.get if kind == "r" else client.put)("k", timeout_s=99)
+        pipeline += [request for _, request in client.turn(0.001)]
+
+    def answer_the_oldest():
+        request = pipeline.popleft()
+        if isinstance(request, ReadRequest):
+            client.receive(leader, ReadResponse(request.request_id, 1, 0, (b"v",)))
+        else:
+            client.executed(leader, request.first_sequence)
+
+    sent = run(client, 60 * STEP_S, leader, answer_the_oldest)
+
+    assert not pipeline
+    assert times_of(ReadRequest | WriteRequest, sent) == []
+
+
+@pytest.mark.parametrize("delay", ["long write", "long read", "pipeline"])
+def test_a_lost_renewal_is_resent_while_other_requests_are_delayed(delay):
+    client = Harness()
+    leader = client.open()
+    reads = deque(client.send_read()[1] for _ in range(1 if delay == "long read" else 30))
+    client.router.read(RENEW, ReadCall("renewal", encode(Renew((1,))), 99))
+    client.turn()
+
+    def report_progress():
+        if delay == "pipeline":
+            client.receive(leader, ReadResponse(reads.popleft().request_id, 1, 0, (b"v",)))
+        else:
+            client.receive(leader, Busy(reads[0].request_id if delay == "long read" else 0, 0))
+
+    sent = run(client, 3, leader, report_progress)
+
+    assert [(time, request.consistency) for time, request in sent] == [(2, RENEW)]
