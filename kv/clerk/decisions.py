@@ -17,6 +17,7 @@ class Reason(StrEnum):
     STALE_RESPONSE = "stale response"
     LOGIN_REQUIRED = "login required"
     LOGIN_REFUSED = "logins are rate limited"
+    BROKEN = "its handshake hit a bug"
     NO_RESULT = "no result yet"
     WRITES_REFUSED = "it cannot accept writes now"
     OVERLOADED = "overloaded"
@@ -56,4 +57,8 @@ class Greet:
     """Repeat the handshake with the current server, whose Welcome will name the leader."""
 
 
-Decision = Switch | Resend | BackOff | Probe | Greet
+class GiveUp:
+    """Fail all pending calls, because no server that could serve them completes the handshake."""
+
+
+Decision = Switch | Resend | BackOff | Probe | Greet | GiveUp

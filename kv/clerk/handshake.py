@@ -35,7 +35,6 @@ class Handshake:
 
     def start(self, next_id: Callable[[], int], now: float) -> list[ClientRequest]:
         """Return the requests of a new handshake."""
-        self._request_ids = []
 
         def own_id() -> int:
             self._request_ids.append(next_id())
@@ -73,4 +72,6 @@ class Handshake:
         self.repeat()
 
     def repeat(self) -> None:
+        """Start over in the next turn, and disown the requests that were sent so far."""
         self.phase = Phase.DUE
+        self._request_ids = []

@@ -31,7 +31,7 @@ from random import Random
 from typing import Protocol
 
 from ...messages.client import ErrorResponse
-from .decisions import BackOff, Greet, Probe, Reason, Resend, Switch
+from .decisions import BackOff, GiveUp, Greet, Probe, Reason, Resend, Switch
 from .outcomes import NEVER
 from .servers import ServerList
 from .waits import Wait
@@ -79,6 +79,9 @@ SWITCH_DELAY_S = 0.02
 
 AVOID_UNREACHABLE_S, AVOID_SILENT_S = 0.05, 2.0
 """How long to prefer other servers over one that was unreachable, or connected but silent."""
+
+BROKEN_S = 2.0
+"""How long to remember that a server's handshake has hit a bug."""
 
 REDIRECTS_MAX = 4
 """Two servers may briefly redirect to each other, so pause after this many redirects in a row."""
@@ -232,6 +235,14 @@ class ServerSelector:
 
     def on_login_refused(self, now: float) -> Switch:
         return self._try_next(Reason.LOGIN_REFUSED, now)
+
+    def on_handshake_broken(self, now: float) -> Switch | GiveUp:
+        """Try the other servers. Coming back means that this one leads, or that all are broken."""
+        if self.servers.is_broken(self.endpoint, now) or len(self.servers.endpoints) == 1:
+            self.servers.set_broken(self.endpoint, until=now)  # later calls try the others again
+            return GiveUp()
+        self.servers.set_broken(self.endpoint, until=now + BROKEN_S)
+        return self._try_next(Reason.BROKEN, now)
 
     def on_refused(self, refusal: ErrorResponse, *, is_write: bool) -> BackOff:
         return BackOff(Reason.WRITES_REFUSED if is_write else Reason.OVERLOADED, refusal)

@@ -23,6 +23,7 @@ class ServerList:
         self._configured = tuple(self.endpoints)
         self._cursor = self.endpoints.index(self.first)
         self._avoid_until: dict[str, float] = {}
+        self._broken_until: dict[str, float] = {}
 
     def add(self, endpoint: str) -> None:
         if endpoint not in self.endpoints and len(self.endpoints) < ENDPOINTS_MAX:
@@ -45,11 +46,20 @@ class ServerList:
     def is_avoided(self, endpoint: str, now: float) -> bool:
         return now < self._avoid_until.get(endpoint, -NEVER)
 
+    def set_broken(self, endpoint: str, until: float) -> None:
+        """Choose `endpoint` last until the time `until`, even if it sends messages."""
+        self._broken_until[endpoint] = until
+
+    def is_broken(self, endpoint: str, now: float) -> bool:
+        return now < self._broken_until.get(endpoint, -NEVER)
+
     def next_after(self, current: str, now: float) -> str:
         """Return the next server in turn. That is `current` only if no other is known."""
         count = len(self.endpoints)
         order = [self.endpoints[(self._cursor + step) % count] for step in range(1, count + 1)]
         others = [endpoint for endpoint in order if endpoint != current] or order
-        chosen = min(others, key=lambda endpoint: self.is_avoided(endpoint, now))
+        chosen = min(
+            others, key=lambda each: (self.is_broken(each, now), self.is_avoided(each, now))
+        )
         self._cursor = self.endpoints.index(chosen)
         return chosen

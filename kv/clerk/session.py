@@ -30,7 +30,7 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
-from .decisions import BackOff, Decision, Greet, Probe, Reason, Resend, Switch
+from .decisions import BackOff, Decision, GiveUp, Greet, Probe, Reason, Resend, Switch
 from .flow_control import FlowControl
 from .handshake import Handshake, Phase
 from .login import Authenticator
@@ -288,11 +288,11 @@ class RegionSession:
                 else:
                     self._read_flow_control.back_off(self._now, ErrorCode.OVERLOADED)
             case Probe(targets, checks_route):
-                if checks_route:
-                    self._check_route()
-                hello = Hello(self._next_id(), VERSION, self._region)
-                self._outbox += [(target, hello) for target in targets]
+                self._probe(targets, checks_route=checks_route)
             case Greet():
+                self._handshake.repeat()
+            case GiveUp():
+                self._completed += self.fail_all(ErrorCode.INTERNAL)
                 self._handshake.repeat()
 
     def _start_over(self, old: str, reason: Reason) -> None:
@@ -316,6 +316,12 @@ class RegionSession:
                 self._handshake.repeat()
             self._writer.resend_overdue(self.endpoint)
         self.reads.resend_overdue(lost)
+
+    def _probe(self, targets: list[str], *, checks_route: bool) -> None:
+        if checks_route:
+            self._check_route()
+        hello = Hello(self._next_id(), VERSION, self._region)
+        self._outbox += [(target, hello) for target in targets]
 
     def _check_route(self) -> None:
         if self._region:
@@ -471,8 +477,7 @@ class RegionSession:
         elif self._handshake.phase is _LOGGING_IN and reply.code == ErrorCode.OVERLOADED:
             self._apply(self._selector.on_login_refused(self._now))
         elif reaction is Reaction.FAIL_REQUEST and self._handshake.owns(reply):
-            self._completed += self.fail_all(ErrorCode.INTERNAL)  # all calls depend on it
-            self._handshake.repeat()
+            self._apply(self._selector.on_handshake_broken(self._now))
         elif self._region and reaction in _REGION_REACTIONS:
             self._on_region_error(endpoint, reply, reaction)
         else:

@@ -123,3 +123,37 @@ def test_a_lost_renewal_is_resent_while_other_requests_are_delayed(delay):
     sent = run(client, 3, leader, report_progress)
 
     assert [(time, request.consistency) for time, request in sent] == [(2, RENEW)]
+
+
+def write_beside_broken_servers(client, broken, leader):
+    """Make a write while the handshakes of some servers fail, and return its outcome."""
+    client.completed.clear()
+    client.put("k")
+    while not client.completed:
+        for endpoint, request in client.turn(0.02):
+            if isinstance(request, Hello):
+                error = ErrorResponse(0, request.request_id, ErrorCode.INTERNAL, "")
+                reply = error if endpoint in broken else welcome(request.request_id, leader)
+                client.receive(endpoint, reply)
+            elif isinstance(request, OpenSession) and endpoint not in broken:
+                client.session = request.session
+                client.receive(endpoint, SessionOpened(request.request_id, request.session))
+            elif isinstance(request, WriteRequest) and endpoint == leader:
+                client.executed(endpoint, request.first_sequence)
+    ((_, outcome),) = client.completed
+    return outcome
+
+
+def test_a_follower_whose_handshake_hits_a_bug_is_left():
+    client = Harness()
+    first = client.router.session().endpoint
+
+    assert write_beside_broken_servers(client, {first}, leader="leader") == Ok(1, 1)
+
+
+@pytest.mark.parametrize("broken", ["a", "abc"])
+def test_calls_fail_only_while_the_leaders_handshake_hits_a_bug(broken):
+    client = Harness()
+
+    assert write_beside_broken_servers(client, broken, leader="a") == Failed(ErrorCode.INTERNAL)
+    assert write_beside_broken_servers(client, "a", leader="b") == Ok(1, 1)
