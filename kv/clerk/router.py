@@ -308,7 +308,10 @@ class Router:
             isinstance(reply, ErrorResponse) and reply.session
         ):
             self._on_write_reply(endpoint, reply, now)
-        elif isinstance(reply, (Busy, WatchEvents)):
+        elif isinstance(reply, Busy):
+            for key in self._session_keys(reply.region):
+                self._completed += self._sessions[key].on_reply(endpoint, reply, now)
+        elif isinstance(reply, WatchEvents):
             if session := self._sessions.get(SessionKey(reply.region)):
                 self._completed += session.on_reply(endpoint, reply, now)
         else:

@@ -157,3 +157,14 @@ def test_calls_fail_only_while_the_leaders_handshake_hits_a_bug(broken):
 
     assert write_beside_broken_servers(client, broken, leader="a") == Failed(ErrorCode.INTERNAL)
     assert write_beside_broken_servers(client, "a", leader="b") == Ok(1, 1)
+
+
+def test_the_session_for_two_phase_commands_also_waits_for_a_busy_server():
+    client, region = Harness(("a",)), 7
+    client.router.write("finish", encode(Finish(1, 0)), 99, region)
+    *_, (_, opening) = run(client, 2 * STEP_S, "a")
+    client.receive("a", SessionOpened(opening.request_id, opening.session))
+
+    sent = run(client, 5, "a", lambda: client.receive("a", Busy(0, region)))
+
+    assert len(times_of(WriteRequest, sent)) == 1
