@@ -474,7 +474,7 @@ class RegionSession:
         if reaction is Reaction.FAIL_ALL:
             if endpoint == self.endpoint:
                 self._on_fatal_error(ErrorCode(reply.code))
-        elif self._handshake.phase is _LOGGING_IN and reply.code == ErrorCode.OVERLOADED:
+        elif reaction is Reaction.BACK_OFF and self._handshake.owns(reply):
             self._apply(self._selector.on_login_refused(self._now))
         elif reaction is Reaction.FAIL_REQUEST and self._handshake.owns(reply):
             self._apply(self._selector.on_handshake_broken(self._now))

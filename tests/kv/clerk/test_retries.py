@@ -168,3 +168,16 @@ def test_the_session_for_two_phase_commands_also_waits_for_a_busy_server():
     sent = run(client, 5, "a", lambda: client.receive("a", Busy(0, region)))
 
     assert len(times_of(WriteRequest, sent)) == 1
+
+
+def test_only_the_refusal_of_its_login_drives_a_clerk_off_a_server():
+    client, leader, read = unauthenticated_client(Credentials("ann", "password"))
+    _, (_, login) = client.turn()
+    assert isinstance(login, Login)
+
+    for endpoint in "a", "b":
+        client.receive(endpoint, ErrorResponse(0, read.request_id, ErrorCode.OVERLOADED, ""))
+    assert client.turn(0.02) == []
+
+    client.receive(leader, ErrorResponse(0, login.request_id, ErrorCode.OVERLOADED, ""))
+    assert client.router.session().endpoint != leader
