@@ -49,6 +49,12 @@ The timeout doubles with each such switch. Otherwise a response that takes long 
 a large value on a slow link, would be requested over and over.
 """
 
+SLOW_FOLLOWER_S = 10.0
+"""How long stale reads stay at a follower that answers probes, but returns no result.
+
+Backups read from a follower to spare the leader. One whose disk hangs must still be left.
+"""
+
 ASK_AGAIN_S = 0.04
 """How soon a client asks the next server, after one has said that the silent one still leads."""
 
@@ -205,7 +211,11 @@ class ServerSelector:
             return self._leave_silent_server(endpoint, leader, now)
         if leader in ("", self.endpoint):
             return None
-        if (is_current and self._calls.needs_leader) or self._is_overdue(now):
+        if self._needs_leader():
+            must_leave = is_current or self._is_overdue(now)
+        else:
+            must_leave = now - self._result_at >= SLOW_FOLLOWER_S
+        if must_leave:
             return self._follow(Reason.NOT_LEADER, leader, now)
         if is_current:
             self.is_at_follower = True
@@ -247,7 +257,11 @@ class ServerSelector:
     def on_refused(self, refusal: ErrorResponse, *, is_write: bool) -> BackOff:
         return BackOff(Reason.WRITES_REFUSED if is_write else Reason.OVERLOADED, refusal)
 
-    # The current server's health
+    # What follows from the facts
+
+    def _needs_leader(self) -> bool:
+        """Between calls, assume that the next ones will be like the last."""
+        return self._calls.needs_leader if self._calls.has_work else not self.is_at_follower
 
     def _is_overdue(self, now: float) -> bool:
         return now - self._result_at >= SILENCE_S
@@ -311,12 +325,13 @@ class ServerSelector:
 
     def _leave_silent_server(self, other: str, leader: str, now: float) -> Switch | None:
         """Leave for a server that responds, unless that would only redirect back."""
-        if leader == self.endpoint and self._calls.needs_leader:
+        needs_leader = self._needs_leader()
+        if needs_leader and leader == self.endpoint:
             self._ask_again(now)
             return None
         self.servers.avoid(self.endpoint, now + AVOID_SILENT_S)
         self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
-        return self._follow(Reason.SILENT, other if leader in ("", self.endpoint) else leader, now)
+        return self._follow(Reason.SILENT, leader if leader and needs_leader else other, now)
 
     def _follow(self, reason: Reason, named: str, now: float) -> Switch:
         self._redirects += 1

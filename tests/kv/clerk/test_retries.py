@@ -181,3 +181,18 @@ def test_only_the_refusal_of_its_login_drives_a_clerk_off_a_server():
 
     client.receive(leader, ErrorResponse(0, login.request_id, ErrorCode.OVERLOADED, ""))
     assert client.router.session().endpoint != leader
+
+
+def test_stale_reads_stay_at_a_slow_follower_unless_it_returns_nothing_at_all():
+    client = Harness(("follower", "other"))
+    follower = client.router.session().endpoint
+    client.get("slow", STALE, timeout_s=99)
+    (_, request), *_ = run(client, 9, "leader")
+    client.receive(follower, ReadResponse(request.request_id, 1, 0, (b"v",)))
+    client.now += 1
+    client.receive(follower, welcome(request.request_id, "leader"))  # answers a probe
+    assert client.router.session().endpoint == follower
+
+    client.get("stuck", STALE, timeout_s=99)
+    run(client, 11, "leader")
+    assert client.router.session().endpoint == "leader"
