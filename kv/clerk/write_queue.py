@@ -82,6 +82,7 @@ class RefusalOutcome(NamedTuple):
     cleared: list[QueuedWrite]  # the writes of an attempt that certainly was not executed
     is_latest: bool  # it refers to the latest transmission of these writes
     calls: Sequence[QueuedWrite] = ()  # the unfinished writes of the request, if that is known
+    first_sequence: int = 0  # where the request began, if that is known
 
 
 class WriteQueue:
@@ -109,6 +110,7 @@ class WriteQueue:
         self._ever_sent = 0  # the length of the prefix of _calls whose numbers have been used
         self._transmissions: deque[Transmission] = deque()
         self._forgotten = 0  # the highest sequence number of a forgotten transmission
+        self._hold_after = 0  # later writes wait until this one is executed; see `hold_after`
         self.has_unacknowledged = False
 
     @property
@@ -145,6 +147,8 @@ class WriteQueue:
     def requests(self, endpoint: str, calls_max: int, now: float = 0) -> list[WriteRequest]:
         """Return the requests to send, keeping at most `calls_max` writes in flight."""
         requests: list[WriteRequest] = []
+        if self._hold_after >= self._first:
+            calls_max = min(calls_max, self._hold_after + 1 - self._first)
         while self.pending and self.in_flight < len(self._calls):
             calls = self._next_batch(calls_max)
             if not calls:
@@ -175,6 +179,21 @@ class WriteQueue:
         """
         self.in_flight = max(0, min(self.in_flight, sequence - self._first))
         self.bytes_in_flight = sum(call.size for call in islice(self._calls, self.in_flight))
+
+    def hold_after(self, endpoint: str, sequence: int) -> None:
+        """Send nothing after the refused write `sequence` until its no-op has been executed.
+
+        The requests in flight behind it may be refused too. If their writes were resent first, a
+        refusal would no longer prove that they were not executed. A server responds in order, so
+        those refusals arrive before the no-op's result.
+        """
+        if self._first <= self._hold_after < sequence:
+            return  # an earlier write already holds this one back
+        is_followed = any(
+            sent.endpoint == endpoint and sent.may_be_refused and sent.first_sequence > sequence
+            for sent in self._transmissions
+        )
+        self._hold_after = sequence if is_followed else 0
 
     def write_off(self, endpoint: str) -> None:
         """Treat the requests that were sent to `endpoint` as lost.
@@ -259,12 +278,13 @@ class WriteQueue:
         if refused is not None:
             refused.may_be_refused = False
             calls = refused.calls[sequence - refused.first_sequence :]
+        first_sequence = min((sent.first_sequence for sent in matches), default=0)
         if not is_certain or len(matches) != 1:
-            return RefusalOutcome([], is_latest, calls)
+            return RefusalOutcome([], is_latest, calls, first_sequence)
         self._transmissions = deque(sent for sent in self._transmissions if sent is not matches[0])
         for call in matches[0].calls:
             call.unresolved_sends -= 1
-        return RefusalOutcome(matches[0].calls, is_latest, calls)
+        return RefusalOutcome(matches[0].calls, is_latest, calls, first_sequence)
 
     def find(self, sequence: int) -> QueuedWrite | None:
         """Return the sent write with this sequence number, or None if it is not in the queue."""
@@ -324,6 +344,7 @@ class WriteQueue:
         completed = self.abandon([call for call in self._calls if call.unresolved_sends], code)
         self.session = session
         self._first, self._ever_sent, self._forgotten = 1, 0, 0
+        self._hold_after = 0
         self.has_unacknowledged = False
         self._transmissions.clear()
         self.resend()

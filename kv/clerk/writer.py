@@ -19,7 +19,7 @@ from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
 from .reactions import Reaction, rule_for
 from .waits import Wait
-from .write_queue import Bounds, WriteQueue
+from .write_queue import Bounds, RefusalOutcome, WriteQueue
 
 CALLS_MAX = 65_536
 """A session's limit on pending calls. It applies separately to writes and reads."""
@@ -208,14 +208,16 @@ class Writer:
             if is_current:
                 self._on_out_of_order(endpoint, reply.number)
             return False
-        is_latest = self._on_transmission_refused(endpoint, reply)
+        refusal = self._on_transmission_refused(endpoint, reply)
+        if is_current and reaction in (*_FAILING, Reaction.FAIL_IF_GROWING):
+            self.queue.hold_after(endpoint, reply.number)
         if is_current and reaction in _FAILING:
-            self.queue.resend()  # the refused write has become a no-op
+            self.queue.resend(refusal.first_sequence)  # the refused write has become a no-op
             return False
         if is_current and reaction is Reaction.REOPEN_SESSION:
             self._restart(0)
             return False
-        return is_current and is_latest
+        return is_current and refusal.is_latest
 
     def back_off(self, reply: ErrorResponse, now: float) -> None:
         is_full = reply.code == ErrorCode.DISK_FULL
@@ -230,7 +232,7 @@ class Writer:
             has_results = reply.code == ErrorCode.UNACKNOWLEDGED
             self.queue.resend(0 if has_results else reply.number)
 
-    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
+    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> RefusalOutcome:
         reaction, is_certain = rule_for(reply.code)
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
         if reaction is Reaction.FAIL_IF_GROWING:
@@ -245,7 +247,7 @@ class Writer:
         elif reaction in _FAILING:
             call = self.queue.find(reply.number)
             self.completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))
-        return refusal.is_latest
+        return refusal
 
     def _on_out_of_order(self, endpoint: str, sequence: int) -> None:
         # Every request after the lost one reports the same gap; resend only once.

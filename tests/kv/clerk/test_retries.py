@@ -196,3 +196,41 @@ def test_stale_reads_stay_at_a_slow_follower_unless_it_returns_nothing_at_all():
     client.get("stuck", STALE, timeout_s=99)
     run(client, 11, "leader")
     assert client.router.session().endpoint == "leader"
+
+
+@pytest.mark.parametrize(
+    ("code", "pattern"),
+    [
+        (ErrorCode.PERMISSION_DENIED, "xxxxxxxxxxxx"),
+        (ErrorCode.PERMISSION_DENIED, "x.x..xx.x.x."),
+        (ErrorCode.PERMISSION_DENIED, "..x.....xxx."),
+        (ErrorCode.DISK_FULL, "xxxxxxxxxxxx"),
+    ],
+)
+def test_overlapping_writes_that_are_refused_certainly_fail(code, pattern):
+    """Each `x` is a write that the server refuses. It takes three turns to respond."""
+    client = Harness()
+    leader = client.open()
+    client.completed.clear()
+    unsent, executed = deque(enumerate(pattern)), 1
+    in_flight = deque([[], [], []])
+    while client.router.has_work or unsent:
+        if unsent:
+            number, kind = unsent.popleft()
+            client.put(f"{number:02}", value=kind.encode())
+        in_flight.append(client.turn(0.01))
+        for _, request in in_flight.popleft():
+            first, operations = request.first_sequence, request.operations
+            if refused := [index for index, each in enumerate(operations) if b"x" in each]:
+                index = 0 if code is ErrorCode.DISK_FULL else refused[0]
+                client.refuse(leader, first + index, code)
+            elif first > executed + 1:
+                client.refuse(leader, executed + 1, ErrorCode.OUT_OF_ORDER)
+            else:
+                executed = max(executed, first + len(operations) - 1)
+                client.executed(leader, executed)
+    client.turn()
+
+    outcomes = [outcome for _, outcome in sorted(client.completed)]
+    for kind, outcome in zip(pattern, outcomes, strict=True):
+        assert outcome == Failed(code) if kind == "x" else isinstance(outcome, Ok)
