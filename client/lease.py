@@ -324,10 +324,12 @@ class _ThreadRenewer:
     def add(self, lease: RenewalState, requested_at: float) -> None:
         """Start renewing a lease. The thread exits when no leases remain."""
         with self._changed:
-            self._schedule.add(lease, requested_at)
+            # This may raise for lack of threads. The lease must then expire, because the caller
+            # never receives it, and the next lease must try again.
             if not self._is_running:
-                self._is_running = True
                 daemon(self._run, "kvorum-leases").start()
+                self._is_running = True
+            self._schedule.add(lease, requested_at)
             self._changed.notify()
 
     def forget(self, lease: RenewalState) -> None:

@@ -2,12 +2,16 @@
 
 import asyncio
 import math
+import threading
 import time
+from queue import SimpleQueue
+from unittest.mock import Mock, patch
 
 import pytest
 
 from kvorum import OutcomeUnknown, Unavailable
-from kvorum.client.lease import BaseLease, RenewalSchedule, Terms, state_of
+from kvorum.client.lease import BaseLease, LeaseKeeper, RenewalSchedule, Terms, state_of
+from kvorum.kv.clerk.op import Request, keep_alive
 from tests.client.faults.harness import Fault, Trial
 
 TTL_S = 60
@@ -80,3 +84,21 @@ def test_a_failed_revocation_does_not_replace_the_exception_of_the_block(cluster
         fail(db)
     with pytest.raises(ZeroDivisionError):
         asyncio.run(main())
+
+
+def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
+    requests: SimpleQueue[Request[list[bool]]] = SimpleQueue()
+
+    def renew(request):
+        requests.put(request)
+        return [False] * len(request.command.leases)  # which ends the thread
+
+    keeper = LeaseKeeper(Mock(call=renew, is_closed=False))
+    due = Terms(TTL_S, time.monotonic() - TTL_S / 2, math.inf)
+    no_threads = patch.object(threading.Thread, "start", side_effect=RuntimeError)
+    with no_threads, pytest.raises(RuntimeError):
+        keeper.hold(1, due)
+
+    keeper.hold(2, due)
+
+    assert requests.get(timeout=30).command == keep_alive(2).command
