@@ -1,29 +1,38 @@
 """Decides where a session's requests go, and when they are sent again.
 
-The session reports events, and applies the decisions (decisions.py). The log quotes their reasons.
-A server is *overdue* after 0.3 s without a result, and *silent* after 0.6 s without any message.
+The session reports events, and applies the decisions (decisions.py). To explain a logged retry,
+look up its reason below. A server's health follows from timestamps, which keep running after a call
+has timed out: it is *overdue* after 0.3 s without a result, and *silent* after 0.6 s without any
+message. A *probe* is a Hello, whose Welcome names the leader.
 
-| Event                                | Decision                    | Reason in the log           |
-|--------------------------------------|-----------------------------|-----------------------------|
-| The connection fails                 | Switch to the next server   | unreachable                 |
-| The server is overdue                | Probe it and one other      |                             |
-| - and any server names a new leader  | Switch to that leader       | not the leader              |
-| The server is silent, another one is |                             |                             |
-|   not, and names it as the leader    | Stay, and probe again soon  |                             |
-| - but all calls are stale reads      | Switch to that other server | not responding              |
-| - names another leader, or none      | Switch to the leader, or it | not responding              |
-| The server's Welcome names a leader  | Switch to that leader       | not the leader              |
-| - but all calls are stale reads      | Stay; greet when that ends  |                             |
-| An error redirects (reactions.py)    | Switch to the named server  | not the leader              |
-| The server does not host the region  | Switch to the named server  | the region is not on this.. |
-| A read's revision went backwards     | Switch to the next server   | stale response              |
-| The server demands a login           | Start over at this server   | login required              |
-| The server refuses to check a login  | Switch to the next server   | logins are rate limited     |
-| No result for 2 s, but not silent    | Resend                      | no result yet               |
-| The server refuses a write for now   | Back off                    | it cannot accept writes now |
-| The server refuses a read or a watch | Back off                    | overloaded                  |
+Event                                     Decision                    Reason in the log
+----------------------------------------  --------------------------  ------------------------------
+The connection fails                      Switch to the next server   unreachable
+The server is overdue                     Probe it and one other      -
+  and anyone names another leader         Switch to that leader       not the leader
+The server is silent, and another one
+  names it as the leader                  Stay, and probe again soon  -
+  names another leader                    Switch to that leader       not responding
+  knows no leader                         Switch to that server       not responding
+Its Welcome names another leader          Switch to that leader       not the leader
+It redirects a request (reactions.py)     Switch to that leader       not the leader
+It does not host the region               Switch to the named server  the region is not on this node
+A read's revision goes backwards          Switch to the next server   stale response
+It demands a login                        Start over at this server   login required
+It refuses to check the login             Switch to the next server   logins are rate limited
+Its handshake fails with INTERNAL         Switch to the next server   its handshake hit a bug
+  again within 2 s, or no other is known  Fail all calls              -
+A request makes no progress for 2 s, and  Resend that request, and    no result yet
+  the server is not silent                a write's successors
+It refuses a write for now                Back off, and resend        it cannot accept writes now
+It refuses a read or a watch for now      Back off, and resend        overloaded
 
-If no server is named, or the named one has just been unreachable or silent, the next one is tried.
+A switch resends all pending calls. It goes to the next server instead if none is named, or if the
+named one has just been unreachable or silent.
+
+Stale reads need no leader. While only those are pending, a session follows a Welcome only after ten
+seconds without a result, and leaves a silent server for any that responds. The first other call
+repeats the handshake, to find the leader.
 """
 
 from collections.abc import Iterable
