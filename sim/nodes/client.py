@@ -26,6 +26,7 @@ class ClientProcess(ABC):
     """
 
     router_type = Router
+    timeouts_s: tuple[float, ...] = ()  # overrides those of the run's plan
     extra_timeout_units = 0
 
     def __init__(
@@ -125,7 +126,7 @@ class ClientProcess(ABC):
         return self._timeline.now / UNITS_PER_S
 
     def _deadline(self) -> float:
-        timeout_s = self._timeline.random.choice(self._env.plan.timeouts_s)
+        timeout_s = self._timeline.random.choice(self.timeouts_s or self._env.plan.timeouts_s)
         return self._now() + timeout_s + self.extra_timeout_units / UNITS_PER_S
 
     def _wake(self) -> None:

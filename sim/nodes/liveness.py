@@ -23,6 +23,7 @@ from ..swarm import Swarm
 from ..transcript import TICK
 from .clerks import Workload
 from .cluster import NodeCluster
+from .impatient import ImpatientClerk
 from .node import SimulatedNode
 from .swarm import NodePlan
 
@@ -288,12 +289,15 @@ class LastingFaults:
             self._cluster.network.degrade(links, None)
 
 
-def check_liveness(cluster: NodeCluster, workload: Workload, keys: list[bytes]) -> None:
+def check_liveness(
+    cluster: NodeCluster, workload: Workload, impatient: ImpatientClerk, keys: list[bytes]
+) -> None:
     """Check that every clerk can write and read under lasting faults."""
     faults = LastingFaults(cluster)
     random = cluster.timeline.random
     faults.start(calm_chance=0.1)
     workload.resume()
+    impatient.extra_timeout_units = STEADY_DELAYS * faults.delay_ticks * TICK
 
     def submit() -> list[Call]:
         calls: list[Call] = []
@@ -304,5 +308,5 @@ def check_liveness(cluster: NodeCluster, workload: Workload, keys: list[bytes]) 
             calls.append(clerk.call(Get(key)))
         return calls
 
-    faults.require_progress(submit, lambda: [SYSTEM_REGION])
+    faults.require_progress(submit, lambda: [SYSTEM_REGION], unfinished=impatient.problem)
     workload.calls.check_linearizable()

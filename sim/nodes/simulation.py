@@ -10,6 +10,7 @@ from ..transcript import TICK, Transcript
 from .clerks import Workload
 from .cluster import NodeCluster
 from .healing import NodeHealing
+from .impatient import ImpatientClerk
 from .limits import lowered_limits
 from .liveness import check_liveness, for_liveness
 from .nemesis import NodeNemesis
@@ -52,6 +53,10 @@ class NodeSimulation:
         self.nemesis = NodeNemesis(cluster, workload.clerks, self.operator)
         watchers = [SimulatedWatcher(self.timeline, workload, keys) for _ in range(WATCHERS)]
         self.healing = NodeHealing(cluster, workload, watchers, self.operator, keys)
+        self._impatient = None
+        if liveness:
+            number = workload.watch_clerk.number + 1
+            self._impatient = ImpatientClerk(cluster.env, calls, keys, number)
 
     def run(self) -> Counter[str]:
         """Run with faults and then without, and return the event counts.
@@ -73,8 +78,8 @@ class NodeSimulation:
         self.nemesis.stop()
         self.operator.stop()
         self.workload.stop()
-        if self.liveness:
-            check_liveness(self.cluster, self.workload, self._keys)
+        if self._impatient:
+            check_liveness(self.cluster, self.workload, self._impatient, self._keys)
         else:
             self.cluster.heal()
             self.healing.run()
