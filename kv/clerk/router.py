@@ -1,6 +1,7 @@
 """Validates a client's calls, and routes each to the region (Raft group) that serves it."""
 
 from collections.abc import Iterable
+from functools import lru_cache
 from random import Random
 from typing import Any, NamedTuple
 
@@ -65,6 +66,7 @@ class SessionKey(NamedTuple):
 
 
 _SYSTEM = SessionKey(SYSTEM_REGION)
+_cached_key = lru_cache(maxsize=4_096)(SessionKey)  # faster than calling the class for each call
 
 
 class Router:
@@ -196,9 +198,8 @@ class Router:
         idle_timeout_s: float,
     ) -> None:
         """Submit a validated write to one region."""
-        key = _SYSTEM
-        if region != SYSTEM_REGION:
-            key = SessionKey(region, operation[OPCODE] in TWO_PHASE_OPCODES)
+        is_two_phase = region != SYSTEM_REGION and operation[OPCODE] in TWO_PHASE_OPCODES
+        key = _cached_key(region, is_two_phase)
         session = self._active.get(key) or self._activate(key)
         if operation[OPCODE] in PARTIAL_OPCODES:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
@@ -233,7 +234,7 @@ class Router:
 
     def send_read(self, consistency: int, call: ReadCall, region: int) -> None:
         """Submit a validated read to one region."""
-        key = _SYSTEM if region == SYSTEM_REGION else SessionKey(region)
+        key = _cached_key(region)
         session = self._active.get(key) or self._activate(key)
         if call.operation[OPCODE] in PARTIAL_OPCODES and type(call.token) is not FollowedCall:
             call.token = FollowedCall(
@@ -312,7 +313,7 @@ class Router:
             for key in self._session_keys(reply.region):
                 self._completed += self._sessions[key].on_reply(endpoint, reply, now)
         elif isinstance(reply, WatchEvents):
-            if session := self._sessions.get(SessionKey(reply.region)):
+            if session := self._sessions.get(_cached_key(reply.region)):
                 self._completed += session.on_reply(endpoint, reply, now)
         else:
             request_id = reply.number if isinstance(reply, ErrorResponse) else reply.request_id

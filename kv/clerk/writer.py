@@ -78,8 +78,9 @@ class Writer:
 
         One is enough, because no write is executed before the earlier ones.
         """
-        is_waiting = self.queue.in_flight or self._open_request_id or self.needs_welcome
-        return self._wait if is_waiting else None
+        if self._wait and (self.queue.in_flight or self._open_request_id or self.needs_welcome):
+            return self._wait
+        return None
 
     def take_completed(self) -> list[Completion]:
         completed, self.completed = self.completed, []
