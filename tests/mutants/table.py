@@ -1,6 +1,7 @@
 """The list of all mutants."""
 
 from tests.mutants import (
+    clerk,
     durability,
     elections,
     leases,
@@ -16,6 +17,7 @@ from tests.mutants import (
 )
 
 MUTANTS = (
+    *clerk.MUTANTS,
     *durability.MUTANTS,
     *elections.MUTANTS,
     *replication.MUTANTS,
