@@ -527,6 +527,8 @@ class RegionSession:
             is_latest = self._writer.on_error(endpoint, reply, is_current=is_current)
         else:
             is_latest = self._on_read_refused(reply, reaction)
+            # A node without a leader holds a read for a second, which may outlast its timeout.
+            is_latest |= reaction is Reaction.REDIRECT and self._is_current(endpoint, reply.number)
         is_acknowledgement = is_write and not self.has_work
         if not is_current or not (is_latest or is_acknowledgement):
             return

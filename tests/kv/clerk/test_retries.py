@@ -234,3 +234,16 @@ def test_overlapping_writes_that_are_refused_certainly_fail(code, pattern):
     outcomes = [outcome for _, outcome in sorted(client.completed)]
     for kind, outcome in zip(pattern, outcomes, strict=True):
         assert outcome == Failed(code) if kind == "x" else isinstance(outcome, Ok)
+
+
+def test_a_redirect_is_followed_although_its_read_has_timed_out():
+    """Stale reads may keep succeeding at a node that is cut off, so it never becomes overdue."""
+    client = Harness()
+    client.get("k", timeout_s=0.25)
+    server, request = client.turn()[-1]
+    assert isinstance(request, ReadRequest)
+    client.turn(1.0)
+
+    client.receive(server, ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, ""))
+
+    assert client.router.session().endpoint != server
