@@ -155,7 +155,8 @@ class ServerSelector:
         self._timed_out_at = -NEVER
         self._checked_at = now  # when the requests' timers were last checked
         self._earliest_answered = NEVER  # the least `sent_at` among the results since then
-        self._reset_timers(now)
+        self._message_at = self._result_at = self._probed_at = now
+        self._ask_again_at = NEVER
 
     def due(self, now: float) -> float:
         """Return when `on_turn` must next be called."""
@@ -363,12 +364,9 @@ class ServerSelector:
         self.servers.add(new)
         self.endpoint = new
         self.is_at_follower = False
-        self._reset_timers(now)
-        return decision
-
-    def _reset_timers(self, now: float) -> None:
         self._message_at = self._result_at = self._probed_at = now
         self._ask_again_at = NEVER
+        return decision
 
 
 def _resend_s(wait: Wait) -> float:

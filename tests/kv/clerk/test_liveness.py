@@ -24,14 +24,13 @@ class Traffic:
         self.durations: dict[Token, float] = {}
         self._began_at: dict[Token, float] = {}
 
-    def call(self, kind: str, timeout_s: float) -> Token:
+    def call(self, kind: str, timeout_s: float) -> None:
         simulation = self.simulation
         if kind == "write":
             simulation.write(0, timeout_s, paddings=[0])
         else:
             simulation.read(0, timeout_s)
         self._began_at[simulation.tokens[-1]] = simulation.now
-        return simulation.tokens[-1]
 
     def run(self, seconds: float) -> None:
         simulation = self.simulation
@@ -44,9 +43,9 @@ class Traffic:
     def keep_calling(self, kind: str, timeout_s: float, interval_s: float, calls: int) -> Token:
         """Make calls at a fixed interval, and return the last one."""
         for _ in range(calls):
-            token = self.call(kind, timeout_s)
+            self.call(kind, timeout_s)
             self.run(interval_s)
-        return token
+        return self.simulation.tokens[-1]
 
     def has_succeeded(self, token: Token) -> bool:
         return isinstance(self.simulation.outcomes.get(token), Ok)

@@ -2,6 +2,7 @@
 
 from collections import deque
 from random import Random
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -88,7 +89,7 @@ def test_the_resend_interval_doubles_up_to_a_limit(kind):
 def test_a_long_pipeline_is_not_resent_while_it_drains(kinds):
     client = Harness()
     leader = client.open()
-    pipeline = deque()
+    pipeline = deque[Any]()
     for kind in kinds[0] * 30 + kinds[1] * 30:
         (client.get if kind == "r" else client.put)("k", timeout_s=99)
         pipeline += [request for _, request in client.turn(0.001)]
@@ -213,7 +214,7 @@ def test_overlapping_writes_that_are_refused_certainly_fail(code, pattern):
     leader = client.open()
     client.completed.clear()
     unsent, executed = deque(enumerate(pattern)), 1
-    in_flight = deque([[], [], []])
+    in_flight = deque[list[Any]]([[], [], []])
     while client.router.has_work or unsent:
         if unsent:
             number, kind = unsent.popleft()
