@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from enum import Enum, auto
 
-from ...messages.client import VERSION, ClientRequest, ErrorResponse, Hello
+from ...messages.client import ClientRequest, ErrorResponse, Hello
 from .login import Authenticator
 from .waits import Wait
 
@@ -20,9 +20,9 @@ class Phase(Enum):
 class Handshake:
     """Builds the requests of a handshake, and tracks its phase."""
 
-    def __init__(self, region: int, authenticator: Authenticator) -> None:
+    def __init__(self, hello: Callable[[int], Hello], authenticator: Authenticator) -> None:
         self.phase = Phase.DUE
-        self._region = region
+        self._hello = hello  # takes the request ID
         self._authenticator = authenticator
         self._request_ids: list[int] = []
         self._login_wait: Wait | None = None
@@ -52,7 +52,7 @@ class Handshake:
     def greet(self, request_id: int) -> Hello:
         """Return a Hello that the current server is expected to answer."""
         self.phase = Phase.GREETING
-        return Hello(request_id, VERSION, self._region)
+        return self._hello(request_id)
 
     def owns(self, reply: ErrorResponse) -> bool:
         """Return whether an error is the response to a request of the latest handshake."""

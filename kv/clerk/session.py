@@ -111,7 +111,7 @@ class RegionSession:
         self._shared = shared
         self._completed: list[Completion] = []  # until the current method returns
         self._selector = ServerSelector(endpoints, self, random, now)
-        self._handshake = Handshake(region, shared.authenticator)
+        self._handshake = Handshake(self._hello, shared.authenticator)
         self._writer = Writer(region, random, now)
         self.writes = self._writer.queue
         self.reads = ReadQueue(CALLS_MAX, region)
@@ -320,7 +320,7 @@ class RegionSession:
     def _probe(self, targets: list[str], *, checks_route: bool) -> None:
         if checks_route:
             self._check_route()
-        hello = Hello(self._next_id(), VERSION, self._region)
+        hello = self._hello(self._next_id())
         self._outbox += [(target, hello) for target in targets]
 
     def _check_route(self) -> None:
@@ -349,6 +349,9 @@ class RegionSession:
         if forwarding and forwarding.source and requests:  # ZeroMQ may have reconnected silently
             requests.insert(0, forwarding.request(self._next_id()))
         self._outbox += zip(repeat(endpoint), requests)
+
+    def _hello(self, request_id: int) -> Hello:
+        return Hello(request_id, VERSION, self._region)
 
     def _members_request(self) -> list[ClientRequest]:
         """Ask for the members, unless the client has a recent list, which all sessions share."""
