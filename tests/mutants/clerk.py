@@ -99,7 +99,7 @@ MUTANTS = (
         "if not is_certain or len(matches) != 1:",
         "if not is_certain or not matches:",
         "A refusal is credited to an attempt that may have been executed.",
-        f"{QUEUE}test_refusing_a_partly_executed_transmission_leaves_the_rest_in_doubt",
+        f"{QUEUE}test_refusing_a_shorter_second_transmission_leaves_all_of_the_first_in_doubt",
     ),
     Mutant(
         "write-in-doubt-renumbered",

@@ -219,6 +219,18 @@ def test_refusing_a_partly_executed_transmission_leaves_the_rest_in_doubt():
     assert queue.abandon_all(ErrorCode.OVERLOADED) == [(2, Unknown(ErrorCode.OVERLOADED))]
 
 
+def test_refusing_a_shorter_second_transmission_leaves_all_of_the_first_in_doubt():
+    queue = queue_with(2)
+    sizes(queue)
+    queue.resend()
+    assert sizes(queue, window=1) == [(1, 1)]
+
+    queue.on_refused("a", 1, is_certain=True)
+
+    unknown = Unknown(ErrorCode.OVERLOADED)
+    assert queue.abandon_all(ErrorCode.OVERLOADED) == [(1, unknown), (2, unknown)]
+
+
 def test_errors_are_attributed_to_the_oldest_unanswered_transmission():
     queue = queue_with(1)
     sizes(queue)
