@@ -44,6 +44,9 @@ LIST_LENGTH_MAX = 1_024
 NESTING_MAX = 16
 """How deeply transactions may be nested."""
 
+PART_BYTES_MIN = 24
+"""The least that a compare or an operation counts toward the size of its transaction."""
+
 _MEMBER_CHANGES = opcodes_where(lambda spec: spec.changes_members)
 _AUDITED = opcodes_where(lambda spec: spec.audit)
 _MAYBE_INTERNAL = opcodes_where(lambda spec: spec.is_internal is not never)
@@ -73,6 +76,11 @@ class UnknownOperation(CodecError):  # noqa: N818 - mirrors ErrorCode.UNSUPPORTE
     def __init__(self, opcode: int, index: int) -> None:
         super().__init__(f"unknown opcode {opcode}")
         self.index = index
+
+
+def txn_parts_max(value_bytes_max: int) -> int:
+    """Return how many compares and operations fit into a transaction, at all levels together."""
+    return request_bytes_max(value_bytes_max) // PART_BYTES_MIN
 
 
 @lru_cache(maxsize=1_024)
@@ -126,7 +134,8 @@ class Validator:
         self.feature_level = 1
         self._above_level_1 = opcodes_where(lambda spec: spec.feature_level > 1)
         self._has_unknown_read = False
-        self._stamped_bytes = 0
+        self._stamped_bytes = self._txn_parts = 0
+        self._txn_parts_max = txn_parts_max(limits.value_bytes_max)
         self._reads = reads
         self._limits = limits
         self._txn_bytes_max = request_bytes_max(limits.value_bytes_max) - REQUEST_HEADER_BYTES
@@ -148,7 +157,7 @@ class Validator:
         if not depth:
             self.changes_members = self.is_audited = self.may_be_internal = False
             self._has_unknown_read = False
-            self._stamped_bytes = 0
+            self._stamped_bytes = self._txn_parts = 0
             self.feature_level = 1
         allowed, is_costly = self._nestable if depth else self._allowed, False
         for index, operation in enumerate(operations):
@@ -208,6 +217,10 @@ class Validator:
         _, compares, then, otherwise = operation
         if depth > NESTING_MAX:
             raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
+        # Measuring the size needs valid fields, so a count ends the work on a huge request early.
+        self._txn_parts += len(compares) + len(then) + len(otherwise)
+        if self._txn_parts > self._txn_parts_max:
+            return False
         if not all(map(_compare_fits, compares)):
             return False
         branches = (*then, *otherwise)
