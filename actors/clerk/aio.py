@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.follow_up import PartialRequest, PartialToken
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
@@ -159,13 +160,16 @@ class AsyncRunner:
         else:
             timeout, idle_timeout_s = to_seconds(request.timeout, "timeout"), 0
         deadline = time.monotonic() + timeout
+        token: tuple[Any, ...] = future, request
+        if type(request) is PartialRequest:
+            token = PartialToken(token)
         if isinstance(request, NodeRequest):
-            self.router.request((future, request), request, deadline)
+            self.router.request(token, request, deadline)
         elif request.consistency is None:
             operation = encode(request.command)
-            self.router.write((future, request), operation, deadline, SYSTEM_REGION, idle_timeout_s)
+            self.router.write(token, operation, deadline, SYSTEM_REGION, idle_timeout_s)
         else:
-            read = ReadCall((future, request), encode(request.command), deadline, idle_timeout_s)
+            read = ReadCall(token, encode(request.command), deadline, idle_timeout_s)
             self.router.read(request.consistency, read)
         if self not in self._batcher.scheduled:
             self._batcher.schedule(self)

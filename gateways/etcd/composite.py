@@ -18,6 +18,9 @@ M = TypeVar("M", bound=Message)
 PIECE_BYTES = 131_072
 """The most bytes of a buffered response that are loaded into memory at a time for sending."""
 
+RESPONSE_BYTES_MAX = 2**32 - 1
+"""The size of the largest message that gRPC can carry."""
+
 _LENGTH_DELIMITED = 2
 _CACHED_VARINTS = 16_384
 

@@ -100,19 +100,16 @@ class Spool:
         return len(self._files) >= FILES_MAX
 
     @asynccontextmanager
-    async def admission(self, *, is_continuation: bool = False) -> AsyncIterator[None]:
+    async def admission(self) -> AsyncIterator[None]:
         """Limit how many large responses are buffered at once: wait for a turn, and hold it.
 
-        A new response also waits while there are too many temporary files. Set `is_continuation`
-        for the later parts of a response to skip that wait. Otherwise, partly buffered responses
-        could deadlock, each waiting for the others' files.
+        A new response also waits while there are too many temporary files. All parts of a
+        response must therefore be buffered in one turn, or it could wait for its own files.
         """
-        while True:
-            async with self._writers:
-                if is_continuation or not self.is_full:
-                    yield
-                    return
-            await asyncio.sleep(FULL_POLL_S)  # without a slot, which a continuation may need
+        async with self._writers:
+            while self.is_full:  # noqa: ASYNC110 - files are freed by the garbage collector
+                await asyncio.sleep(FULL_POLL_S)
+            yield
 
     def store(self, data: bytes) -> Chunk:
         """Buffer `data` in memory or in a temporary file, and return a handle to it.

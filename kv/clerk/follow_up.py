@@ -31,6 +31,7 @@ from ..commands.scan import (
 )
 from ..commands.transaction import Transaction
 from ..commands.watch import Changes
+from .op import Request
 from .outcomes import Token
 
 FollowUpReads = Generator[Command, Any, Any]
@@ -41,6 +42,22 @@ It yields read commands. The caller runs each command and sends its result to th
 
 PARTIAL_OPCODES = frozenset({TRANSACTION, OPCODES[Scan], OPCODES[Changes], OPCODES[TimeToLive]})
 """The operations whose results may be incomplete."""
+
+
+class PartialRequest(Request[Any]):
+    """A request to the default space whose `parse` gets the server's first result as it is.
+
+    Its caller fetches the rest, and so decides how much to hold in memory. Only the async client
+    supports it.
+    """
+
+    __slots__ = ()
+
+
+class PartialToken(tuple[Any, ...]):
+    """The token of a `PartialRequest`."""
+
+    __slots__ = ()
 
 
 class FollowedCall(Struct):

@@ -27,7 +27,7 @@ from ..commands import OPCODE, OPCODES, SPACE, TWO_PHASE_OPCODES, encode, is_wri
 from ..commands.pins import ListPinned
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
-from .follow_up import PARTIAL_OPCODES, FollowedCall, follow_up, is_complete
+from .follow_up import PARTIAL_OPCODES, FollowedCall, PartialToken, follow_up, is_complete
 from .lineage import Lineage
 from .login import Authenticator, Credentials, Forwarding
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
@@ -393,7 +393,7 @@ class Router:
             return Unknown(outcome.code) if call.reads and not call.is_read else outcome
         reads, value = call.reads, outcome.value
         if reads is None:
-            if is_complete(call.operation, value):
+            if type(call.token) is PartialToken or is_complete(call.operation, value):
                 return outcome
             reads, value = follow_up(call.operation, value), None
             call.reads, call.revision = reads, outcome.revision

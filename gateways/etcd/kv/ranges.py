@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import contextmanager
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -13,7 +14,7 @@ from ..composite import Part, encode_items
 from ..protobuf.etcdserverpb_pb2 import RangeRequest
 from ..services.errors import EMPTY_KEY, INVALID_SORT, STREAM_FILTERED, STREAM_SORTED, failed
 from ..services.view import LONG_READ_TIMEOUT_S
-from ..spool import Spool
+from ..spool import MEMORY_BYTES_MAX, Spool
 from .sorting import ExternalSort
 
 NO_END = b"\0"
@@ -24,6 +25,9 @@ PAGES_IN_FLIGHT_MAX = 2
 
 It keeps large requests from delaying small ones.
 """
+
+FIRST_PAGES_MAX = MEMORY_BYTES_MAX // PAGE_BYTES
+"""How many unfinished range reads keep their first page. The others read it again later."""
 
 CACHED_COUNTS_MAX = 1_000
 
@@ -127,6 +131,7 @@ class RangeReader:
         self.spool = spool
         self.page_slots = asyncio.Semaphore(PAGES_IN_FLIGHT_MAX)
         self._counts: dict[Span, int] = {}  # oldest first
+        self._scans = 0
 
     async def finish(
         self,
@@ -135,26 +140,35 @@ class RangeReader:
         first: FirstResult,
         tag: bytes,
         consistency: Consistency = "linearizable",
-        *,
-        is_continuation: bool = False,
     ) -> RangeResult:
         """Finish a range read whose first page is `first`, and return the complete result.
 
         The keys are serialized as entries of the repeated protobuf field with the given `tag`. A
-        large result may have to wait for buffer space. Set `is_continuation` to skip that wait if
-        an earlier range of the same response is already buffered.
+        large result may have to wait for buffer space.
         """
         if not isinstance(first, Page) or first.rest is None:
             return select(request, first, tag)
-        scan = RangeScan(self, clerk, request, first, consistency)
-        encoded = (encode_items(tag, items, keys_only=request.keys_only) async for items in scan)
-        parts: list[Part]
-        if len(first.items) >= _keys_needed(request):
-            parts = [data async for data in encoded]
-        else:
-            async with self.spool.admission(is_continuation=is_continuation):
-                parts = [self.spool.store(data) async for data in encoded]
-        return RangeResult(parts, scan.total, scan.more)
+        is_one_page = len(first.items) >= _keys_needed(request)
+        with self.scanning(clerk, request, first, consistency) as scan:
+            if is_one_page:
+                parts: list[Part] = [data async for data in scan.encoded(tag)]
+                return RangeResult(parts, scan.total, scan.more)
+            async with self.spool.admission():
+                return await scan.spooled(tag)
+
+    @contextmanager
+    def scanning(
+        self, clerk: AsyncClerk, request: RangeRequest, first: Page, consistency: Consistency
+    ) -> Iterator["RangeScan"]:
+        """Yield the scan of a range that continues after `first`, and that will empty this page."""
+        if self._scans >= FIRST_PAGES_MAX:
+            first.items.clear()
+            first = first._replace(rest=bounds(request.key, request.range_end))
+        self._scans += 1
+        try:
+            yield RangeScan(self, clerk, request, first, consistency)
+        finally:
+            self._scans -= 1
 
     async def count(self, clerk: AsyncClerk, span: Span, consistency: Consistency) -> int:
         """Return the number of keys in a range."""
@@ -169,11 +183,11 @@ class RangeReader:
 
 
 class RangeScan:
-    """An async iterable over the keys of one range response, in batches of about one page.
+    """Reads the keys of one range response.
 
     Attributes:
-        total: The number of keys in the range. It is known once the iteration has ended.
-        more: Whether the limit left out matching keys. It is known once the iteration has ended.
+        total: The number of keys in the range. It is known once all have been read.
+        more: Whether the limit left out matching keys. It is known once all have been read.
     """
 
     def __init__(
@@ -190,13 +204,21 @@ class RangeScan:
         self._first = first
         self._consistency: Consistency = consistency
 
-    async def __aiter__(self) -> AsyncIterator[list[Item]]:
-        remaining = _limit(self._request)
-        async for items in self._sorted() if _needs_sort(self._request) else self._pages():
+    async def encoded(self, tag: bytes) -> AsyncIterator[bytes]:
+        """Yield the keys in batches of about one page, as entries of the field with this `tag`."""
+        request = self._request
+        remaining = _limit(request)
+        async for items in self._sorted() if _needs_sort(request) else self._pages():
             self.more |= len(items) > remaining
-            if returned := items[:remaining]:
-                remaining -= len(returned)
-                yield returned
+            if items and remaining:
+                yield encode_items(tag, items[:remaining], keys_only=request.keys_only)
+                remaining -= min(remaining, len(items))
+            items.clear()  # thousands of scans may be waiting for their next page
+
+    async def spooled(self, tag: bytes) -> RangeResult:
+        """Read all keys into the spool. The caller must have been admitted to it."""
+        parts: list[Part] = [self._reader.spool.store(data) async for data in self.encoded(tag)]
+        return RangeResult(parts, self.total, self.more)
 
     async def _pages(self) -> AsyncIterator[list[Item]]:
         """Yield the keys that pass the revision filters, one page at a time.
@@ -210,6 +232,7 @@ class RangeScan:
             # Count before reading further pages, because recent revisions are counted fastest.
             self.total = await reader.count(self._clerk, span, self._consistency)
         seen = len(items)
+        last_key = items[-1].key if items else b""
         yield _filtered(request, items)
         while rest is not None and seen < needed:
             limit = min(PAGE_KEYS, needed - seen)
@@ -217,13 +240,14 @@ class RangeScan:
             async with reader.page_slots:
                 _, items, rest, _ = await self._clerk.call(read)
             seen += len(items)
+            last_key = items[-1].key if items else last_key
             yield _filtered(request, items)
         if rest is None:
             self.total = seen
             return
         self.more = True
         if not _is_descending(request):
-            reader.remember_count(span._replace(start=items[-1].key + b"\0"), self.total - seen)
+            reader.remember_count(span._replace(start=last_key + b"\0"), self.total - seen)
 
     async def _sorted(self) -> AsyncIterator[list[Item]]:
         request, limit, matches = self._request, _limit(self._request), 0
@@ -234,8 +258,8 @@ class RangeScan:
             matches += len(items)
         self.more = matches > limit
         for items in _paged(sort):
-            yield items
             limit -= len(items)
+            yield items
             if limit <= 0:
                 return
             await asyncio.sleep(0)

@@ -1,11 +1,14 @@
 """Builds etcd's responses from the results of Kvorum's reads and transactions."""
 
 from collections.abc import Iterator
-from typing import Any
+from contextlib import contextmanager
+from typing import Any, NamedTuple
 
-from ....client import AsyncClerk, Consistency, Item, KvorumError, TxnResult
-from ..calls import CallFailed
+from ....client import AsyncClerk, Consistency, Item, KvorumError, Page, Request, TxnResult
+from ....kv.clerk.op.values import consistency_code
+from ..calls import CallFailed, StatusCode
 from ..composite import (
+    RESPONSE_BYTES_MAX,
     VARINTS,
     Composite,
     Part,
@@ -16,8 +19,7 @@ from ..composite import (
 )
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.errors import TIMED_OUT, failed
-from ..spool import Chunk
-from .ranges import FirstResult, RangeReader, RangeResult
+from .ranges import FirstResult, RangeReader, RangeResult, select
 from .txn import Txn, deleted_range
 
 KVS_TAG = field_tag(pb.RangeResponse, "kvs")
@@ -27,6 +29,7 @@ _RESPONSES_TAG = field_tag(pb.TxnResponse, "responses")
 _PUT_TAG = field_tag(pb.ResponseOp, "response_put")
 _COUNT_TAG = pb.RangeResponse(count=1).SerializeToString()[:1]
 _MORE = pb.RangeResponse(more=True).SerializeToString()
+_NO_OPTIONS = pb.RangeRequest()
 _SUCCEEDED = pb.TxnResponse(succeeded=True).SerializeToString()
 
 # In this module, `header` is a response's serialized header field; see `encode_header`.
@@ -85,10 +88,12 @@ class TxnResponseBuilder:
         elif not self._visible_revision:  # as in etcd, it is the old one until the first write
             self._visible_revision = self._revision - has_written(self._txn, self._result)
         header = encode_header(self._visible_revision)
+        if kind == "put" and not request.prev_kv:
+            return encode_field(_RESPONSES_TAG, encode_field(_PUT_TAG, header))
+        response: Composite[Any]
         if kind == "put":
-            put = encode_put_response(header, results[0] if request.prev_kv else None)
-            return encode_field(_RESPONSES_TAG, encode_field(_PUT_TAG, put))
-        if kind == "txn":
+            response = Composite(pb.PutResponse, header, "prev_kv", results[0].parts)
+        elif kind == "txn":
             response = self._txn_response(encode_header(0), request, results[0])
         elif kind == "delete_range":
             response = delete_response(header, request, results)
@@ -97,11 +102,21 @@ class TxnResponseBuilder:
         return Composite(pb.ResponseOp, b"", f"response_{kind}", [response])
 
 
+class _Read(NamedTuple):
+    """A read in an executed transaction, whose result is `results[position]`."""
+
+    results: list[Any]
+    position: int
+    request: pb.RangeRequest
+    tag: bytes
+
+
 class PageReader:
     """Completes the results of one committed transaction or range delete.
 
-    The transaction has returned only the first page of each range that it read. This reads the
-    other pages as the transaction saw them, and replaces each first page with a `RangeResult`.
+    The transaction has returned at most the first page of each range that it read, and has left
+    out large values. This reads the rest as the transaction saw it, and replaces the result of each
+    read with a `RangeResult`.
 
     Args:
         reader: Reads the remaining pages.
@@ -120,45 +135,76 @@ class PageReader:
     ) -> None:
         self._consistency: Consistency = consistency
         self._reader, self._clerk, self._has_written = reader, clerk, has_written
-        self._has_spooled = False
 
     async def complete_txn(self, txn: Txn, result: TxnResult) -> None:
-        """Fetch the remaining pages of an executed transaction's range reads and `prev_kvs`.
-
-        `result` initially holds only the first page of each, and is updated in place.
-        """
-        results = result.results
-        for kind, request, first, _ in _operations(txn, result):
-            if kind == "txn":
-                await self.complete_txn(request, results[first])
-            elif kind == "range":
-                results[first] = await self._read(request, results[first], KVS_TAG)
-            elif kind == "delete_range" and request.prev_kv:
-                results[first] = await self.read_deleted(request, results[first])
+        """Complete an executed transaction's reads and `prev_kvs`, by updating `result`."""
+        unfinished = []
+        for read in _reads(txn, result):
+            first = read.results[read.position]
+            if isinstance(first, Request) or (isinstance(first, Page) and first.rest is not None):
+                unfinished.append(read)
+            else:
+                read.results[read.position] = select(read.request, first, read.tag)
+        if unfinished:
+            with self._reporting_failures():
+                await self._spool_all(unfinished)
 
     async def read_deleted(self, request: pb.DeleteRangeRequest, first: FirstResult) -> RangeResult:
         """Return the key-value pairs that a delete removed, for the response's `prev_kvs`.
 
         `first` holds their first page. This method reads any remaining pages.
         """
-        return await self._read(deleted_range(request), first, _PREV_KVS_TAG)
+        read = deleted_range(request)
+        with self._reporting_failures():
+            return await self._reader.finish(self._clerk, read, first, _PREV_KVS_TAG)
 
-    async def _read(self, request: pb.RangeRequest, first: FirstResult, tag: bytes) -> RangeResult:
+    async def _spool_all(self, reads: list[_Read]) -> None:
+        size = 0
+        async with self._reader.spool.admission():
+            for results, position, request, tag in reads:
+                results[position] = await self._spool(request, results[position], tag)
+                size += sum(map(len, results[position].parts))
+                if size > RESPONSE_BYTES_MAX:  # a small request could otherwise fill any disk
+                    reason = "the response is larger than 4 GiB: read less in one transaction"
+                    raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
+
+    async def _spool(
+        self, request: pb.RangeRequest, first: FirstResult | Request[FirstResult], tag: bytes
+    ) -> RangeResult:
+        reader = self._reader
+        if isinstance(first, Request):
+            repeated = first._replace(consistency=consistency_code(self._consistency))
+            async with reader.page_slots:
+                first = await self._clerk.call(repeated)
+        if isinstance(first, Page) and first.rest is not None:
+            with reader.scanning(self._clerk, request, first, self._consistency) as scan:
+                return await scan.spooled(tag)
+        (keys,), total, more = select(request, first, tag)
+        assert isinstance(keys, bytes)
+        return RangeResult([reader.spool.store_once(keys)], total, more)
+
+    @contextmanager
+    def _reporting_failures(self) -> Iterator[None]:
         try:
-            result = await self._reader.finish(
-                self._clerk,
-                request,
-                first,
-                tag,
-                self._consistency,
-                is_continuation=self._has_spooled,
-            )
+            yield
         except (KvorumError, CallFailed):
             if self._has_written:  # any other error would tell the client that nothing changed
                 raise failed(TIMED_OUT) from None
             raise
-        self._has_spooled |= any(isinstance(part, Chunk) for part in result.parts)
-        return result
+
+
+def _reads(txn: Txn, result: TxnResult) -> Iterator[_Read]:
+    """Yield the reads of an executed transaction, including those for `prev_kv`."""
+    results = result.results
+    for kind, request, first, _ in _operations(txn, result):
+        if kind == "txn":
+            yield from _reads(request, results[first])
+        elif kind == "range":
+            yield _Read(results, first, request, KVS_TAG)
+        elif kind == "delete_range" and request.prev_kv:
+            yield _Read(results, first, deleted_range(request), _PREV_KVS_TAG)
+        elif kind == "put" and request.prev_kv:
+            yield _Read(results, first, _NO_OPTIONS, _PREV_KV_TAG)
 
 
 def has_written(txn: Txn, result: TxnResult) -> bool:

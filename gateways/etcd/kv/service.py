@@ -16,18 +16,20 @@ from ....client import (
     WithRevision,
     op,
 )
+from ....kv.clerk.follow_up import PartialRequest
 from ....kv.clerk.op.admin import compact
 from ....kv.commands import is_read_only
+from ....kv.commands.validate import LIST_LENGTH_MAX, txn_parts_max
 from ....messages.client import LINEARIZABLE, STALE
 from ..calls import Context
-from ..composite import Composite, Part, Response, encode_items
+from ..composite import Composite, Part, Response
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..services.callers import Callers
-from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, failed
+from ..services.errors import COMPACTED, REQUEST_TOO_LARGE, TIMED_OUT, TOO_MANY_OPS, failed
 from ..services.view import ClusterView
 from ..spool import Spool
 from . import ranges
-from .ranges import FirstResult, RangeReader, RangeResult, RangeScan
+from .ranges import FirstResult, RangeReader, RangeResult
 from .responses import (
     KVS_TAG,
     PageReader,
@@ -37,7 +39,7 @@ from .responses import (
     has_written,
     range_response,
 )
-from .txn import Txn, translate, translate_delete, translate_put, validate_put
+from .txn import Txn, count_parts, translate, translate_delete, translate_put, validate_put
 
 T = TypeVar("T")
 
@@ -46,6 +48,9 @@ CATCH_UP_S = 1.0
 
 After that, the read may return data that does not include the write.
 """
+
+SMALL_TXN_BYTES = 8_192
+"""A transaction of up to this size is cheap enough to translate without any checks in advance."""
 
 READ_ATTEMPTS = 3
 """How many times to try a range read whose revision is compacted before the read finishes."""
@@ -86,13 +91,14 @@ class KeyValueService:
             revision, first = await self._first_read(request)
             if isinstance(first, Page) and first.rest is not None:
                 clerk, consistency = self._callers.clerk, _consistency(request)
-                scan = RangeScan(self._reader, clerk, request, first, consistency)
                 # Kubernetes stops reading at its limit, so the header must come with the last keys.
                 held: list[Part] = []
-                async for items in scan:
-                    if held:
-                        yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", held))
-                    held = [encode_items(KVS_TAG, items, keys_only=request.keys_only)]
+                with self._reader.scanning(clerk, request, first, consistency) as scan:
+                    async for data in scan.encoded(KVS_TAG):
+                        if held:
+                            yield _stream_response(Composite(pb.RangeResponse, b"", "kvs", held))
+                        held = [self._reader.spool.store(data)]
+                        del data  # while this stream waits for a page, only the spool may hold any
                 last = RangeResult(held, scan.total, scan.more)
             else:
                 last = ranges.select(request, first, KVS_TAG)
@@ -127,13 +133,14 @@ class KeyValueService:
 
     async def txn(self, request: pb.TxnRequest, _: Context) -> Composite[pb.TxnResponse]:
         """Evaluate the compares and atomically run one of the two branches."""
-        self._check_size(request)
+        if self._check_size(request) > SMALL_TXN_BYTES:
+            await self._check_large_txn(request)
         txn = translate(request, self._txn_ops_max)
         if is_read_only(txn.request.command):
             revision, result = await self._read_txn(txn)
         else:
             clerk = self._callers.clerk
-            revision, result = await clerk.submit(op.with_revision(txn.request))
+            revision, result = await clerk.submit(_partial(txn.request))
             pages = PageReader(self._reader, clerk, has_written=has_written(txn, result))
             await pages.complete_txn(txn, result)
         return TxnResponseBuilder(txn, revision, result).build(self._view.encoded_header(revision))
@@ -159,7 +166,7 @@ class KeyValueService:
             clerk = self._callers.clerk
             pages = PageReader(self._reader, clerk, has_written=False, consistency=consistency)
             try:
-                revision, result = await self._read(read)
+                revision, result = await self._read(_partial(read))
                 await pages.complete_txn(txn, result)
             except (Compacted, FutureRevision):
                 if any(each.request.revision > 0 for each in txn.leaves()):
@@ -170,13 +177,12 @@ class KeyValueService:
 
     def _first_read(self, request: pb.RangeRequest) -> Awaitable[WithRevision[FirstResult]]:
         timeout_s = self._view.long_read_timeout_s
-        return self._read(
-            ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
-        )
+        read = ranges.first_read(request, _consistency(request), count_timeout_s=timeout_s)
+        return self._read(op.with_revision(read))
 
-    async def _read(self, read: Request[T]) -> WithRevision[T]:
-        clerk, request = self._callers.clerk, op.with_revision(read)
-        seen = self._callers.revision if read.consistency == STALE else 0
+    async def _read(self, request: Request[WithRevision[T]]) -> WithRevision[T]:
+        clerk = self._callers.clerk
+        seen = self._callers.revision if request.consistency == STALE else 0
         result = await clerk.submit(request)
         if result.revision < seen and self._view.leader:
             # An etcd member serves its own acknowledged writes, even in serializable reads.
@@ -185,9 +191,26 @@ class KeyValueService:
                     result = await clerk.call(request._replace(consistency=LINEARIZABLE))
         return result
 
-    def _check_size(self, request: pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest) -> None:
-        if request.ByteSize() > self._callers.request_bytes_max():
+    def _check_size(self, request: pb.PutRequest | pb.DeleteRangeRequest | pb.TxnRequest) -> int:
+        """Return a request's size, or raise CallFailed if that exceeds the limit."""
+        size = request.ByteSize()
+        if size > self._callers.request_bytes_max():
             raise failed(REQUEST_TOO_LARGE)
+        return size
+
+    async def _check_large_txn(self, request: pb.TxnRequest) -> None:
+        """Refuse a transaction before it is translated, if a node would refuse it afterwards."""
+        parts_max = txn_parts_max(self._callers.request_bytes_max())
+        parts = count_parts(request, parts_max)
+        if parts > parts_max:
+            raise failed(TOO_MANY_OPS)
+        if parts > LIST_LENGTH_MAX:
+            await self._callers.require_user()
+
+
+def _partial(txn: Request[TxnResult]) -> Request[WithRevision[TxnResult]]:
+    """Leave large reads to `PageReader`, because the clerk would hold all of them in memory."""
+    return PartialRequest._make(op.with_revision(txn))
 
 
 def _consistency(request: pb.RangeRequest) -> Consistency:

@@ -1,12 +1,14 @@
 """Validates etcd transactions and translates them to Kvorum's."""
 
 from collections.abc import Iterator, Sequence
-from operator import eq, gt, lt, ne
+from functools import partial
+from heapq import heappop, heappush
+from operator import attrgetter, eq, gt, lt, ne
 from typing import Any, Literal, NamedTuple, TypeVar
 
 from msgspec import Struct
 
-from ....client import Compare, Request, TxnResult, op
+from ....client import Codec, Compare, Request, TxnResult, op
 from ....kv.clerk.op.values import UNSET
 from ....kv.commands.command import Command
 from ....kv.commands.leases import Grant
@@ -45,14 +47,14 @@ _RELATIONS = {
     pb.Compare.GREATER: gt,
 }
 
-_CHECK_ORDER = "range", "delete_range", "txn", "put"
+_COMMAND = attrgetter("command")
 
 
 class Txn(NamedTuple):
     """A validated etcd transaction.
 
     Attributes:
-        request: The equivalent Kvorum request.
+        request: The equivalent Kvorum request. Its result may contain reads to repeat.
         success: The operations that run if all compares hold.
         failure: The operations that run otherwise.
     """
@@ -83,6 +85,20 @@ class Operation(Struct):
     kind: Literal["put", "range", "delete_range", "txn"]
     request: Any  # etcd's request or, for "txn", a `Txn`
     result_count: int  # the number of Kvorum requests that it became
+
+
+def count_parts(txn: pb.TxnRequest, parts_max: int) -> int:
+    """Count the compares and operations at all levels, but stop once they exceed `parts_max`."""
+    parts = 0
+    uncounted = [txn]
+    while uncounted:
+        txn = uncounted.pop()
+        parts += len(txn.compare) + len(txn.success) + len(txn.failure)
+        if parts > parts_max:
+            break
+        for branch in (txn.success, txn.failure):
+            uncounted += [each.request_txn for each in branch if each.HasField("request_txn")]
+    return parts
 
 
 def translate(txn: pb.TxnRequest, ops_max: int) -> Txn:
@@ -172,10 +188,11 @@ def _txn(txn: pb.TxnRequest, ops_max: int, depth: int) -> Txn:
     size = max(len(compares), len(success), len(failure))
     if size > ops_max or depth > NESTING_MAX:
         raise failed(errors.TOO_MANY_OPS)
-    when = list(map(_compare, compares))
+    when = tuple(map(_compare, compares))
     then, on_success = _branch(success, ops_max - size, depth)
     otherwise, on_failure = _branch(failure, ops_max - size, depth)
-    request = op.txn(when, then, otherwise)
+    command = Transaction(when, tuple(map(_COMMAND, then)), tuple(map(_COMMAND, otherwise)))
+    request = Request(command, parse=partial(_parse_result, (then, otherwise)))
     return Txn(request, on_success, on_failure)
 
 
@@ -227,8 +244,28 @@ def _read(request: pb.RangeRequest) -> Request[Any]:
     return ranges.first_read(request, keys_max=FIRST_PAGE_KEYS)
 
 
+def _parse_result(
+    branches: tuple[list[Request[Any]], list[Request[Any]]], raw: tuple[Any, ...], codec: Codec[Any]
+) -> TxnResult:
+    """Convert a node's result. A read that was too large for it becomes the request to repeat."""
+    succeeded, values, *deferred = raw
+    requests = branches[not succeeded]
+    positions = {index: position for index, *position in deferred[0]} if deferred else {}
+    results = []
+    for index, (request, value) in enumerate(zip(requests, values, strict=True)):
+        if index in positions:
+            revision, offset = positions[index]
+            read: Any = request.command
+            results.append(
+                request._replace(command=read._replace(revision=revision, offset=offset))
+            )
+        else:
+            results.append(request.parse(value, codec) if request.parse else value)
+    return TxnResult(succeeded, results)
+
+
 class _WriteSet(NamedTuple):
-    puts: set[bytes]
+    puts: list[bytes]
     deletes: list[tuple[bytes, bytes]]
 
 
@@ -238,29 +275,43 @@ def _write_set(operations: list[Operation]) -> _WriteSet:
     Raises CallFailed if a put overlaps another write in the branch, which etcd forbids. Like
     etcd, this permits a delete without an upper bound, and a nested delete after a nested put.
     """
-    puts: set[bytes] = set()
-    deletes: list[tuple[bytes, bytes]] = []
-    for operation in sorted(operations, key=lambda each: _CHECK_ORDER.index(each.kind)):
-        new = _operation_write_set(operation)
-        if new.puts & puts or _overlaps(new.puts, deletes):
-            raise failed(errors.DUPLICATE_KEY)
-        puts |= new.puts
-        deletes += new.deletes
-    return _WriteSet(puts, deletes)
-
-
-def _operation_write_set(operation: Operation) -> _WriteSet:
-    request = operation.request
-    match operation.kind:
-        case "put":
-            return _WriteSet({request.key}, [])
-        case "delete_range":
-            return _WriteSet(set(), [ranges.bounds(request.key, request.range_end)])
-        case "txn":  # its branches may overlap, because only one of them runs
+    # etcd checks the deletes, then each nested transaction, and then the puts. A write's rank is
+    # its place in that order.
+    puts: dict[bytes, int] = {}
+    deletes: list[tuple[bytes, bytes, int]] = []
+    for index, operation in enumerate(operations):
+        request = operation.request
+        if operation.kind == "put":
+            if request.key in puts:
+                raise failed(errors.DUPLICATE_KEY)
+            puts[request.key] = len(operations)
+        elif operation.kind == "delete_range":
+            deletes.append((*ranges.bounds(request.key, request.range_end), -1))
+        elif operation.kind == "txn":  # its branches may overlap, because only one of them runs
             then, otherwise = _write_set(request.success), _write_set(request.failure)
-            return _WriteSet(then.puts | otherwise.puts, then.deletes + otherwise.deletes)
-    return _WriteSet(set(), [])
+            nested_puts = dict.fromkeys(then.puts + otherwise.puts, index)
+            if not puts.keys().isdisjoint(nested_puts.keys()):
+                raise failed(errors.DUPLICATE_KEY)
+            puts |= nested_puts
+            deletes += [(start, end, index) for start, end in then.deletes + otherwise.deletes]
+    if len(operations) > 1 and puts and deletes and _puts_deleted_key(puts, deletes):
+        raise failed(errors.DUPLICATE_KEY)
+    return _WriteSet(list(puts), [(start, end) for start, end, _ in deletes])
 
 
-def _overlaps(keys: set[bytes], deletes: list[tuple[bytes, bytes]]) -> bool:
-    return any(start <= key < end for start, end in deletes for key in keys)
+def _puts_deleted_key(puts: dict[bytes, int], deletes: list[tuple[bytes, bytes, int]]) -> bool:
+    """Return whether a key is within a deleted range of a lower rank, in one pass over both."""
+    unreached = sorted(deletes, reverse=True)
+    reached: list[tuple[int, bytes]] = []  # a heap of ranks and ends
+    for key in sorted(puts):
+        while unreached and unreached[-1][0] <= key:
+            _, end, rank = unreached.pop()
+            heappush(reached, (rank, end))
+        while reached:
+            rank, end = reached[0]
+            if key < end:
+                if rank < puts[key]:
+                    return True
+                break
+            heappop(reached)
+    return False

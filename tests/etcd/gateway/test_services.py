@@ -1,6 +1,7 @@
 """The KV, Lease, Maintenance and Health services."""
 
 import asyncio
+import tracemalloc
 from io import BytesIO
 from itertools import count
 from typing import Any
@@ -11,7 +12,7 @@ from kvorum import AsyncClerk, op
 from kvorum.client import Credentials, ErrorCode
 from kvorum.client.errors import make_error
 from kvorum.gateways.etcd import spool
-from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode
+from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.kv import ranges, service
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
@@ -86,6 +87,60 @@ def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
             assert ([kv.value for kv in response.kvs], response.count) == (keys, len(keys))
         deleted = await gateway.call(pb.DeleteRangeRequest(**everything, prev_kv=True))
         assert ([kv.value for kv in deleted.prev_kvs], deleted.deleted) == (keys, len(keys))
+
+    run(scenario)
+
+
+def test_waiting_range_reads_drop_their_first_page_and_read_it_again(monkeypatch):
+    monkeypatch.setattr(ranges, "FIRST_PAGES_MAX", 0)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.batch([op.put(key, "x" * 300_000) for key in "abcde"])
+        for options, keys in (
+            ({}, b"abcde"),
+            ({"limit": 1}, b"a"),
+            ({"limit": 3, "sort_order": "DESCEND"}, b"edc"),
+        ):
+            response = await gateway.call(pb.RangeRequest(key=b"a", range_end=b"z", **options))
+            assert (b"".join(kv.key for kv in response.kvs), response.count) == (keys, 5)
+
+    run(scenario)
+
+
+def test_transaction_that_repeats_large_reads_does_not_hold_them_in_memory():
+    old, new = b"o" * 300_000, b"n" * 300_000
+    reads = [{"request_range": {"key": b"a", "range_end": end}} for end in (b"", b"b")] * 15
+    put = {"request_put": {"key": b"a", "value": new, "prev_kv": True}}
+    request = pb.TxnRequest(success=[{"request_txn": {"success": reads}}, put, *reads])
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.put("a", old)
+        (txn,) = (each for each in gateway.api.methods if each.request is pb.TxnRequest)
+        assert isinstance(txn, UnaryMethod)
+        tracemalloc.start()
+        try:
+            response: Any = await txn.handler(request, Context({}, ""))
+            _, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert peak < len(response) / 3
+        before, replaced, *after = parsed(response).responses
+        assert {each.response_range.kvs[0].value for each in before.response_txn.responses} == {old}
+        assert replaced.response_put.prev_kv.value == old
+        assert {each.response_range.kvs[0].value for each in after} == {new}
+
+    run(scenario)
+
+
+def test_transaction_stops_reading_once_its_response_cannot_be_sent(monkeypatch):
+    monkeypatch.setattr("kvorum.gateways.etcd.kv.responses.RESPONSE_BYTES_MAX", 1_000_000)
+
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.put("a", bytes(300_000))
+        request = pb.TxnRequest(success=[{"request_range": {"key": b"a"}}] * 4)
+        assert "response is larger" in await gateway.error(request)
+        request.success.add(request_put={"key": b"b"})
+        assert await gateway.error(request) == "request timed out"
 
     run(scenario)
 

@@ -1,6 +1,7 @@
 """Translated etcd transactions, executed by the reference model."""
 
 import asyncio
+from random import Random
 from typing import Any
 
 import pytest
@@ -162,6 +163,51 @@ def test_key_may_be_written_twice_only_in_alternative_branches():
     ):
         with pytest.raises(CallFailed, match="duplicate key given in txn request"):
             translate(outer, ops_max=128)
+
+
+def writes_as_in_etcd(branch) -> tuple[set[bytes], list[tuple[bytes, bytes]]]:
+    """Compare every put with every delete, in the order of etcd's `checkIntervals`."""
+    puts: set[bytes] = set()
+    ranges = [each.request_delete_range for each in branch if each.HasField("request_delete_range")]
+    deletes = [(each.key, each.range_end or each.key + b"\0") for each in ranges]
+
+    def add(keys: set[bytes]) -> None:
+        if keys & puts or any(start <= key < end for key in keys for start, end in deletes):
+            raise KeyError
+        puts.update(keys)
+
+    for nested in (each.request_txn for each in branch if each.HasField("request_txn")):
+        then_puts, then_deletes = writes_as_in_etcd(nested.success)
+        other_puts, other_deletes = writes_as_in_etcd(nested.failure)
+        add(then_puts | other_puts)
+        deletes += then_deletes + other_deletes
+    for each in branch:
+        if each.HasField("request_put"):
+            add({each.request_put.key})
+    return puts, deletes
+
+
+def test_overlaps_are_found_as_by_comparing_all_pairs():
+    random = Random(0)
+
+    def key() -> bytes:
+        return bytes([random.randrange(12)])
+
+    def branch(depth: int) -> list[RequestOp]:
+        makers = [lambda: put(key()), lambda: delete(key(), random.choice((b"", key())))]
+        if depth:
+            makers.append(lambda: txn(*branch(depth - 1), failure=branch(depth - 1)))
+        return [random.choice(makers)() for _ in range(random.randrange(4))]
+
+    for _ in range(2_000):
+        operations = branch(depth=2)
+        try:
+            writes_as_in_etcd(operations)
+        except KeyError:
+            with pytest.raises(CallFailed, match="duplicate key"):
+                translate(request(*operations), ops_max=128)
+        else:
+            translate(request(*operations), ops_max=128)
 
 
 def test_unknown_operation_is_rejected():
