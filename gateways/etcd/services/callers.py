@@ -33,13 +33,14 @@ from ....messages.access import AUTH_ENABLED, USERS
 from ....messages.client import STALE
 from ....messages.client_codec import TEXT_BYTES_MAX
 from ..calls import Context
+from .clerks import ClerkKey, ClerkPool
 from .errors import AUTH_FAILED, failed
 from .hashing import Hashing
 from .passwords import convert_password, etcd_hash, keep_etcd_hash
 from .tokens import TokenLifetime, Tokens
 
-USERS_MAX = 100
-"""The most users for which a Kvorum client is kept open. The least recently used one is closed."""
+IDLE_CLERKS_MAX = 100
+"""The most Kvorum clients that are kept open for users who have no call in progress."""
 
 WATCHES_PER_CLERK_MAX = 16_000
 """The most watches that share one Kvorum client. It is just below a node's limit per connection."""
@@ -67,6 +68,7 @@ SECRETS_CHECK_S = 0.1
 """How often a gateway that handles tokens checks whether the cluster key was rotated."""
 
 _login: ContextVar[str] = ContextVar("login", default="")
+_clerk: ContextVar[AsyncClerk] = ContextVar("clerk")
 _method_and_peer: ContextVar[tuple[str, str]] = ContextVar("method_and_peer", default=("", ""))
 
 
@@ -95,21 +97,20 @@ class Callers:
         self._tokens = Tokens(self._operator_secret or secrets.token_bytes(), lifetime=lifetime)
         self._has_cluster_key = bool(self._operator_secret) and not self._credentials.user
         self._reports: set[asyncio.Task[None]] = set()
-        self._audited: dict[tuple[str, str], AsyncClerk] = {}  # by login and source, as in `_users`
         self._secrets_checked_at = 0.0
         self._hashing = Hashing()
         # Stands for the gateway's own secret in a login. It is random, so that a token that was
         # forged with an old cluster key cannot refer to the new one.
         self._voucher = secrets.token_hex()
         self._anonymous = self._connect("")
-        self._users: dict[str, AsyncClerk] = {}  # login -> client, least recently used first
+        self._pool = ClerkPool(self._connect, IDLE_CLERKS_MAX)
         self._watch_clerks: dict[str, Counter[AsyncClerk]] = {}  # login -> watches per client
 
-    def enter(self, method: str, context: Context) -> None:
+    def enter(self, method: str, context: Context) -> ClerkKey | None:
         """Identify the user of a call from its auth token or TLS client certificate.
 
         The identity applies to the current asyncio task or callback, and to any tasks that it
-        starts from now on.
+        starts from now on. Pass the result to `leave` when the call has ended.
         """
         _method_and_peer.set((method, context.peer))
         metadata = context.metadata
@@ -119,11 +120,26 @@ class Callers:
             now_s = time()
             if abs(now_s - self._secrets_checked_at) >= SECRETS_CHECK_S:
                 self._follow_rotation()
-            _login.set(self._tokens.use(text, now_s) or INVALID_LOGIN)
+            login = self._tokens.use(text, now_s) or INVALID_LOGIN
         elif context.common_name and self._operator_secret:
-            _login.set(f"{context.common_name}.{self._voucher}")
-        elif _login.get():
-            _login.set("")
+            login = f"{context.common_name}.{self._voucher}"
+        else:
+            login = ""
+        _login.set(login)
+        if method in AUDITED_METHODS:
+            source, _ = split_endpoint(context.peer)
+        elif login:
+            source = ""
+        else:
+            _clerk.set(self._anonymous)
+            return None
+        _clerk.set(self._pool.hold((login, source)))
+        return login, source
+
+    def leave(self, held: ClerkKey | None) -> None:
+        """Release the Kvorum client of a call, given the result of `enter`."""
+        if held is not None:
+            self._pool.release(held)
 
     @property
     def login(self) -> str:
@@ -133,15 +149,7 @@ class Callers:
     @property
     def clerk(self) -> AsyncClerk:
         """The Kvorum client that is logged in as the current call's user."""
-        login, (method, peer) = _login.get(), _method_and_peer.get()
-        if method not in AUDITED_METHODS:
-            return self.clerk_for(login)
-        source, _ = split_endpoint(peer)
-        clerk = self._audited.pop((login, source), None) or self._connect(login, source)
-        if len(self._audited) >= USERS_MAX:
-            self._audited.pop(next(iter(self._audited))).close()
-        self._audited[login, source] = clerk
-        return clerk
+        return _clerk.get(self._anonymous)
 
     @property
     def call(self) -> Call:
@@ -171,16 +179,6 @@ class Callers:
         denial = RecordDenial(Value(user), Name(source.encode()), Name(action.encode()), int(code))
         with suppress(KvorumError):  # it is always denied
             await operator.call(Request(denial, consistency=STALE))
-
-    def clerk_for(self, login: str) -> AsyncClerk:
-        """Return the Kvorum client for a login. Do not keep it, because it is closed when idle."""
-        if not login:
-            return self._anonymous
-        clerk = self._users.pop(login, None) or self._connect(login)
-        if len(self._users) >= USERS_MAX:
-            self._users.pop(next(iter(self._users))).close()
-        self._users[login] = clerk
-        return clerk
 
     @property
     def privileged_clerk(self) -> AsyncClerk:
@@ -298,7 +296,7 @@ class Callers:
 
     def _clerks(self) -> list[AsyncClerk]:
         watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
-        return [self._anonymous, *self._users.values(), *self._audited.values(), *watch_clerks]
+        return [self._anonymous, *self._pool, *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
         secret = await self._log_in(name, password)  # first, because the nodes throttle guesses

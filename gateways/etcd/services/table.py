@@ -205,7 +205,7 @@ def _streaming(
     async def handle(
         requests: AsyncIterator[Message], context: Context
     ) -> AsyncGenerator[Response, None]:
-        callers.enter(method, context)
+        held = callers.enter(method, context)
         try:
             async with aclosing(handler(requests, context)) as responses:
                 async for response in responses:
@@ -213,6 +213,8 @@ def _streaming(
                     del response  # an idle stream must not keep its spooled data alive
         except (KvorumError, CallFailed) as error:
             raise await _on_failure(error, callers) from None
+        finally:
+            callers.leave(held)
 
     return handle
 
@@ -226,11 +228,13 @@ def _unary(
 
     async def handle(request: Message, context: Context) -> Response:
         view.check_leader(context)
-        callers.enter(method, context)
+        held = callers.enter(method, context)
         try:
             response = await handler(request, context)
         except KvorumError as error:
             raise await _on_failure(error, callers) from None
+        finally:
+            callers.leave(held)
         return response_type(header=view.header(callers.revision)) if response is None else response
 
     return handle
