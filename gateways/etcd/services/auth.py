@@ -175,6 +175,8 @@ class AuthService:
         """Grant a role access to a range, replacing its permission for exactly that range."""
         if not request.HasField("perm"):
             raise failed(errors.PERMISSION_NOT_GIVEN)
+        if request.perm.permType not in KINDS:
+            raise failed(errors.INVALID_MANAGEMENT)
         added = from_etcd(request.perm)
         if not request.perm.key or added.start == added.end:
             raise failed(errors.INVALID_MANAGEMENT)

@@ -222,7 +222,11 @@ class ElectionService:
     async def _proclaim(
         self, leader: election.LeaderKey, value: bytes
     ) -> election.ProclaimResponse:
-        put = pb.PutRequest(key=leader.key, value=value, lease=leader.lease)
+        # Without its lease, the key would outlive the leader and block the election for ever.
+        keeps_lease = not leader.lease
+        put = pb.PutRequest(
+            key=leader.key, value=value, lease=leader.lease, ignore_lease=keeps_lease
+        )
         operation = pb.RequestOp(request_put=put)
         response = await self._candidates.if_created_at(leader.key, leader.rev, operation)
         if not response.succeeded:

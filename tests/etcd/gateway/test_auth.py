@@ -5,7 +5,9 @@ import time
 
 import pytest
 
+from kvorum import AsyncClerk
 from kvorum.cluster.admin.rotation import advance_unchecked, has_key
+from kvorum.gateways.etcd.kv import service
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services import callers, tokens
@@ -83,11 +85,9 @@ async def resist_interference(gateway: Gateway, user: str) -> None:
     """Check that neither forged tokens nor unauthorized alarms can block a user's writes."""
     alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, alarm=pb.NOSPACE)
     put = pb.PutRequest(key=b"a1", value=b"v")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(callers, "USERS_MAX", 3)
-        await asyncio.gather(
-            gateway.call(put, user), *(gateway.error(put, f"eve.0{at}") for at in range(4))
-        )
+    await asyncio.gather(
+        gateway.call(put, user), *(gateway.error(put, f"eve.0{at}") for at in range(4))
+    )
     assert await gateway.error(alarm) == "user name is empty"
     assert await gateway.error(alarm, user) == "permission denied"
 
@@ -210,5 +210,52 @@ def test_granting_root_does_not_promote_the_holders_of_a_native_role_of_that_nam
         assert "revoke the unprivileged role" in await gateway.error(grant)
         await admin.revoke_role("eve", "root")
         await gateway.call(grant)
+
+    run(scenario)
+
+
+def test_more_users_than_idle_clerks_can_have_calls_in_progress(monkeypatch):
+    monkeypatch.setattr(callers, "IDLE_CLERKS_MAX", 1)
+    names = "ann", "bob", "cat", "dan"
+    closed: list[AsyncClerk] = []
+    close = AsyncClerk.close
+
+    def record_close(clerk: AsyncClerk) -> None:
+        closed.append(clerk)
+        close(clerk)
+
+    async def scenario(gateway: Gateway) -> None:
+        for name in names:
+            await gateway.clerk.admin.add_user(name)
+        monkeypatch.setattr(AsyncClerk, "close", record_close)
+        put = pb.PutRequest(key=b"a")
+        await asyncio.gather(*(gateway.call(put, common_name=name) for name in names * 2))
+        assert len(closed) == len(names) - 1
+
+    run(scenario)
+
+
+def test_permission_of_an_unknown_type_is_refused():
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.admin.add_role("one")
+        grant = pb.AuthRoleGrantPermissionRequest(name="one", perm={"permType": 3, "key": b"a"})
+        assert await gateway.error(grant) == "invalid auth management"
+
+    run(scenario)
+
+
+def test_large_transaction_is_counted_and_its_caller_checked_before_it_is_translated(monkeypatch):
+    def tree(fanout: int) -> pb.TxnRequest:
+        txn = pb.TxnRequest(compare=[pb.Compare(key=b"a")] * fanout)
+        for _ in range(2):
+            txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=txn)] * fanout)
+        return txn
+
+    async def scenario(gateway: Gateway) -> None:
+        assert (await gateway.call(tree(13))).succeeded
+        monkeypatch.delattr(service, "translate")
+        assert await gateway.error(tree(46)) == "too many operations in txn request"
+        await gateway.clerk.admin.enable_auth()
+        assert await gateway.error(tree(13)) == "user name is empty"
 
     run(scenario)

@@ -1,9 +1,10 @@
-"""etcd's locks when the cluster goes back in time."""
+"""etcd's locks and elections, where they differ from what the differential tests can compare."""
 
 import asyncio
 
 from kvorum import op
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.gateways.etcd.protobuf.v3electionpb_pb2 import CampaignRequest, ProclaimRequest
 from kvorum.gateways.etcd.protobuf.v3lockpb_pb2 import LockRequest
 from kvorum.kv.commands.backups import ReissueLeases
 from tests.etcd.gateway.in_process import Gateway, run
@@ -26,5 +27,19 @@ def test_neither_a_holder_nor_a_waiter_has_a_lock_after_a_recovery():
         fence = op.create_revision(held.key) == held.header.revision
         assert not (await gateway.clerk.txn(when=[fence])).succeeded
         assert await gateway.clerk.count("door/") == 2
+
+    run(scenario)
+
+
+def test_proclaiming_without_a_lease_leaves_the_leaders_key_on_its_lease():
+    async def scenario(gateway: Gateway) -> None:
+        await gateway.clerk.call(op.grant(600, lease=7))
+        leader = (await gateway.call(CampaignRequest(name=b"boss", lease=7))).leader
+        leader.lease = 0
+
+        await gateway.call(ProclaimRequest(leader=leader, value=b"news"))
+
+        (kv,) = (await gateway.call(pb.RangeRequest(key=leader.key))).kvs
+        assert (kv.value, kv.lease) == (b"news", 7)
 
     run(scenario)
