@@ -31,7 +31,7 @@ class HealthService:
         """Return whether the gateway is serving."""
         if request.service:
             raise CallFailed(StatusCode.NOT_FOUND, "unknown service")
-        return HealthCheckResponse(status=self._status())
+        return _response(is_serving=self._view.is_serving)
 
     async def watch(
         self, requests: AsyncIterator[HealthCheckRequest], _: Context
@@ -42,9 +42,9 @@ class HealthService:
                 yield HealthCheckResponse(status=HealthCheckResponse.SERVICE_UNKNOWN)
                 await asyncio.Future()  # the protocol keeps the stream open
             while True:
-                status = self._status()
-                yield HealthCheckResponse(status=status)
-                await self._view.until(lambda: self._status() != status)  # noqa: B023
+                is_serving = self._view.is_serving
+                yield _response(is_serving=is_serving)
+                await self._view.until_serving_differs(is_serving=is_serving)
 
     async def node_metrics(self) -> list[Metric]:
         """Return the metrics of the Kvorum node that this gateway belongs to.
@@ -61,7 +61,7 @@ class HealthService:
             counters = await self._operator.admin.counters(endpoint, timeout=COUNTERS_TIMEOUT_S)
         return [*version_metrics(), *member_metrics(status, counters)]
 
-    def _status(self) -> HealthCheckResponse.ServingStatus:
-        statuses, own = self._view.statuses(), self._view.own
-        is_serving = own in statuses if own else bool(statuses)
-        return HealthCheckResponse.SERVING if is_serving else HealthCheckResponse.NOT_SERVING
+
+def _response(*, is_serving: bool) -> HealthCheckResponse:
+    status = HealthCheckResponse.SERVING if is_serving else HealthCheckResponse.NOT_SERVING
+    return HealthCheckResponse(status=status)

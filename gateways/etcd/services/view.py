@@ -12,6 +12,7 @@ from ....config import NodeAddress
 from ..calls import CallFailed, Context
 from ..composite import encode_header
 from ..protobuf.etcdserverpb_pb2 import ResponseHeader
+from ..wakeup import Wakeup
 from .errors import NO_LEADER, failed
 
 REQUIRE_LEADER = b"hasleader"
@@ -71,6 +72,8 @@ class ClusterView:
         self._leader = 0
         self._header_fields = b""  # serialized, without the revision
         self._leaderless_updates = 0
+        self._is_serving = False
+        self._on_serving_changed: set[Wakeup] = set()
 
     @asynccontextmanager
     async def polling(self) -> AsyncIterator[None]:
@@ -95,6 +98,11 @@ class ClusterView:
     def leader(self) -> int:
         """The ID of the Raft leader that this gateway reports to clients, or 0 if there is none."""
         return self._leader
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether the gateway's own node responds or, for a standalone gateway, any node."""
+        return self._is_serving
 
     @property
     def member_id(self) -> int:
@@ -160,6 +168,16 @@ class ClusterView:
                 while not condition():
                     await self._updated.wait()
         return bool(condition())
+
+    async def until_serving_differs(self, *, is_serving: bool) -> None:
+        """Wait until `is_serving` has another value. Unlike `until`, this sleeps through polls."""
+        changed = Wakeup()
+        self._on_serving_changed.add(changed)
+        try:
+            while self._is_serving == is_serving:
+                await changed.wait()
+        finally:
+            self._on_serving_changed.remove(changed)
 
     async def refresh(self) -> None:
         """Poll every node now. Call this before relying on the statuses of other nodes."""
@@ -236,6 +254,11 @@ class ClusterView:
         if self._leaderless_updates >= LEADERLESS_UPDATES_MAX:
             while self._on_leader_lost:
                 self._on_leader_lost.pop()(failed(NO_LEADER))
+        is_serving = self.own in statuses if self.own else bool(statuses)
+        if is_serving != self._is_serving:
+            self._is_serving = is_serving
+            for waiter in self._on_serving_changed:
+                waiter.notify()
         self._updated.set()
         self._updated.clear()
         await asyncio.sleep(UPDATE_INTERVAL_S)

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 
+from kvorum.gateways.etcd.services import hashing
 from kvorum.gateways.etcd.services.hashing import Hashing
 
 TIMEOUT_S = 30
@@ -61,3 +62,18 @@ def test_cancelling_a_login_does_not_give_its_connection_another_thread():
 
     asyncio.run(run())
     assert logins.hashed == ["first", "last"]
+
+
+def test_logins_that_are_abandoned_while_they_wait_for_a_thread_are_not_hashed(monkeypatch):
+    monkeypatch.setattr(hashing, "JOBS_MAX", 2)
+    logins = Logins()
+
+    async def run() -> None:
+        for connection in "abcdef":
+            await logins.expire(connection, f"guess {connection}")
+        calls = [await logins.start(connection, "right") for connection in "gh"]
+        logins.may_finish.set()
+        assert await asyncio.gather(*calls) == ["token for right"] * 2
+
+    asyncio.run(run())
+    assert set(logins.hashed) == {"guess a", "guess b", "right"}

@@ -1,11 +1,13 @@
 """How a gateway determines the leader."""
 
 import asyncio
+from unittest.mock import create_autospec
 
 import pytest
 
 from kvorum.gateways.etcd.calls import CallFailed, Context
 from kvorum.gateways.etcd.services.view import ClusterView, current_leader
+from kvorum.gateways.etcd.wakeup import Wakeup
 from kvorum.messages.client import Status
 from kvorum.net.curve import Encryption
 
@@ -49,5 +51,21 @@ def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
             with view.while_leader(Context({b"hasleader": b"true"}, ""), failure.set_result):
                 assert "no leader" in (await failure).message
         assert not leaders
+
+    asyncio.run(run())
+
+
+def test_waiting_for_a_change_of_health_does_not_wake_at_each_poll(monkeypatch):
+    monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)
+    polls = [{1: status(1, leader=1, term=1)}] * 20
+    wait = create_autospec(Wakeup.wait, side_effect=Wakeup.wait)
+    monkeypatch.setattr(Wakeup, "wait", wait)
+
+    async def run() -> None:
+        view = ClusterView([], lambda _: "", 1, Encryption())
+        monkeypatch.setattr(view, "statuses", lambda: polls.pop() if polls else {})
+        async with asyncio.timeout(10), view.polling():
+            await view.until_serving_differs(is_serving=True)
+            assert (view.is_serving, polls, wait.call_count) == (False, [], 1)
 
     asyncio.run(run())
