@@ -1,7 +1,6 @@
 """The API behind the web page's Jobs tab. docs/guides/operations/web.md describes the responses."""
 
 import asyncio
-from base64 import b64decode
 from datetime import datetime
 from functools import lru_cache
 from typing import Any
@@ -14,7 +13,7 @@ from ...client.recipes.monitoring.schedules import ScheduleStatus
 from ...client.recipes.queue.keys import ERROR_BYTES_MAX
 from ...client.recipes.scheduler.firings import Attempt
 from .keys import TIMEOUT_S, Query
-from .live import to_base64
+from .live import from_base64, to_base64
 
 SEARCHES_MAX = 16
 """For how many combinations of a space and a prefix the progress of the search is kept."""
@@ -40,8 +39,8 @@ class JobBrowser:
 
     async def queue(self, query: Query) -> dict[str, Any]:
         """List the running jobs of the queue `id`, and its dead letters from `cursor` on."""
-        reader = QueueReader(self._space(query.get("space", "")), b64decode(query["id"]))
-        return await asyncio.to_thread(_read_queue, reader, b64decode(query.get("cursor", "")))
+        reader = QueueReader(self._space(query.get("space", "")), from_base64(query["id"]))
+        return await asyncio.to_thread(_read_queue, reader, from_base64(query.get("cursor", "")))
 
     def close(self) -> None:
         """Close the connections to the nodes."""

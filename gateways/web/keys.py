@@ -4,7 +4,6 @@ The key browser uses stale reads, so it also works without a leader. Requests fo
 of a `space`.
 """
 
-from base64 import b64decode
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import suppress
 from typing import Any
@@ -22,7 +21,7 @@ from ...client import (
 from ...kv.clerk.op.requests import list_leases, read_changes
 from ...kv.clerk.op.results import ScopedPage
 from ...kv.clerk.op.values import key_range
-from .live import server_sent_event, to_base64
+from .live import from_base64, server_sent_event, to_base64
 
 STALE: Consistency = "stale"
 TIMEOUT_S = 3.0
@@ -79,7 +78,7 @@ class KeyBrowser:
 
     async def key(self, query: Query) -> dict[str, Any] | None:
         """Return a key at `revision` (default: latest) with its history, or None if not found."""
-        key, revision = b64decode(query["key"]), int(query.get("revision", "0"))
+        key, revision = from_base64(query["key"]), int(query.get("revision", "0"))
         space = self._space(query)
         item = await space.lookup(key, revision=revision, consistency=STALE)
         if item is None:
@@ -90,25 +89,13 @@ class KeyBrowser:
         value_bytes = None if query.get("full") else VALUE_BYTES
         return _item_json(item, value_bytes) | {"revisions": sorted(revisions)}
 
-    async def watch(self, query: Query) -> AsyncGenerator[bytes, None]:
-        """Stream changes under `prefix` as server-sent events. Ends if the watch fails."""
-        with suppress(KvorumError):  # the page reconnects
-            prefix = _bytes_parameter(query, "prefix")
-            # The regions of a sharded space have no common revision to start from.
-            revision = None if query.get("space") else await self._revision(prefix)
-            async with self._space(query).watch(prefix, after=revision) as watch:
-                async for event in watch:
-                    value = event.value or b""
-                    yield server_sent_event(
-                        {
-                            "key": to_base64(event.key),
-                            "revision": event.revision,
-                            "deleted": event.is_delete,
-                            "created": event.is_create,
-                            "size": len(value),
-                            "value": to_base64(value[:PREVIEW_BYTES]),
-                        }
-                    )
+    def watch(self, query: Query) -> AsyncGenerator[bytes, None]:
+        """Stream changes under `prefix` as server-sent events. Ends if the watch fails.
+
+        An invalid query raises ValueError at once, while the response can still report it.
+        """
+        prefix = _bytes_parameter(query, "prefix")
+        return self._changes(self._space(query), prefix, is_named=bool(query.get("space")))
 
     async def leases(self) -> dict[str, Any]:
         """Return the first `LEASES_MAX` leases, each with a few of its unsharded keys."""
@@ -147,6 +134,26 @@ class KeyBrowser:
     def close(self) -> None:
         """Close the connections to the nodes."""
         self._clerk.close()
+
+    async def _changes(
+        self, space: AsyncClerk, prefix: bytes, *, is_named: bool
+    ) -> AsyncGenerator[bytes, None]:
+        with suppress(KvorumError):  # the page reconnects
+            # The regions of a sharded space have no common revision to start from.
+            revision = None if is_named else await self._revision(prefix)
+            async with space.watch(prefix, after=revision) as watch:
+                async for event in watch:
+                    value = event.value or b""
+                    yield server_sent_event(
+                        {
+                            "key": to_base64(event.key),
+                            "revision": event.revision,
+                            "deleted": event.is_delete,
+                            "created": event.is_create,
+                            "size": len(value),
+                            "value": to_base64(value[:PREVIEW_BYTES]),
+                        }
+                    )
 
     def _space(self, query: Query) -> AsyncClerk:
         return self._clerk.space(query.get("space", ""))
@@ -222,5 +229,5 @@ def _item_json(item: Item, value_bytes: int | None) -> dict[str, Any]:
 def _bytes_parameter(query: Query, name: str) -> bytes:
     """Read a query parameter given either as text (`prefix`) or as base64 (`prefix64`)."""
     if f"{name}64" in query:
-        return b64decode(query[f"{name}64"])
+        return from_base64(query[f"{name}64"])
     return query.get(name, "").encode()

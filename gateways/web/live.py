@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from asyncio import Queue, Task
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
@@ -318,6 +318,11 @@ def server_sent_event(value: object) -> bytes:
 def to_base64(value: bytes) -> str:
     """Encode a key or a value for a JSON response."""
     return b64encode(value).decode()
+
+
+def from_base64(parameter: str) -> bytes:
+    """Decode a key in a query, or raise ValueError if it is not base64."""
+    return b64decode(parameter, validate=True)
 
 
 def _end_stream(queue: Queue[bytes | None]) -> None:

@@ -1,6 +1,7 @@
 """A hostile website in the same browser cannot read keys or inject faults."""
 
 import asyncio
+from urllib.parse import parse_qsl
 
 import pytest
 
@@ -39,7 +40,9 @@ def send(
     async def run() -> HttpResponse:
         server = PageServer(settings)
         try:
-            return await server.handle(HttpRequest(method, path, {}, headers, b""))
+            route, _, query = path.partition("?")
+            request = HttpRequest(method, route, dict(parse_qsl(query)), headers, b"")
+            return await server.handle(request)
         finally:
             server.close()
 
@@ -84,6 +87,13 @@ def test_disruptive_actions_fail_closed_when_no_node_responds(settings, page, mo
     monkeypatch.setattr(AsyncClerk, "call", fail)
     supervised = settings._replace(supervisor=lambda *_: None)
     assert send(supervised, "/api/nodes/node1/kill", page, "POST").status == 503
+
+
+@pytest.mark.parametrize(
+    "path", ["watch?prefix64=A", "watch?prefix64=!!!!", "key?key=YQ!==", "queue?id=a b c d"]
+)
+def test_a_key_that_is_not_base64_is_refused_before_the_response_starts(settings, page, path):
+    assert send(settings, f"/api/{path}", page).status == 400
 
 
 def test_security_headers_forbid_framing_and_inline_scripts(settings):
