@@ -5,14 +5,14 @@ Field names match the .proto files, bytes are base64-encoded and 64-bit integers
 
 import asyncio
 import json
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
-from itertools import islice
 from typing import Any
 
-from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
+from google.protobuf.json_format import MessageToDict, ParseDict
 from google.protobuf.message import Message
 
+from ....messages.client import VALUE_BYTES_LIMIT
 from ...http import HttpRequest, HttpResponse
 from ..calls import (
     CallFailed,
@@ -26,6 +26,7 @@ from ..calls import (
 from ..composite import Composite, Response, is_large, parsed
 from ..version import CLUSTER_VERSION, SERVER_VERSION
 from .call_metrics import CallMetrics
+from .json_requests import decode_requests, decoded_bytes
 from .probes import CHECKS, Probes
 
 JSON = "application/json"
@@ -64,9 +65,21 @@ class MalformedRequestResponse(HttpResponse):
 
 
 class JsonApi:
-    """Translates JSON requests into calls to etcd API methods."""
+    """Translates JSON requests into calls to etcd API methods.
 
-    def __init__(self, methods: Sequence[Method], metrics: CallMetrics | None = None) -> None:
+    Args:
+        methods: The methods to serve.
+        metrics: Counts the calls.
+        body_bytes_max: Returns the size limit for a body, which also applies to its decoded values.
+    """
+
+    def __init__(
+        self,
+        methods: Sequence[Method],
+        metrics: CallMetrics | None = None,
+        body_bytes_max: Callable[[], int] = lambda: VALUE_BYTES_LIMIT,
+    ) -> None:
+        self._body_bytes_max = body_bytes_max
         self._metrics = metrics or CallMetrics(methods)
         self._methods = {method.json_path: method for method in methods if method.json_path}
         self._probes = Probes(self._call)
@@ -97,11 +110,12 @@ class JsonApi:
             return _error_response(CallFailed(StatusCode.NOT_FOUND, "Not Found"))
         if request.method != "POST":
             return _error_response(CallFailed(StatusCode.UNIMPLEMENTED, "Method Not Allowed"))
+        if decoded_bytes(request.body) > self._body_bytes_max():
+            reason = "the request has too many JSON values: split it, or use gRPC"
+            return _error_response(CallFailed(StatusCode.INVALID_ARGUMENT, reason))
         try:
-            count = None if isinstance(method, StreamMethod) else 1
-            messages = list(islice(_messages(request.body, method.request), count))
             context = _context(request.headers, request.peer)
-            return await _dispatch(method, messages, context, self._metrics)
+            return await _dispatch(method, request.body, context, self._metrics)
         except MalformedRequest as failure:
             return MalformedRequestResponse(*_error_response(failure))
         except CallFailed as failure:
@@ -120,16 +134,17 @@ def _canonical_path(path: str) -> str:
 
 
 async def _dispatch(
-    method: Method, requests: list[Message], context: Context, metrics: CallMetrics
+    method: Method, body: bytes, context: Context, metrics: CallMetrics
 ) -> HttpResponse:
+    decoded = decode_requests(body, method.request)
+    request = next(decoded, None) or method.request()
     if isinstance(method, StreamMethod):
-        lines = _stream_responses(method, requests or [method.request()], context, metrics)
+        lines = _stream_responses(method, _paced(request, decoded), context, metrics)
         try:
             first = await anext(lines, b"")
         except CallFailed as failure:
             return HttpResponse(_http_status(failure), JSON, _error_line(failure))
         return HttpResponse(200, JSON, _stream_body(first, lines))
-    request = requests[0] if requests else method.request()
     with metrics.counting(method):
         response = await method.handler(request, context)
     if is_large(response):
@@ -138,11 +153,11 @@ async def _dispatch(
 
 
 async def _stream_responses(
-    method: StreamMethod, requests: list[Message], context: Context, metrics: CallMetrics
+    method: StreamMethod, requests: AsyncIterator[Message], context: Context, metrics: CallMetrics
 ) -> AsyncGenerator[bytes, None]:
     """Yield a stream's responses as newline-delimited JSON."""
     with metrics.counting(method):
-        async with aclosing(method.handler(_async_iter(requests), context)) as responses:
+        async with aclosing(method.handler(requests, context)) as responses:
             async for response in responses:
                 if is_large(response):
                     async for piece in _large_line(response, b'{"result":', b"}"):
@@ -198,27 +213,17 @@ def _json_pieces(response: Composite[Any]) -> Iterator[bytes]:
             yield from filter(None, [separator])
             yield from _json_pieces(part)
         else:
-            yield separator + _dumps(_as_json(message_type.FromString(part[:]))[field])[1:-1]
+            entries = _dumps(_as_json(message_type.FromString(part[:]))[field])
+            yield separator + (entries[1:-1] if is_list else entries)
     yield b"]}" if is_list else b"}"
 
 
-async def _async_iter(requests: list[Message]) -> AsyncIterator[Message]:
-    for request in requests:
+async def _paced(first: Message, others: Iterator[Message]) -> AsyncIterator[Message]:
+    """Yield a stream's requests, and let other tasks run between them."""
+    yield first
+    for request in others:
+        await asyncio.sleep(0)
         yield request
-
-
-def _messages(body: bytes, message_type: type[Message]) -> Iterator[Message]:
-    """Parse a request body that contains any number of concatenated JSON objects."""
-    try:
-        text, decoder = body.decode().strip(), json.JSONDecoder()
-        end = 0
-        while end < len(text):
-            fields, end = decoder.raw_decode(text, end)
-            yield ParseDict(fields, message_type(), ignore_unknown_fields=True)
-            while text[end : end + 1].isspace():
-                end += 1
-    except (ValueError, TypeError, ParseError, RecursionError) as error:
-        raise MalformedRequest(StatusCode.INVALID_ARGUMENT, str(error)) from None
 
 
 def _context(headers: Mapping[str, str], peer: str = "") -> Context:

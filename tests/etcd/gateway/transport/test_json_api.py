@@ -10,7 +10,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.calls import CallFailed, Context, StatusCode, StreamMethod, UnaryMethod
-from kvorum.gateways.etcd.composite import parsed
+from kvorum.gateways.etcd.composite import Composite, parsed
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import NO_LEADER, USER_EMPTY, failed
 from kvorum.gateways.etcd.transport.json_api import JsonApi
@@ -119,6 +119,7 @@ def test_calls_return_one_json_object_per_response(
         pytest.param("POST", "/v3/kv/put", {}, b"[" * 100_000, 400, id="deeply nested"),
         pytest.param("POST", "/v3/kv/put", {}, b"\xff", 400, id="not UTF-8"),
         pytest.param("POST", "/v3/watch", {}, b"{}", 404, id="a stream that fails at once"),
+        pytest.param("POST", "/v3/watch", {}, b"{}" * 300_000, 400, id="too many values"),
         pytest.param("GET", "/v3/kv/put", {}, b"", 501, id="GET"),
         pytest.param("POST", "/v3/kv/pat", {}, b"", 404, id="unknown"),
         pytest.param(
@@ -138,8 +139,14 @@ def test_older_paths_are_served(path: str):
     assert asyncio.run(fetch(request))[0] == 200
 
 
-def test_large_response_is_converted_piece_by_piece():
-    response = large_txn_response()
+def large_put_response() -> Composite[pb.PutResponse]:
+    previous = pb.PutResponse(prev_kv={"key": b"a", "value": bytes(200_000)})
+    return Composite(pb.PutResponse, b"", "prev_kv", [previous.SerializeToString()])
+
+
+@pytest.mark.parametrize("build", [large_txn_response, large_put_response])
+def test_large_response_is_converted_piece_by_piece(build):
+    response = build()
 
     async def unary(_: Message, __: Context):
         return response
