@@ -14,7 +14,10 @@ RESERVED_DESCRIPTORS_MIN, RESERVED_DESCRIPTORS_MAX = 96, 2_048
 """The gateway reserves a quarter of its file descriptors for its own use, within these bounds."""
 
 BUFFERED_BYTES_MAX = 268_435_456
-"""The memory budget for unprocessed requests and unsent responses on all connections of a port."""
+"""The memory budget for open calls and unsent responses on all connections of a port."""
+
+OVERRUN_FACTOR = 1.5
+"""Once a port has this many times its memory budget in use, connections get no time to drain."""
 
 DRAIN_S = 1.0
 """How long connections get to drain their buffers once a port has exceeded its memory budget."""
@@ -105,6 +108,7 @@ class ConnectionTracker:
 
         A connection that exceeds the whole budget on its own is aborted at once. If several
         connections exceed it together, they first get `DRAIN_S` seconds to drain their buffers.
+        Clients can fill gigabytes in that time, so beyond `OVERRUN_FACTOR` the largest is aborted.
         """
         if connection not in self._buffered:
             return
@@ -115,6 +119,8 @@ class ConnectionTracker:
             self._undrained[connection] += growth
         if size > self._buffered_bytes_max:
             self._drop(connection, OVER_BUDGET)
+        while self.buffered_bytes > OVERRUN_FACTOR * self._buffered_bytes_max:
+            self._drop(max(self._buffered, key=self._buffered.__getitem__), OVER_BUDGET)
         # Wait instead of aborting the largest: a healthy client that is reading one large response
         # may hold more than each of a thousand stalled clients.
         self._start_drain_period_if_over_budget()

@@ -77,10 +77,11 @@ class HttpServer:
         """Serve one connection until it closes. Pass this to `asyncio.start_server`."""
         connection = HttpConnection(reader, writer, self._tracker)
         try:
-            if self._tracker.admit(connection):
-                await self._serve(connection)
-        except (OSError, TimeoutError, h11.ProtocolError):
-            pass  # the client disconnected, stalled or violated the protocol
+            # The client may disconnect, stall or violate the protocol.
+            with suppress(OSError, TimeoutError, h11.ProtocolError):
+                if self._tracker.admit(connection):
+                    await self._serve(connection)
+            await connection.close()
         finally:
             self._tracker.remove(connection)
             writer.close()
@@ -130,6 +131,20 @@ class HttpConnection:
 
     shutdown = abort
 
+    async def close(self) -> None:
+        """Close the connection, and wait until its file descriptor is free.
+
+        A client can delay that by not reading, or by not confirming the end of a TLS session.
+        """
+        self.idle_since = asyncio.get_running_loop().time()
+        self._writer.close()
+        try:
+            async with asyncio.timeout(IDLE_S):
+                with suppress(OSError):
+                    await self._writer.wait_closed()
+        except TimeoutError:
+            self.abort()
+
     async def read_request(self, body_bytes_max: int) -> HttpRequest | None:
         """Read the next request, or return None if the client has closed the connection.
 
@@ -150,6 +165,8 @@ class HttpConnection:
             if len(body) > body_bytes_max:
                 message = f"request body is too large: send at most {body_bytes_max} bytes"
                 raise h11.RemoteProtocolError(message, error_status_hint=413)
+            if event.chunk_end:  # one read can hold thousands of chunks
+                await asyncio.sleep(0)
         try:
             target = urlsplit(head.target.decode("latin-1"))
         except ValueError as error:
@@ -189,7 +206,8 @@ class HttpConnection:
         """
         await self._send_response(response)
         self._check_open()
-        self._writer.write_eof()
+        if self._writer.can_write_eof():  # TLS cannot
+            self._writer.write_eof()
         async with asyncio.timeout(LINGER_S):
             while await self._reader.read(READ_BYTES):
                 pass

@@ -35,9 +35,9 @@ from kvorum.config import ConfigError, load, local_nodes
 from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest, RequestOp, TxnRequest
 from kvorum.gateways.etcd.transport.authority import with_plain_authority
-from kvorum.gateways.etcd.transport.grpc import framed, parse_timeout, read_message
+from kvorum.gateways.etcd.transport.grpc import framed, parse_message, parse_timeout, read_message
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection, Http2Error
-from kvorum.gateways.etcd.transport.json_api import _messages
+from kvorum.gateways.etcd.transport.json_requests import decode_requests
 from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv import commands
 from kvorum.kv.clerk import op
@@ -133,7 +133,11 @@ def generated_file(name: str, make: Callable[[Path], Any]) -> bytes:
 
 
 def grpc_messages(data: bytes) -> None:
-    while end := read_message(data, TxnRequest, 1_000_000)[1]:
+    while True:
+        message, end = read_message(data, 1_000_000, b"gzip")
+        if message is None:
+            return
+        parse_message(message, TxnRequest)
         data = data[end:]
 
 
@@ -208,7 +212,7 @@ DECODERS = {
         generated_file("cluster.key", make_key),
     ),
     "gRPC body": Decoder(grpc_messages, (CallFailed,), framed(TXN)),
-    "JSON body": Decoder(lambda body: list(_messages(body, TxnRequest)), (CallFailed,), JSON),
+    "JSON body": Decoder(lambda body: list(decode_requests(body, TxnRequest)), (CallFailed,), JSON),
     "HTTP/2": Decoder(
         lambda data: receive(Http2Connection(), data),
         (Http2Error,),

@@ -48,10 +48,11 @@ def test_a_full_port_evicts_an_idle_connection_or_refuses_the_new_one(
     [
         pytest.param([400, *[100] * 9], [0, *[100] * 9], [], id="the largest drains"),
         pytest.param([*[110] * 9, 400], [*[110] * 9, 200], [0, 1], id="the largest is slow"),
-        pytest.param([5, 900, 800], [5, 890, 700], [1], id="a small buffer never drains"),
+        pytest.param([5, 700, 600], [5, 690, 500], [1], id="a small buffer never drains"),
         pytest.param([0, 600, 700], [0, 600, 700], [2], id="two stall"),
         pytest.param([600, 600], [0, 0], [], id="a burst that drains"),
         pytest.param([600, 1001], [600, 0], [1], id="one exceeds the budget alone"),
+        pytest.param([400, 700, 500], [0, 0, 0], [1], id="an overrun gets no time to drain"),
     ],
 )
 def test_the_memory_budget_closes_only_connections_that_hold_the_excess(

@@ -229,6 +229,7 @@ class WatchStream:
                         self._cancel(request.cancel_request.watch_id)
                     case "progress_request":
                         await self._report_progress()
+                del request  # decoded, it can need far more memory than it is charged for
         except CallFailed as failure:
             self.fail(failure)
         except KvorumError as error:

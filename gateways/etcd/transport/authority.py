@@ -22,6 +22,9 @@ HUFFMAN_CODE_COUNTS = {5: 10, 6: 26, 7: 32, 8: 6, 10: 5, 11: 3, 12: 2, 13: 6, 14
 LENGTH_MAX = 126
 """The longest `:authority` value that is rewritten. Its HPACK length must fit in one byte."""
 
+ENCODED_BYTES_MAX = 2 * LENGTH_MAX
+"""A longer value is not even measured, because each code above has less than two bytes."""
+
 FRAME_BYTES_MAX = 16_384
 """The maximum frame size. Larger frames are passed on unbuffered for nghttp2 to reject."""
 
@@ -105,6 +108,8 @@ def with_plain_authority(block: bytes) -> bytes:
             length = _varint(block, offset, 7)
             end = length.end + length.value
             if name.value == AUTHORITY:
+                if length.value > ENCODED_BYTES_MAX:
+                    return block
                 value = block[length.end : end]
                 characters = huffman_length(value) if block[offset] & 0x80 else len(value)
                 if characters > LENGTH_MAX:

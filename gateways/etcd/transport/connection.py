@@ -32,10 +32,12 @@ from .grpc import (
     CONTENT_TYPE,
     NOT_GRPC_HEADERS,
     OK_TRAILERS,
+    PREFIX_BYTES,
     RESPONSE_HEADERS,
     failure_trailers,
     framed,
     length_prefix,
+    parse_message,
     parse_timeout,
     read_message,
 )
@@ -59,6 +61,9 @@ When one event goes to many streams, their clients then read while the others ar
 SLICE_BYTES = 8_192
 """How much input a connection processes at once. The rest waits for its turn in the fair_share."""
 
+HANDLER_BYTES = 8_192
+"""The approximate memory of a call's tasks and state, once it has started."""
+
 DEADLINE_RESOLUTION_S = 0.01
 """The minimum interval between scans for expired calls."""
 
@@ -75,7 +80,7 @@ class OpenCall:
     Attributes:
         unread: The request bytes not yet decoded, nor acknowledged to HTTP/2 flow control.
         requests: Consumes the requests of a streaming call.
-        size: The size of a unary call's request, or 0 until it has arrived.
+        size: The memory of the handler and its latest request, or 0 until the call has started.
         weight: How much of the connection's concurrency limit the call uses.
         work: The task that must be cancelled to stop the call.
     """
@@ -111,11 +116,14 @@ class RequestStream:
     Cancelling a wait for the next message does not lose it.
 
     Args:
-        pop: Returns the next message, or None if it has not fully arrived.
+        pop: Returns the next serialized message, or None if it has not fully arrived.
+        message_type: The type of the messages.
     """
 
-    def __init__(self, pop: Callable[[], Message | None]) -> None:
+    def __init__(self, pop: Callable[[], bytes | None], message_type: type[Message]) -> None:
         self._pop = pop
+        self._message_type = message_type
+        self._read_bytes = 0  # since other tasks last ran
         self._has_data = Wakeup()
         self._is_complete = False
 
@@ -128,11 +136,16 @@ class RequestStream:
         return self
 
     async def __anext__(self) -> Message:
+        if self._read_bytes > SLICE_BYTES:  # millions of messages may have queued up
+            self._read_bytes = 0
+            await asyncio.sleep(0)
         while (message := self._pop()) is None:
             if self._is_complete:
                 raise StopAsyncIteration
+            self._read_bytes = 0
             await self._has_data.wait()
-        return message
+        self._read_bytes += PREFIX_BYTES + len(message)
+        return parse_message(message, self._message_type)
 
 
 class GrpcConnection(asyncio.Protocol):
@@ -164,8 +177,9 @@ class GrpcConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
         self._calls: dict[int, OpenCall] = {}
-        self._waiting = OrderedDict[OpenCall, Message]()  # unary calls that have not started
-        self._waiting_bytes = self._running_weight = 0
+        # The requests of unary calls that wait for their turn. Decoding can multiply their size.
+        self._waiting = OrderedDict[OpenCall, bytes]()
+        self._calls_bytes = self._running_weight = 0
         self._paused: dict[int, Future[None]] = {}  # handlers paused by backpressure
         self._is_flush_scheduled = self._is_socket_full = False
         self._timer: TimerHandle | None = None  # one timer serves all call deadlines
@@ -235,7 +249,7 @@ class GrpcConnection(asyncio.Protocol):
         path = metadata.get(b":path", b"").decode("latin-1")
         method = self._methods.get(path)
         if method is None:
-            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, f"unknown method {path}"))
+            self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, f"unknown method {path:.200}"))
             return
         context, started_ns = Context(metadata, *self._identity), self._metrics.on_started(method)
         call = self._calls[stream] = OpenCall(stream, method, context, started_ns)
@@ -244,7 +258,8 @@ class GrpcConnection(asyncio.Protocol):
             call.deadline = self._loop.time() + timeout_s
             self._set_timer(call.deadline)
         if type(method) is StreamMethod:
-            call.requests = RequestStream(partial(self._pop_request, call))
+            self._charge(call, HANDLER_BYTES)
+            call.requests = RequestStream(partial(self._pop_request, call), method.request)
             call.work = self._loop.create_task(self._run_stream(call, method, call.requests))
 
     def on_body(self, stream: int, data: bytes, *, is_last: bool) -> None:
@@ -257,14 +272,12 @@ class GrpcConnection(asyncio.Protocol):
         if call.requests is not None:
             call.requests.on_data(is_last=is_last)
         elif not call.size:
-            size = len(call.unread)
             try:
                 request = self._pop_request(call)
             except CallFailed as error:
                 self._fail(stream, error)
                 return
             if request is not None:
-                call.size = size
                 self._submit(call, request)
             elif is_last:
                 self._fail(stream, MISSING_REQUEST)
@@ -322,39 +335,46 @@ class GrpcConnection(asyncio.Protocol):
             else:
                 self._transport.resume_reading()
 
-    def _pop_request(self, call: OpenCall) -> Message | None:
+    def _pop_request(self, call: OpenCall) -> bytes | None:
         if not call.unread:
             return None
-        request, size = read_message(call.unread, call.method.request, self._message_bytes_max())
-        if size:
-            del call.unread[:size]
-            self._http2.acknowledge(call.stream, size)
+        encoding = call.context.metadata.get(b"grpc-encoding", b"")
+        request, end = read_message(call.unread, self._message_bytes_max(), encoding)
+        if request is not None:
+            del call.unread[:end]
+            self._http2.acknowledge(call.stream, end)
+            self._charge(call, HANDLER_BYTES + len(request))
             self._flush_soon()
         return request
 
-    def _submit(self, call: OpenCall, request: Message) -> None:
+    def _charge(self, call: OpenCall, size: int) -> None:
+        """Set how much a call counts toward the port's memory budget until it ends."""
+        self._calls_bytes += size - call.size
+        call.size = size
+
+    def _submit(self, call: OpenCall, request: bytes) -> None:
         assert isinstance(call.method, UnaryMethod)
         if call.method.may_block:
             self._start(call, request)
         else:  # reading continues meanwhile, so that cancellations and lease renewals get through
             self._waiting[call] = request
-            self._waiting_bytes += call.size
 
     def _start_waiting_calls(self) -> None:
         running_max = self._fair_share.on_call(self) if self._waiting else 0
         while self._waiting and self._running_weight < running_max:
             call, request = self._waiting.popitem(last=False)
-            self._waiting_bytes -= call.size
-            call.weight = 1 + call.size // BYTES_PER_CALL
+            call.weight = 1 + len(request) // BYTES_PER_CALL
             self._running_weight += call.weight
             self._start(call, request)
 
-    def _start(self, call: OpenCall, request: Message) -> None:
+    def _start(self, call: OpenCall, request: bytes) -> None:
         call.work = self._loop.create_task(self._run_unary(call, request))
 
-    async def _run_unary(self, call: OpenCall, request: Message) -> None:
+    async def _run_unary(self, call: OpenCall, serialized: bytes) -> None:
         assert isinstance(call.method, UnaryMethod)
         try:
+            request = parse_message(serialized, call.method.request)
+            del serialized
             response = await call.method.handler(request, call.context)
             if is_large(response):
                 self._release(call)  # a client may read its responses in any order
@@ -372,8 +392,7 @@ class GrpcConnection(asyncio.Protocol):
         self._running_weight -= call.weight
         call.weight = 0
         if self._waiting:
-            if self._waiting.pop(call, None) is not None:
-                self._waiting_bytes -= call.size
+            self._waiting.pop(call, None)
             self._start_waiting_calls()
 
     async def _run_stream(
@@ -479,6 +498,7 @@ class GrpcConnection(asyncio.Protocol):
         if call.unread:
             self._http2.acknowledge(stream, len(call.unread))
             call.unread.clear()
+        self._calls_bytes -= call.size
         self._release(call)
         call.work = call.requests = None  # they refer back to the call
         self._paused.pop(stream, None)
@@ -508,8 +528,10 @@ class GrpcConnection(asyncio.Protocol):
         if self._http2.is_finished:
             self._transport.close()
             return
-        unsent_bytes = self._http2.buffered_bytes + self._transport.get_write_buffer_size()
-        self._tracker.set_buffered(self, unsent_bytes + self._waiting_bytes)
+        self._http2.deliver_events(self)
+        buffered_bytes = self._http2.buffered_bytes + self._transport.get_write_buffer_size()
+        open_bytes = self._http2.streams_bytes + self._calls_bytes
+        self._tracker.set_buffered(self, buffered_bytes + open_bytes)
         for stream in [*self._paused]:
             if self._http2.unsent_bytes(stream) <= UNSENT_BYTES_MAX:
                 self._paused.pop(stream).set_result(None)

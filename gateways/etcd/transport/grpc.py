@@ -3,13 +3,14 @@
 See "gRPC over HTTP2" in the gRPC documentation.
 """
 
+import zlib
 from struct import Struct
 from urllib.parse import quote
 
 from google.protobuf.message import DecodeError, Message
 
 from ..calls import CallFailed, MalformedRequest, StatusCode
-from ..composite import Response
+from ..composite import RESPONSE_BYTES_MAX, Response
 from .http2 import Headers
 
 PREFIX_BYTES = 5
@@ -17,7 +18,8 @@ PREFIX_BYTES = 5
 
 _PREFIX = Struct(">BI")
 
-RESPONSE_BYTES_MAX = 2**32 - 1
+GZIP_WINDOW_BITS = 16 + zlib.MAX_WBITS
+"""Makes zlib expect gzip's header and checksum."""
 
 CONTENT_TYPE = b"application/grpc"
 
@@ -66,21 +68,26 @@ def length_prefix(message_bytes: int) -> bytes:
 
 
 def read_message(
-    data: bytes | bytearray, message_type: type[Message], bytes_max: int
-) -> tuple[Message | None, int]:
-    """Decode the first length-prefixed message in a request body.
+    data: bytes | bytearray, bytes_max: int, encoding: bytes = b""
+) -> tuple[bytes | None, int]:
+    """Extract the first length-prefixed message from a request body, and decompress it.
+
+    Args:
+        data: The unread part of the body.
+        bytes_max: The size limit for the message, both before and after decompression.
+        encoding: The call's `grpc-encoding` header.
 
     Returns:
-        The message and the offset just past it, or `(None, 0)` if it is incomplete.
+        The serialized message and the offset just past it, or `(None, 0)` if it is incomplete.
 
     Raises:
-        CallFailed: The message is compressed, too large or malformed.
+        CallFailed: The message is too large, or cannot be decompressed.
     """
     if len(data) < PREFIX_BYTES:
         return None, 0
     is_compressed, size = _PREFIX.unpack_from(data)
-    if is_compressed:
-        reason = "grpc: compression is not supported; disable it in the client"
+    if is_compressed and encoding != b"gzip":
+        reason = "grpc: this compression is not supported; use gzip or none"
         raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
     if size > bytes_max:
         reason = f"grpc: received message larger than max ({size} vs. {bytes_max})"
@@ -88,8 +95,30 @@ def read_message(
     end = PREFIX_BYTES + size
     if len(data) < end:
         return None, 0
+    message = bytes(data[PREFIX_BYTES:end])
+    return _decompress(message, bytes_max) if is_compressed else message, end
+
+
+def parse_message(message: bytes, message_type: type[Message]) -> Message:
+    """Decode a serialized message, or raise MalformedRequest."""
     try:
-        return message_type.FromString(bytes(data[PREFIX_BYTES:end])), end
+        return message_type.FromString(message)
     except DecodeError as error:
         reason = f"grpc: error unmarshalling request: {error}"
         raise MalformedRequest(StatusCode.INTERNAL, reason) from None
+
+
+def _decompress(compressed: bytes, bytes_max: int) -> bytes:
+    decompressor = zlib.decompressobj(GZIP_WINDOW_BITS)
+    try:
+        message = decompressor.decompress(compressed, bytes_max + 1)
+    except zlib.error as error:
+        reason = f"grpc: failed to decompress the received message: {error}"
+        raise MalformedRequest(StatusCode.INTERNAL, reason) from None
+    if len(message) > bytes_max:
+        reason = f"grpc: received message after decompression larger than max {bytes_max}"
+        raise CallFailed(StatusCode.RESOURCE_EXHAUSTED, reason)
+    if not decompressor.eof or decompressor.unused_data:
+        reason = "grpc: the received message is not exactly one gzip stream"
+        raise MalformedRequest(StatusCode.INTERNAL, reason)
+    return message

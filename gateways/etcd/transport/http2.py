@@ -5,6 +5,7 @@ This is the only module that imports the HTTP/2 library (decision 0032).
 
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import chain
 from typing import Protocol
 
 import ngh2
@@ -36,6 +37,9 @@ HEADERS_MAX = 128
 Exceeding either closes the connection, because its HPACK decoder state would be out of sync.
 """
 
+STREAM_BYTES, HEADER_BYTES = 1_024, 128
+"""The approximate memory of an open stream, and of each of its headers besides the text."""
+
 RESET_RATE_LIMIT = (10_000, 500)
 """The rate limit on stream resets, as (burst, per second). Exceeding it closes the connection."""
 
@@ -64,7 +68,12 @@ class Http2Error(Exception):
 
 
 class Http2Connection:
-    """The protocol state of one connection. Data sent on a closed stream is silently dropped."""
+    """The protocol state of one connection. Data sent on a closed stream is silently dropped.
+
+    Attributes:
+        streams_bytes: The memory of the open streams and their headers. A client can repeat
+            kilobytes of headers by sending a few bytes that refer to earlier ones.
+    """
 
     def __init__(self) -> None:
         configuration = ngh2.Configuration(
@@ -82,6 +91,8 @@ class Http2Connection:
         self._connection.initiate_connection(settings)
         self._connection.set_local_window_size(CONNECTION_WINDOW_BYTES)
         self._unacknowledged_bytes = 0
+        self._stream_bytes: dict[int, int] = {}
+        self.streams_bytes = 0
         self._authority_rewriter = AuthorityRewriter()
 
     def receive(self, data: bytes, receiver: Receiver) -> None:
@@ -94,16 +105,26 @@ class Http2Connection:
             self._connection.receive_data(self._authority_rewriter.feed(data))
         except ngh2.NGH2Error as error:
             raise Http2Error(str(error)) from None
+        self.deliver_events(receiver)
+
+    def deliver_events(self, receiver: Receiver) -> None:
+        """Pass pending events to `receiver`. Sending causes some too, when it closes streams."""
         for event in self._connection.events():
             if type(event) is ngh2.DataReceived:
                 body = event.data
                 self._unacknowledged_bytes += len(body)
                 receiver.on_body(event.stream_id, body, is_last=event.end_stream)
             elif type(event) is ngh2.RequestReceived:
-                receiver.on_request(event.stream_id, event.headers)
+                headers = event.headers
+                text_bytes = sum(map(len, chain.from_iterable(headers)))
+                size = STREAM_BYTES + HEADER_BYTES * len(headers) + text_bytes
+                self._stream_bytes[event.stream_id] = size
+                self.streams_bytes += size
+                receiver.on_request(event.stream_id, headers)
                 if event.end_stream:
                     receiver.on_body(event.stream_id, b"", is_last=True)
             elif type(event) is ngh2.StreamClosed:
+                self.streams_bytes -= self._stream_bytes.pop(event.stream_id, 0)
                 receiver.on_stream_closed(event.stream_id)
             elif type(event) is ngh2.TrailersReceived:
                 receiver.on_body(event.stream_id, b"", is_last=True)

@@ -41,7 +41,7 @@ class GatewayMetrics(Collector):
         )
         yield GaugeMetricFamily(
             "kvorum_etcd_buffered_bytes",
-            "Total size of incomplete requests and unread responses.",
+            "Memory of open calls and unread responses.",
             tracker.buffered_bytes,
         )
         dropped = CounterMetricFamily(

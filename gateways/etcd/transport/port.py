@@ -11,18 +11,16 @@ from functools import partial
 from typing import cast
 
 from ....platforms import keep_alive
-from ...connections import MALFORMED, ConnectionTracker, connection_limit
+from ...connections import MALFORMED, ConnectionTracker, TrackedConnection, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api
 from .call_metrics import CallMetrics
 from .connection import GrpcConnection
 from .fairness import PENALTY_S, FairShare, MalformedCount
+from .handshakes import ACCEPT_BATCH, HANDSHAKE_TIMEOUT_S, TlsServer
 from .http2 import PREFACE
 from .json_api import JsonApi, MalformedRequestResponse
 from .metrics import GatewayMetrics
-
-HANDSHAKE_TIMEOUT_S = 10.0
-"""How long a client has for the TLS handshake, and then again to send its first bytes."""
 
 MESSAGE_OVERHEAD_BYTES = 524_288
 """As in etcd, a gRPC message may be this much larger than the size limit for write requests."""
@@ -32,13 +30,6 @@ JSON_EXPANSION = 2
 
 SHUTDOWN_GRACE_S = 1.0
 """How long in-flight gRPC calls may continue after the port is closed."""
-
-ACCEPT_BATCH = 8
-"""The most connections accepted in one event loop iteration.
-
-A new connection uses a file descriptor for a few iterations before it can be refused, so a large
-batch would exhaust the reserved descriptors.
-"""
 
 KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
 """These disconnect a client that is unreachable or stops reading for a minute."""
@@ -68,9 +59,9 @@ class Port:
         self._api = api
         self._methods = {method.path: method for method in api.methods}
         self._metrics = CallMetrics(api.methods)
-        self._json_api = JsonApi(api.methods, self._metrics)
+        self._json_api = JsonApi(api.methods, self._metrics, self._json_bytes_max)
         self._fair_share = FairShare()
-        self._servers: list[asyncio.Server] = []
+        self._servers: list[asyncio.Server | TlsServer] = []
 
     async def open(
         self,
@@ -79,15 +70,15 @@ class Port:
         access: Access = Access.FULL,
     ) -> None:
         """Start accepting connections on a bound socket. Several sockets share the limits."""
+        protocol_for = partial(self._protocol_for, access)
+        detector = partial(ProtocolDetector, self.connections, protocol_for)
+        if tls is not None:
+            self._servers.append(TlsServer(listener, tls, self.connections, detector))
+            return
         # uvloop accepts only one connection per socket and iteration, so use several duplicates.
+        loop = asyncio.get_running_loop()
         self._servers += [
-            await asyncio.get_running_loop().create_server(
-                lambda: ProtocolDetector(self.connections, partial(self._protocol_for, access)),
-                sock=duplicate,
-                backlog=socket.SOMAXCONN,
-                ssl=tls,
-                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if tls else None,
-            )
+            await loop.create_server(detector, sock=duplicate, backlog=socket.SOMAXCONN)
             for duplicate in [listener, *(listener.dup() for _ in range(ACCEPT_BATCH - 1))]
         ]
 
@@ -131,21 +122,30 @@ class Port:
                 self._metrics,
                 has_certificate_login=access is Access.FULL,
             )
-        body_bytes_max = JSON_EXPANSION * self._message_bytes_max()
         handle = partial(self._handle_http, access, MalformedCount())
-        server = HttpServer(handle, body_bytes_max, self.connections)
+        server = HttpServer(handle, self._json_bytes_max(), self.connections)
         return StreamReaderProtocol(StreamReader(), server.serve)
 
     def _message_bytes_max(self) -> int:
         return self._api.request_bytes_max() + MESSAGE_OVERHEAD_BYTES
 
+    def _json_bytes_max(self) -> int:
+        return JSON_EXPANSION * self._message_bytes_max()
+
 
 class ProtocolDetector(asyncio.Protocol):
-    """Handles a new connection until its first bytes show whether it uses HTTP/2 or HTTP/1.1."""
+    """Handles a new connection until its first bytes show whether it uses HTTP/2 or HTTP/1.1.
+
+    For a TLS connection, it takes the place of `handshake` in the tracker.
+    """
 
     def __init__(
-        self, tracker: ConnectionTracker, protocol_for: Callable[[bytes], asyncio.Protocol]
+        self,
+        tracker: ConnectionTracker,
+        protocol_for: Callable[[bytes], asyncio.Protocol],
+        handshake: TrackedConnection | None = None,
     ) -> None:
+        self._handshake = handshake
         self._tracker, self._protocol_for = tracker, protocol_for
         self._received = b""
         self._loop = asyncio.get_running_loop()
@@ -156,6 +156,8 @@ class ProtocolDetector(asyncio.Protocol):
         self._transport = cast("Transport", transport)
         self._timer = self._loop.call_later(HANDSHAKE_TIMEOUT_S, self.abort)
         _set_tcp_options(transport.get_extra_info("socket"))
+        if self._handshake is not None:
+            self._tracker.remove(self._handshake)
         self._tracker.admit(self)
 
     def data_received(self, data: bytes) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.gateways.etcd.transport.authority import huffman_length
+from kvorum.gateways.etcd.transport.authority import huffman_length, with_plain_authority
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection
 from tests.etcd.gateway.transport.test_http2 import receive
 
@@ -43,6 +43,13 @@ def test_requests_with_an_invalid_authority_are_accepted(authority, step):
 def test_huffman_length_matches_the_rfc_example():
     """RFC 7541, C.4.1: www.example.com."""
     assert huffman_length(bytes.fromhex("f1e3c2e5f23a6ba0ab90f4ff")) == 15
+
+
+def test_an_authority_that_is_too_long_to_rewrite_is_not_decoded(monkeypatch):
+    """Decoding invalid codes takes quadratic time."""
+    monkeypatch.delattr("kvorum.gateways.etcd.transport.authority.huffman_length")
+    block = b"\x01\xff\x81\x7e" + b"\xff" * 16_256
+    assert with_plain_authority(block) == block
 
 
 def _headers(stream: int, block: bytes) -> bytes:

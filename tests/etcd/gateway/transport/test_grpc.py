@@ -1,5 +1,7 @@
 """gRPC framing, timeouts and status trailers."""
 
+from gzip import compress
+
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
@@ -43,22 +45,36 @@ def test_messages_are_reassembled_from_chunks_of_any_size():
         unread, decoded = b"", []
         for start in range(0, len(body), size):
             unread += body[start : start + size]
-            while (read := read_message(unread, BytesValue, bytes_max=7))[1]:
+            while (read := read_message(unread, bytes_max=7))[1]:
                 decoded.append(read[0])
                 unread = unread[read[1] :]
-        assert decoded == messages
+        assert decoded == [message.SerializeToString() for message in messages]
+
+
+def compressed(data: bytes) -> bytes:
+    return b"\1" + len(data).to_bytes(4) + data
 
 
 @pytest.mark.parametrize(
-    ("body", "code"),
+    ("body", "encoding", "code"),
     [
-        pytest.param(b"\1\0\0\0\1", StatusCode.UNIMPLEMENTED, id="compressed"),
-        pytest.param(b"\0\0\0\0\x08", StatusCode.RESOURCE_EXHAUSTED, id="too long"),
-        pytest.param(b"\0\0\0\0\1\xff", StatusCode.INTERNAL, id="garbage"),
+        pytest.param(b"\1\0\0\0\1", b"snappy", StatusCode.UNIMPLEMENTED, id="compressed"),
+        pytest.param(b"\0\0\0\1\0", b"", StatusCode.RESOURCE_EXHAUSTED, id="too long"),
+        pytest.param(compressed(b"garbage"), b"gzip", StatusCode.INTERNAL, id="not gzip"),
+        pytest.param(compressed(compress(b"a")[:-1]), b"gzip", StatusCode.INTERNAL, id="truncated"),
+        pytest.param(compressed(compress(b"a") + b"b"), b"gzip", StatusCode.INTERNAL, id="extra"),
     ],
 )
-def test_invalid_messages_are_rejected(body: bytes, code: StatusCode):
+def test_invalid_messages_are_rejected(body: bytes, encoding: bytes, code: StatusCode):
     """An oversized message is rejected from its length prefix, before the body arrives."""
     with pytest.raises(CallFailed) as failed:
-        read_message(body, BytesValue, bytes_max=7)
+        read_message(body, 255, encoding)
     assert failed.value.code is code
+
+
+def test_the_size_limit_applies_while_decompressing():
+    assert read_message(compressed(compress(bytes(255))), 255, b"gzip")[0] == bytes(255)
+    # Decompressing all of this would find the damage at its end.
+    bomb = compress(bytes(100_000))[:-8] + bytes(8)
+    with pytest.raises(CallFailed, match="larger than max"):
+        read_message(compressed(bomb), 255, b"gzip")

@@ -2,12 +2,14 @@
 
 import asyncio
 import gc
+import gzip
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Any
 
 import ngh2
+import pytest
 import uvloop
 from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import BytesValue, Int64Value
@@ -322,10 +324,10 @@ def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
     async def scenario(_: Service, port: Port, healthy: GrpcClient) -> None:
         stream = healthy.start_call("Count", Int64Value(value=1), is_last=False)
         await healthy.until(lambda: stream in healthy.bodies)
-        message = BytesValue(value=bytes(1_000_000))
+        message = BytesValue(value=bytes(400_000))
         async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
             while not port.connections.dropped:
-                if port.connections.buffered_bytes < 3_000_000:
+                if port.connections.buffered_bytes < 2_200_000:
                     _reader, stalled = await asyncio.open_connection(*healthy.address)
                     stack.callback(stalled.close)
                     stalled.write(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 300000\r\n\r\n")
@@ -338,6 +340,64 @@ def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
         assert (await healthy.result(stream))[1] == b"0"
 
     run_scenario(scenario, ConnectionTracker(100, buffered_bytes_max=2_000_000))
+
+
+@pytest.mark.parametrize(
+    ("method", "value", "padding"),
+    [
+        pytest.param("Call", None, 3_000, id="only headers"),
+        pytest.param("Nothing", None, 3_000, id="refused but left open"),
+        pytest.param("Count", None, 0, id="silent streams"),
+        pytest.param("Lock", b"wait", 0, id="blocked calls"),
+    ],
+)
+def test_open_calls_count_toward_the_memory_budget_until_they_end(method, value, padding):
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        messages = [] if value is None else [BytesValue(value=value)]
+        streams = [
+            client.start_call(method, *messages, is_last=False, padding="x" * padding)
+            for _number in range(100)
+        ]
+        await client.result(client.start_call("Call", BytesValue()))
+        assert port.connections.buffered_bytes > 100 * 4_000
+        for stream in streams:
+            client.http2.reset_stream(stream)
+        await client.result(client.start_call("Call", BytesValue()))
+        assert port.connections.buffered_bytes == 0
+
+    run_scenario(scenario)
+
+
+def test_a_gzip_request_is_served_and_counts_with_its_full_size():
+    async def scenario(service: Service, port: Port, client: GrpcClient) -> None:
+        def start(method: str, message: bytes) -> int:
+            stream = client.start_call(method, is_last=False, grpc_encoding="gzip")
+            data = gzip.compress(message)
+            client.http2.send_data(stream, b"\1" + len(data).to_bytes(4) + data, end_stream=True)
+            client.flush()
+            return stream
+
+        large = BytesValue(value=bytes(1_000_000))
+        # The last value of a field wins.
+        start("Lock", large.SerializeToString() + BytesValue(value=b"wait").SerializeToString())
+        echo = start("Call", large.SerializeToString())
+        assert await client.result(echo) == (framed(large), b"0", b"")
+        assert service.waiting == 1
+        assert port.connections.buffered_bytes > 1_000_000
+
+    run_scenario(scenario)
+
+
+def test_a_backlog_of_stream_messages_does_not_block_other_tasks():
+    async def run() -> None:
+        backlog = [b""] * 100_000
+        requests = grpc_connection.RequestStream(backlog.pop, BytesValue)
+        other = asyncio.create_task(asyncio.sleep(0))
+        while not other.done():
+            await anext(requests)
+        assert len(backlog) > 90_000
+
+    asyncio.run(run())
 
 
 def test_refused_connections_are_counted_in_the_metrics():
@@ -399,7 +459,7 @@ def test_http1_is_detected_even_if_the_request_arrives_slowly():
         for part in (
             b"P",
             b"OST /v3/call HTTP/1.1\r\nHost: x\r\nConnection: close\r\n",
-            b'Content-Length: 6\r\n\r\n"YQ=="',
+            b'Content-Length: 16\r\n\r\n{"value":"YQ=="}',
         ):
             writer.write(part)
             await client.result(client.start_call("Call", BytesValue()))

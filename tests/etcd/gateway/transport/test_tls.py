@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from kvorum.gateways.connections import EVICTED, ConnectionTracker
 from kvorum.gateways.etcd.calls import Api
 from kvorum.gateways.etcd.transport.port import Port
 from kvorum.gateways.etcd.transport.tls import tls_context
@@ -144,5 +145,38 @@ def test_clients_need_a_trusted_certificate_and_http1_is_preferred(tmp_path: Pat
         assert (await probe(address, ["h2"], client))[0] == "h2"
         assert (await probe(address, ["http/1.1"], None))[1] == b""
         await port.close()
+
+    uvloop.run(run())
+
+
+def test_connections_count_toward_the_limit_before_and_after_their_tls_session(tmp_path: Path):
+    own = certificate(tmp_path, "own")
+    context = ssl.create_default_context(cafile=own[0])
+
+    def get_without_closing(
+        address: tuple[str, int], request: bytes
+    ) -> tuple[socket.socket, bytes]:
+        client = context.wrap_socket(socket.create_connection(address), server_hostname=address[0])
+        client.sendall(request)
+        return client, client.recv(len(b"HTTP/1.1 200"))
+
+    async def run() -> None:
+        logged: list[object] = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, error: logged.append(error))
+        port = Port(Api([]), ConnectionTracker(1))
+        listener = socket.create_server(("127.0.0.1", 0))
+        address = listener.getsockname()
+        await port.open(listener, tls_context(*own))
+        reader, silent = await asyncio.open_connection(*address)
+        served, status = await asyncio.to_thread(get_without_closing, address, REQUEST)
+        assert (status, await reader.read()) == (b"HTTP/1.1 404", b"")
+        while await asyncio.to_thread(served.recv, 1_000):
+            pass
+        rejected, status = await asyncio.to_thread(get_without_closing, address, b"?\r\n\r\n")
+        assert (status, port.connections.dropped) == (b"HTTP/1.1 400", {EVICTED: 2})
+        for client in (silent, served, rejected):
+            client.close()
+        await port.close()
+        assert not logged
 
     uvloop.run(run())
