@@ -209,6 +209,23 @@ def test_http_responses_match_etcd(etcd, gateway, path, body):
     assert fetch(gateway, path, body) == fetch(etcd, path, body)
 
 
+@needs_reference
+@pytest.mark.parametrize(
+    "fields",
+    [
+        *(
+            f'"value": "{text}"'
+            for text in ("hello world!!", "YQ", "YQ=", "-_8", "-/8=", "YQ==YQ==")
+        ),
+        *(f'"lease": {number}' for number in ('"0"', "0.0", '"0e3"', "0.5", '""', "false", "null")),
+        *('"prevKv": 1', '"other": [{}]', r'"\ud800": 1'),
+    ],
+)
+def test_json_values_are_accepted_or_refused_as_in_etcd(etcd, gateway, fields):
+    body = f'{{"key": "YQ==", {fields}}}'
+    assert fetch(gateway, "/v3/kv/put", body)[0] == fetch(etcd, "/v3/kv/put", body)[0]
+
+
 def test_keep_alive_reports_the_ttl_of_a_regranted_lease(pair):
     for connection in pair:
         call = connection.begin("Lease/LeaseKeepAlive")
