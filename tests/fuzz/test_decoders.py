@@ -134,7 +134,7 @@ def generated_file(name: str, make: Callable[[Path], Any]) -> bytes:
 
 def grpc_messages(data: bytes) -> None:
     while True:
-        message, end = read_message(data, 1_000_000, b"gzip")
+        message, end = read_message(data, 1_000_000, {b"grpc-encoding": b"gzip"})
         if message is None:
             return
         parse_message(message, TxnRequest)

@@ -300,7 +300,7 @@ def _write_set(operations: list[Operation]) -> _WriteSet:
 
 
 def _puts_deleted_key(puts: dict[bytes, int], deletes: list[tuple[bytes, bytes, int]]) -> bool:
-    """Return whether a key is within a deleted range of a lower rank, in one pass over both."""
+    """Return whether a key is within a deleted range of a lower rank, by a sweep in key order."""
     unreached = sorted(deletes, reverse=True)
     reached: list[tuple[int, bytes]] = []  # a heap of ranks and ends
     for key in sorted(puts):

@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from time import time
 from typing import Any, NamedTuple
 
+from msgspec import Struct
+
 from ....client import (
     AsyncClerk,
     Credentials,
@@ -67,9 +69,18 @@ AUDITED_METHODS = frozenset(
 SECRETS_CHECK_S = 0.1
 """How often a gateway that handles tokens checks whether the cluster key was rotated."""
 
-_login: ContextVar[str] = ContextVar("login", default="")
-_clerk: ContextVar[AsyncClerk] = ContextVar("clerk")
-_method_and_peer: ContextVar[tuple[str, str]] = ContextVar("method_and_peer", default=("", ""))
+
+class _Current(Struct, frozen=True):
+    """The call that the current task serves."""
+
+    login: str = ""
+    method: str = ""
+    peer: str = ""
+    clerk: AsyncClerk | None = None  # None for the client that anonymous calls share
+
+
+_NO_CALL = _Current()
+_current = ContextVar("current", default=_NO_CALL)
 
 
 class Call(NamedTuple):
@@ -112,7 +123,6 @@ class Callers:
         The identity applies to the current asyncio task or callback, and to any tasks that it
         starts from now on. Pass the result to `leave` when the call has ended.
         """
-        _method_and_peer.set((method, context.peer))
         metadata = context.metadata
         token = metadata.get(b"token") or metadata.get(b"authorization")
         if token:
@@ -125,16 +135,15 @@ class Callers:
             login = f"{context.common_name}.{self._voucher}"
         else:
             login = ""
-        _login.set(login)
+        held: ClerkKey | None
         if method in AUDITED_METHODS:
             source, _ = split_endpoint(context.peer)
-        elif login:
-            source = ""
+            held = login, source
         else:
-            _clerk.set(self._anonymous)
-            return None
-        _clerk.set(self._pool.hold((login, source)))
-        return login, source
+            held = (login, "") if login else None
+        clerk = self._pool.hold(held) if held else None
+        _current.set(_Current(login, method, context.peer, clerk))
+        return held
 
     def leave(self, held: ClerkKey | None) -> None:
         """Release the Kvorum client of a call, given the result of `enter`."""
@@ -144,19 +153,20 @@ class Callers:
     @property
     def login(self) -> str:
         """The user name and secret of the current etcd call, as one string, or "" if anonymous."""
-        return _login.get()
+        return _current.get().login
 
     @property
     def clerk(self) -> AsyncClerk:
         """The Kvorum client that is logged in as the current call's user."""
-        return _clerk.get(self._anonymous)
+        clerk = _current.get().clerk
+        return self._anonymous if clerk is None else clerk
 
     @property
     def call(self) -> Call:
         """The current call."""
-        login = _login.get()
-        user = "" if login == INVALID_LOGIN else login.rpartition(".")[0]
-        return Call(user, *_method_and_peer.get())
+        current = _current.get()
+        user = "" if current.login == INVALID_LOGIN else current.login.rpartition(".")[0]
+        return Call(user, current.method, current.peer)
 
     @property
     def account(self) -> tuple[str, str]:
@@ -208,7 +218,7 @@ class Callers:
         The client stays open during the `with` body. Several watches of one user may share a
         client.
         """
-        login = _login.get()
+        login = self.login
         counts = self._watch_clerks.setdefault(login, Counter())
         available = (clerk for clerk, count in counts.items() if count < WATCHES_PER_CLERK_MAX)
         clerk = next(available, None) or self._connect(login)
@@ -226,7 +236,7 @@ class Callers:
     async def user(self) -> str:
         """Verify the caller's login and return the user name, or "" for an anonymous call."""
         await self.clerk.spaces()  # a request that needs a valid login but no permission
-        return _login.get().rpartition(".")[0]
+        return self.login.rpartition(".")[0]
 
     async def require_user(self) -> None:
         """Raise PermissionDenied if a node rejects the caller's login, or the lack of one.

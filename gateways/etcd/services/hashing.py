@@ -11,7 +11,7 @@ T = TypeVar("T")
 Work = Callable[[], Coroutine[None, None, T]]
 
 JOBS_MAX = min(32, (os.cpu_count() or 1) + 4)
-"""How many jobs run at once. It is the number of asyncio's threads, so no job waits for one."""
+"""How many jobs run at once. asyncio has about as many threads."""
 
 
 class Hashing:

@@ -258,7 +258,8 @@ class GrpcConnection(asyncio.Protocol):
             call.deadline = self._loop.time() + timeout_s
             self._set_timer(call.deadline)
         if type(method) is StreamMethod:
-            self._charge(call, HANDLER_BYTES)
+            call.size = HANDLER_BYTES
+            self._calls_bytes += HANDLER_BYTES
             call.requests = RequestStream(partial(self._pop_request, call), method.request)
             call.work = self._loop.create_task(self._run_stream(call, method, call.requests))
 
@@ -338,19 +339,15 @@ class GrpcConnection(asyncio.Protocol):
     def _pop_request(self, call: OpenCall) -> bytes | None:
         if not call.unread:
             return None
-        encoding = call.context.metadata.get(b"grpc-encoding", b"")
-        request, end = read_message(call.unread, self._message_bytes_max(), encoding)
+        request, end = read_message(call.unread, self._message_bytes_max(), call.context.metadata)
         if request is not None:
             del call.unread[:end]
             self._http2.acknowledge(call.stream, end)
-            self._charge(call, HANDLER_BYTES + len(request))
+            size = HANDLER_BYTES + len(request)
+            self._calls_bytes += size - call.size
+            call.size = size
             self._flush_soon()
         return request
-
-    def _charge(self, call: OpenCall, size: int) -> None:
-        """Set how much a call counts toward the port's memory budget until it ends."""
-        self._calls_bytes += size - call.size
-        call.size = size
 
     def _submit(self, call: OpenCall, request: bytes) -> None:
         assert isinstance(call.method, UnaryMethod)

@@ -4,6 +4,7 @@ See "gRPC over HTTP2" in the gRPC documentation.
 """
 
 import zlib
+from collections.abc import Mapping
 from struct import Struct
 from urllib.parse import quote
 
@@ -68,14 +69,14 @@ def length_prefix(message_bytes: int) -> bytes:
 
 
 def read_message(
-    data: bytes | bytearray, bytes_max: int, encoding: bytes = b""
+    data: bytes | bytearray, bytes_max: int, metadata: Mapping[bytes, bytes]
 ) -> tuple[bytes | None, int]:
     """Extract the first length-prefixed message from a request body, and decompress it.
 
     Args:
         data: The unread part of the body.
         bytes_max: The size limit for the message, both before and after decompression.
-        encoding: The call's `grpc-encoding` header.
+        metadata: The call's headers, which name the compression.
 
     Returns:
         The serialized message and the offset just past it, or `(None, 0)` if it is incomplete.
@@ -86,7 +87,7 @@ def read_message(
     if len(data) < PREFIX_BYTES:
         return None, 0
     is_compressed, size = _PREFIX.unpack_from(data)
-    if is_compressed and encoding != b"gzip":
+    if is_compressed and metadata.get(b"grpc-encoding") != b"gzip":
         reason = "grpc: this compression is not supported; use gzip or none"
         raise CallFailed(StatusCode.UNIMPLEMENTED, reason)
     if size > bytes_max:

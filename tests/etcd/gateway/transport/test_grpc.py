@@ -45,10 +45,13 @@ def test_messages_are_reassembled_from_chunks_of_any_size():
         unread, decoded = b"", []
         for start in range(0, len(body), size):
             unread += body[start : start + size]
-            while (read := read_message(unread, bytes_max=7))[1]:
+            while (read := read_message(unread, 7, {}))[1]:
                 decoded.append(read[0])
                 unread = unread[read[1] :]
         assert decoded == [message.SerializeToString() for message in messages]
+
+
+GZIP = {b"grpc-encoding": b"gzip"}
 
 
 def compressed(data: bytes) -> bytes:
@@ -68,13 +71,13 @@ def compressed(data: bytes) -> bytes:
 def test_invalid_messages_are_rejected(body: bytes, encoding: bytes, code: StatusCode):
     """An oversized message is rejected from its length prefix, before the body arrives."""
     with pytest.raises(CallFailed) as failed:
-        read_message(body, 255, encoding)
+        read_message(body, 255, {b"grpc-encoding": encoding})
     assert failed.value.code is code
 
 
 def test_the_size_limit_applies_while_decompressing():
-    assert read_message(compressed(compress(bytes(255))), 255, b"gzip")[0] == bytes(255)
+    assert read_message(compressed(compress(bytes(255))), 255, GZIP)[0] == bytes(255)
     # Decompressing all of this would find the damage at its end.
     bomb = compress(bytes(100_000))[:-8] + bytes(8)
     with pytest.raises(CallFailed, match="larger than max"):
-        read_message(compressed(bomb), 255, b"gzip")
+        read_message(compressed(bomb), 255, GZIP)
