@@ -65,6 +65,7 @@ def run(
     scenario: Callable[[Gateway], Awaitable[None]],
     progress_s: float = 60,
     config: Path | None = None,
+    timeout_s: float | None = TIMEOUT_S,
 ) -> None:
     """Run a scenario against a gateway for a new cluster."""
 
@@ -74,7 +75,7 @@ def run(
         async with (
             AsyncClerk(cluster.endpoints, login=operator) as clerk,
             serving(clerk, ServedCluster([node], lambda _: "", None, progress_s=progress_s)) as api,
-            asyncio.timeout(TIMEOUT_S),
+            asyncio.timeout(timeout_s),
         ):
             await scenario(Gateway(api, clerk, cluster.directory))
 
