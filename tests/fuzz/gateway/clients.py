@@ -14,8 +14,8 @@ READ_BYTES = 262_144
 SILENCE_S = 0.1
 """A call that may never end, such as a watch, is abandoned after this long without a response."""
 
-TIMEOUT_S = 120.0
-"""Any other call fails the run after this long without a response."""
+TIMEOUT_S = 900.0
+"""Any other call fails the run after this long without a response. Counting slows it down a lot."""
 
 
 class Call(NamedTuple):

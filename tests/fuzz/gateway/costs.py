@@ -1,5 +1,6 @@
 """Counts the work and the memory of a request, and judges how they grow with its size."""
 
+import math
 import sys
 import tracemalloc
 from collections.abc import Awaitable, Sequence
@@ -33,13 +34,19 @@ class Cost(NamedTuple):
     received: int
 
 
-async def measure(size: int, call: Awaitable[int]) -> Cost:
-    """Await a call of `size` bytes, which returns the size of its response."""
+async def measure(size: int, call: Awaitable[int], series: Sequence[Cost]) -> Cost:
+    """Await the next call of a series. It has `size` bytes, and returns its response's size."""
     calls = 0
+    calls_max = math.inf
+    if has_risen(series, "calls"):  # counting beyond a certain failure would take minutes
+        calls_max = NOISE["calls"] + COST_STEP * size * series[-1].calls / series[-1].size
 
     def count(_frame: object, event: str, _argument: object) -> None:
         nonlocal calls
         calls += event in ("call", "c_call")
+        if calls > calls_max:
+            sys.setprofile(None)
+            tracemalloc.stop()
 
     tracemalloc.start()
     sys.setprofile(count)

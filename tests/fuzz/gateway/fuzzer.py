@@ -155,7 +155,7 @@ class Fuzzer:
                 continue
             series: list[Cost] = []
             for scale in _scales(shape, dimension, series):
-                series.append(await self._measure(protocol, call, shape.build(scale)))
+                series.append(await self._measure(protocol, call, shape.build(scale), series))
                 try:
                     check_growth(series)
                 except AssertionError as error:
@@ -165,13 +165,15 @@ class Fuzzer:
                 if series[-1].received > RECEIVED_MAX:
                     break
 
-    async def _measure(self, protocol: str, call: Call, messages: list[Message]) -> Cost:
+    async def _measure(
+        self, protocol: str, call: Call, messages: list[Message], series: list[Cost]
+    ) -> Cost:
         body = _grpc_body(messages)
         size = len(body)
         if protocol == "JSON":
             body = _json_body(_documents(messages))
         await self._reset()
-        return await measure(size, self._send(protocol, call._replace(body=body)))
+        return await measure(size, self._send(protocol, call._replace(body=body)), series)
 
     async def _send(self, protocol: str, call: Call) -> int:
         self.seen[protocol, call.method.path] += 1
