@@ -26,7 +26,6 @@ def test_a_tutorial_works_as_written(page, tmp_path):
     follow(page, tmp_path)
 
 
-@pytest.mark.slow
 def test_the_commands_for_readers_of_the_courses_work_on_the_default_cluster(tmp_path):
     shutil.copy(ROOT / "config.yaml", tmp_path)
     for name in ("examples", "tests"):
