@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import NamedTuple
 from zlib import crc32
 
-import msgpack
+import msgspec
 
 from ...messages.history import Record
 from ...messages.meta import ALL_DATABASES, DEFAULT_SPACE
@@ -20,7 +20,6 @@ from ...storage.mvcc.keyspace import Keyspace
 from ...storage.mvcc.keyspaces import Databases, Keyspaces, Verifier, flush
 from ...storage.mvcc.table import SegmentLimit, Table
 from ...storage.mvcc.tables import Layout, Tables
-from ...storage.mvcc.version import POSITION, VALUE
 from ...storage.state import Frozen, is_superseded
 
 TINY_LAYOUT = Layout(
@@ -30,6 +29,7 @@ TINY_LAYOUT = Layout(
     batch=2,
     compacted_min=1,
     head_value_bytes=3,
+    compacted_bytes_min=200,
 )
 """Storage limits so small that a few keys exercise all code that splits or merges data."""
 
@@ -220,11 +220,10 @@ def alter_value(database: Database, layout: Layout, key: bytes) -> bool:
     head = tables.head(tables.live, key)
     if head is None:
         return False
-    (version,) = tables.versions([head[POSITION]])
     value = Keyspace(database, layout).get(key) or b""
-    changed = (*version[:VALUE], value + b"?", *version[VALUE + 1 :])
+    changed = msgspec.structs.replace(tables.version(head.position), value=value + b"?")
     versions = Table(LongKeys(database), b"v", layout.segment, set())
-    versions.put([head[POSITION]], [msgpack.packb(changed)])
+    versions.put([head.position], [msgspec.msgpack.encode(changed)])
     return True
 
 

@@ -10,8 +10,8 @@ scan, makes many calls, and the changes in memory may be flushed to disk between
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import accumulate, islice
-from operator import itemgetter
-from typing import Any
+from operator import attrgetter
+from typing import Any, TypeVar
 
 from ...messages.history import (
     LATEST,
@@ -30,20 +30,15 @@ from .gaps import GAP_KEYS_MIN, Gaps
 from .memtable import Memtable
 from .tables import Layout, Tables, decode_heads
 from .version import (
-    CREATE_REVISION,
-    DELTA,
-    DEPTH,
-    EXPIRY,
-    IS_OVERWRITTEN,
-    KEY,
-    LENGTH,
-    MOD_REVISION,
-    POSITION,
-    PREVIOUS,
-    ROW,
-    VALUE,
-    VERSION,
+    Appended,
+    Head,
+    HeadOrVersion,
+    InBlob,
+    Unloaded,
     Version,
+    position_of_version,
+    row_of,
+    row_with,
     value_length,
 )
 
@@ -75,7 +70,9 @@ A watch on a larger range reads all changes in the keyspace and filters them.
 MIDDLE_SAMPLES = 1_000
 """How many keys of a memtable are sampled to estimate its middle key."""
 
-_ROW, _VALUE, _POSITION = itemgetter(ROW), itemgetter(VALUE), itemgetter(POSITION)
+VersionT = TypeVar("VersionT", bound=HeadOrVersion)
+
+_value_of = attrgetter("value")
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
@@ -90,7 +87,7 @@ class Keyspace:
         self._gaps = Gaps()
         self.live_bytes = self._live_bytes_before = self._disk.status.live_bytes
         self._revision = self._index = 0  # of the latest change
-        self._last_read: dict[bytes, Version | None] = {}  # a write often follows a read of its key
+        self._last_read: dict[bytes, Head | None] = {}  # a write often follows a read of its key
         self._loads = 0  # the versions that the current read has followed
 
     @property
@@ -101,8 +98,7 @@ class Keyspace:
         """
         for memtable in (self.memtable, self.frozen):
             if memtable is not None and memtable.versions:
-                position: Position = memtable.versions[-1][POSITION]
-                return position
+                return memtable.versions[-1].position
         return self._disk.status.last
 
     @property
@@ -116,9 +112,8 @@ class Keyspace:
         if memtable.key_growth > self._disk.status.live_keys:  # as early in a bulk load
             step = 1 + len(memtable.newest) // MIDDLE_SAMPLES
             sample = islice(memtable.newest.values(), 0, None, step)
-            if keys := sorted(version[KEY] for version in sample if version[VERSION]):
-                middle: bytes = keys[len(keys) // 2]
-                return middle
+            if keys := sorted(version.key for version in sample if version.number):
+                return keys[len(keys) // 2]
         return self._disk.live.key_at(self._disk.status.live_keys // 2)
 
     @property
@@ -185,26 +180,29 @@ class Keyspace:
             at = self._next_position(revision)
             created = revision
             number = 1
-            delta = 1
+            growth = 1
             depth = 1
             previous = b""
             if head is not None:
-                depth = (head[DEPTH] + 1) % interval
-                previous = head[POSITION]
-                is_same_revision = head[MOD_REVISION] == revision
+                depth = (head.depth + 1) % interval
+                previous = head.position
+                is_same_revision = head.mod_revision == revision
                 if is_same_revision:
-                    memtable.mark_overwritten(head)
-                if head[VERSION]:
-                    created = head[CREATE_REVISION]
-                    old = head[VALUE]
-                    delta = 0
-                    number = head[VERSION] + (not is_same_revision)
-                    self.live_bytes -= len(key) + (old if type(old) is int else value_length(head))
-                if head[EXPIRY]:
-                    old_expiries[key] = head[EXPIRY]
-            size = len(key) + (len(value) if type(value) is bytes else value[LENGTH])
+                    memtable.mark_overwritten(head.position)
+                if head.number:
+                    created = head.create_revision
+                    old = head.value
+                    old_length = old.length if type(old) is Unloaded else value_length(head)
+                    growth = 0
+                    number = head.number + (not is_same_revision)
+                    self.live_bytes -= len(key) + old_length
+                if head.expiry:
+                    old_expiries[key] = head.expiry
+            size = len(key) + (len(value) if type(value) is bytes else value.length)
             self.live_bytes += size
-            new = key, created, revision, number, value, expiry, at, depth, previous, delta, False
+            new = Version(
+                key, created, revision, number, value, expiry, at, depth, previous, growth
+            )
             memtable.add(new, size)
             if self._gaps.edges:
                 self._gaps.remove(key)
@@ -213,15 +211,15 @@ class Keyspace:
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to a key's value, creating the key if it does not exist."""
         head = self._head(key, LATEST)
-        if head is not None and key in self.memtable.newest and type(head[VALUE]) is tuple:
-            buffer, length = head[VALUE]
-            del buffer[length:]  # left by a rollback
-            self.memtable.data_bytes -= length  # a flush writes the buffer only once
+        if head is not None and isinstance(head.value, Appended) and key in self.memtable.newest:
+            buffer = head.value.buffer
+            del buffer[head.value.length :]  # left by a rollback
+            self.memtable.data_bytes -= head.value.length  # a flush writes the buffer only once
         else:
-            buffer = bytearray(self._row(head)[VALUE] if head else b"")
+            buffer = bytearray(self._value(head) if head else b"")
         buffer += suffix
-        expiry = head[EXPIRY] if head else 0
-        self.put_all([(revision, key, (buffer, len(buffer)), expiry)])
+        expiry = head.expiry if head else 0
+        self.put_all([(revision, key, Appended(buffer, len(buffer)), expiry)])
 
     def delete(self, revision: int, key: bytes) -> int | None:
         """Delete a key and return the expiry that it had, or None if it did not exist.
@@ -232,8 +230,7 @@ class Keyspace:
         if head is None:
             return None
         self._delete_all(revision, [head])
-        expiry: int = head[EXPIRY]
-        return expiry
+        return head.expiry
 
     def delete_chunk(self, revision: int, start: bytes, end: bytes, limit: int = 0) -> Chunk:
         """Delete a bounded number of keys from the start of a range, at most a nonzero `limit`.
@@ -242,7 +239,7 @@ class Keyspace:
         """
         heads, rest, work = self._heads(start, end, LATEST, reverse=False)
         if 0 < limit < len(heads):
-            rest = heads[limit][KEY], end
+            rest = heads[limit].key, end
             heads = heads[:limit]
         self._delete_all(revision, heads)
         if len(heads) > GAP_KEYS_MIN:  # or the next scan, such as a scrub, would visit all of them
@@ -266,9 +263,10 @@ class Keyspace:
         if record is not None:
             size = len(key) + len(record.value)
             self.live_bytes += size
-            self.memtable.add((key, *record, self._next_position(0), 1, b"", 1, False), size)
-        expiry: int = head[EXPIRY] if head else 0
-        return expiry
+            position = self._next_position(0)
+            restored = Version(key, *record, position, depth=1, previous=b"", key_growth=1)
+            self.memtable.add(restored, size)
+        return head.expiry if head else 0
 
     def restore_event(self, key: bytes, position: Position) -> None:
         """Add an event that reports a restored key's state, or its deletion if it is missing.
@@ -276,15 +274,16 @@ class Keyspace:
         The event has no previous value. No key can be restored after this.
         """
         if head := self._head(key, LATEST):
-            row = self._row(head)
-            previous = head[POSITION]
-            depth = (head[DEPTH] + 1) % self._layout.checkpoint_interval
+            row = row_with(head, self._value(head))
+            previous = head.position
+            depth = (head.depth + 1) % self._layout.checkpoint_interval
         else:
             revision, _ = split_position(position)
-            row = (key, 0, revision, 0, b"", 0)
+            row = _deletion_row(key, revision)
             previous = b""
             depth = 1
-        self.memtable.add((*row, position, depth, previous, 0, False), len(key) + len(row[VALUE]))
+        event = Version(*row, position, depth, previous, key_growth=0)
+        self.memtable.add(event, len(key) + value_length(event))
 
     def skip_to(self, revision: int) -> None:
         """Advance the keyspace's current revision to `revision`, without changing any key.
@@ -292,9 +291,10 @@ class Keyspace:
         This writes a dummy change at `revision`. To remove it again, the caller must compact the
         history up to `revision` in the next flush.
         """
-        self.memtable.add(
-            (b"", 0, revision, 0, b"", 0, position_of(revision, 0), 1, b"", 0, True), 0
-        )
+        row = _deletion_row(b"", revision)
+        position = position_of(revision, 0)
+        dummy = Version(*row, position, depth=1, previous=b"", key_growth=0, is_overwritten=True)
+        self.memtable.add(dummy, 0)
 
     def changes_in(self, revision: int) -> int:
         """Return how many changes were made at `revision`, which must be the latest revision."""
@@ -317,26 +317,24 @@ class Keyspace:
             return 0
         count = min(remaining, self._layout.batch)
         for _ in range(count):
-            self._gaps.remove(self.memtable.pop()[KEY])
+            self._gaps.remove(self.memtable.pop().key)
         self._index -= count
         if count == remaining:
             self._revision, self.live_bytes = 0, self._live_bytes_before
         return remaining - count
 
-    def _delete_all(self, revision: int, heads: list[Version]) -> None:
+    def _delete_all(self, revision: int, heads: list[HeadOrVersion]) -> None:
         memtable = self.memtable
         interval = self._layout.checkpoint_interval
         for head in heads:
-            key = head[KEY]
+            key = head.key
             position = self._next_position(revision)
-            if head[MOD_REVISION] == revision:
-                memtable.mark_overwritten(head)
+            if head.mod_revision == revision:
+                memtable.mark_overwritten(head.position)
             self.live_bytes -= len(key) + value_length(head)
-            depth = (head[DEPTH] + 1) % interval
-            previous = head[POSITION]
-            memtable.add(
-                (key, 0, revision, 0, b"", 0, position, depth, previous, -1, False), len(key)
-            )
+            depth = (head.depth + 1) % interval
+            deletion = Version(key, 0, revision, 0, b"", 0, position, depth, head.position, -1)
+            memtable.add(deletion, len(key))
 
     def _next_position(self, revision: int) -> Position:
         if revision == self._revision:
@@ -353,13 +351,12 @@ class Keyspace:
         By default this reads the latest version. Pass `before` to read at an earlier point in the
         history.
         """
-        version = self._head(key, before)
-        if version is None:
+        head = self._head(key, before)
+        if head is None:
             return None
-        if type(version[VALUE]) is int:
-            version = self._disk.version(version[POSITION])
-        value = version[VALUE]
-        return value if type(value) is bytes else self._row(version)[VALUE]
+        if type(head.value) is Unloaded:
+            head = self._disk.version(head.position)
+        return head.value if type(head.value) is bytes else self._value(head)
 
     def record(self, key: bytes, before: Position = LATEST, *, value: bool = True) -> Record | None:
         """Return a key's value and metadata, or None if it does not exist.
@@ -370,8 +367,8 @@ class Keyspace:
         head = self._head(key, before)
         if head is None:
             return None
-        data = self._row(head)[VALUE] if value else b""
-        fields = head[CREATE_REVISION], head[MOD_REVISION], head[VERSION], data, head[EXPIRY]
+        data = self._value(head) if value else b""
+        fields = head.create_revision, head.mod_revision, head.number, data, head.expiry
         record: Record = _new(Record, fields)
         return record
 
@@ -380,10 +377,12 @@ class Keyspace:
         head = self._head(key, LATEST)
         return 0 if head is None else value_length(head)
 
-    def _head(self, key: bytes, before: Position) -> Version | None:
+    def _head(self, key: bytes, before: Position) -> HeadOrVersion | None:
         """Return a key's version as of position `before`, or None if the key did not exist then."""
-        head = self.memtable.newest.get(key) or (self.frozen and self.frozen.newest.get(key))
-        if not head:
+        head: HeadOrVersion | None = self.memtable.newest.get(key)
+        if head is None and self.frozen is not None:
+            head = self.frozen.newest.get(key)
+        if head is None:
             disk = self._disk
             head = disk.head(disk.live, key)
             self._last_read = {key: head}
@@ -391,32 +390,32 @@ class Keyspace:
                 head = disk.head(disk.deleted, key)
             if head is None:
                 return None
-        if head[POSITION] >= before:
+        if head.position >= before:
             return self._rewind(head, before)
-        return head if head[VERSION] else None
+        return head if head.number else None
 
-    def _rewind(self, head: Version, before: Position) -> Version | None:
+    def _rewind(self, head: HeadOrVersion, before: Position) -> Version | None:
         """Return the version that a key had just before the history position `before`.
 
         `head` is a later version of that key. Return None if the key did not exist at that
         position.
         """
         first = self._first_since(head, before)
-        return None if first[DELTA] > 0 or not first[PREVIOUS] else self._version(first[PREVIOUS])
+        return None if first.key_growth > 0 or not first.previous else self._version(first.previous)
 
-    def _first_since(self, head: Version, position: Position) -> Version:
+    def _first_since(self, head: HeadOrVersion, position: Position) -> Version:
         """Return a key's first version that was written at or after `position` in the history.
 
         `head` is a version of that key at or after `position`. The search goes backwards from it.
         """
-        version = head if len(head) > PREVIOUS else self._version(head[POSITION])
+        version = head if isinstance(head, Version) else self._version(head.position)
         may_skip = True
-        while version[PREVIOUS] >= position:
-            if may_skip and not version[DEPTH]:
-                version = self._first_checkpoint(version[KEY], position)
+        while version.previous >= position:
+            if may_skip and not version.depth:
+                version = self._first_checkpoint(version.key, position)
                 may_skip = False
             else:
-                version = self._version(version[PREVIOUS])
+                version = self._version(version.previous)
         return version
 
     def _first_checkpoint(self, key: bytes, position: Position) -> Version:
@@ -436,41 +435,41 @@ class Keyspace:
 
     def _version(self, position: Position) -> Version:
         self._loads += 1
-        version = self.memtable.at(position) or (self.frozen and self.frozen.at(position))
+        version = self.memtable.at(position)
+        if version is None and self.frozen is not None:
+            version = self.frozen.at(position)
         return version or self._disk.version(position)
 
-    def _row(self, head: Version) -> Row:
-        """Convert the key version `head` to a `Row`, loading its value from disk if necessary."""
-        version = self._disk.version(head[POSITION]) if type(head[VALUE]) is int else head
-        if type(version[VALUE]) is bytes:
-            return version[ROW]
-        return self._row_from_buffer(version, self._disk.blobs([version]))
+    def _value(self, head: HeadOrVersion) -> bytes:
+        """Return a version's value, loading it from disk if necessary."""
+        value = head.value
+        if type(value) is Unloaded:
+            value = self._disk.version(head.position).value
+        if type(value) is Appended or type(value) is InBlob:
+            return _bytes_of(value, self._disk.blobs([value]))
+        return value
 
-    def _rows(self, versions: Sequence[Version]) -> list[Row]:
-        """Convert versions to rows, loading their values from disk if necessary."""
-        kinds = set(map(type, map(_VALUE, versions)))
-        if kinds == {int}:
-            return self._rows(self._disk.versions(list(map(_POSITION, versions))))
+    def _rows(self, heads: Sequence[HeadOrVersion]) -> list[Row]:
+        """Convert heads and versions to rows, loading their values from disk if necessary."""
+        kinds = set(map(type, map(_value_of, heads)))
         if kinds <= {bytes}:
-            return list(map(_ROW, versions))
-        if int in kinds:
-            unloaded = [version[POSITION] for version in versions if type(version[VALUE]) is int]
+            return list(map(row_of, heads))
+        if kinds == {Unloaded}:
+            return self._rows(self._disk.versions(list(map(position_of_version, heads))))
+        if Unloaded in kinds:
+            unloaded = [head.position for head in heads if type(head.value) is Unloaded]
             loaded = iter(self._disk.versions(unloaded))
-            versions = [next(loaded) if type(each[VALUE]) is int else each for each in versions]
-        blobs = self._disk.blobs(versions)
+            heads = [next(loaded) if type(head.value) is Unloaded else head for head in heads]
+        values = list(map(_value_of, heads))
+        blobs = self._disk.blobs(values)
         return [
-            version[ROW] if type(version[VALUE]) is bytes else self._row_from_buffer(version, blobs)
-            for version in versions
+            row_of(head) if type(value) is bytes else row_with(head, _bytes_of(value, blobs))
+            for head, value in zip(heads, values, strict=True)
         ]
 
     def _optional_rows(self, versions: Sequence[Version | None]) -> list[Row | None]:
         rows = iter(self._rows([version for version in versions if version]))
         return [next(rows) if version else None for version in versions]
-
-    def _row_from_buffer(self, version: Version, blobs: dict[Position, bytes]) -> Row:
-        key, created, modified, number, (source, length), expiry = version[ROW]
-        buffer = blobs[source] if type(source) is bytes else source
-        return key, created, modified, number, bytes(buffer[:length]), expiry
 
     # Reads of a range
 
@@ -498,7 +497,7 @@ class Keyspace:
         if values:
             count, size = _within_chunk_bytes(heads[:count])
         if count < len(heads):
-            last_key = heads[count - 1][KEY]
+            last_key = heads[count - 1].key
             heads = heads[:count]
             rest = (start, last_key) if reverse else (last_key + b"\0", end)
         if not values:
@@ -529,17 +528,17 @@ class Keyspace:
         position = before
         while b"" < position <= self._disk.status.last:
             versions, position = self._disk.versions_from(position)
-            count -= sum([version[DELTA] for version in _in_range(versions, start, high)])
+            count -= sum([version.key_growth for version in _in_range(versions, start, high)])
         for memtable in memtables:
             count += memtable.growth(start, high)
             undone = _in_range(memtable.versions[memtable.index_of(before) :], start, high)
-            count -= sum([version[DELTA] for version in undone])
+            count -= sum([version.key_growth for version in undone])
         work = self._layout.segment.rows + count // self._layout.segment.rows + later // 10
         return count, None if high == end else (high, end), work
 
     def _heads(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool, wanted: int = 0
-    ) -> tuple[list[Version], KeyRange | None, int]:
+    ) -> tuple[list[HeadOrVersion], KeyRange | None, int]:
         """Read a batch of keys in `[start, end)`, as they were just before the change at `before`.
 
         Reading begins at `start`, or at `end` if `reverse` is set. A nonzero `wanted` says how many
@@ -547,8 +546,7 @@ class Keyspace:
 
         Returns:
             Each key's version at that time, in key order; the range that is still unread, or None;
-            and an estimate of the rows visited. A version with a long value may hold the value's
-            length in place of the value.
+            and an estimate of the rows visited.
         """
         is_latest = before > self.last
         part = self._gaps.skip(start, end, reverse=reverse) if is_latest else (start, end)
@@ -557,10 +555,10 @@ class Keyspace:
         self._loads = 0
         newest, (low, high) = self._newest(*part, before, reverse=reverse, wanted=wanted)
         if not is_latest:
-            rewound = [self._rewind(v, before) if v[POSITION] >= before else v for v in newest]
-            heads = [head for head in rewound if head and head[VERSION]]
+            rewound = [self._rewind(v, before) if v.position >= before else v for v in newest]
+            heads = [head for head in rewound if head and head.number]
         else:
-            heads = [head for head in newest if head[VERSION]]
+            heads = [head for head in newest if head.number]
             if len(newest) - len(heads) > (GAP_KEYS_MIN if heads else 0):
                 self._remember_gap(heads, low, high, reverse=reverse)
         rest = None
@@ -571,7 +569,7 @@ class Keyspace:
 
     def _newest(
         self, start: bytes, end: bytes, before: Position, *, reverse: bool, wanted: int = 0
-    ) -> tuple[list[Version], KeyRange]:
+    ) -> tuple[list[HeadOrVersion], KeyRange]:
         """Read one batch of keys from `[start, end)`: their latest versions, and the range covered.
 
         The batch is taken from the start of the range, or from its end if `reverse` is set. It
@@ -581,8 +579,8 @@ class Keyspace:
         """
         disk = self._disk
         keys, bodies, part = disk.live.read(start, end, reverse=reverse)
-        newest = decode_heads(keys, bodies)
-        others = []
+        newest: list[HeadOrVersion] = [*decode_heads(keys, bodies)]
+        others: list[HeadOrVersion] = []
         if before <= disk.status.last:
             keys, bodies, part = disk.deleted.read(*part, reverse=reverse)
             others += decode_heads(keys, bodies)
@@ -593,14 +591,14 @@ class Keyspace:
             keys, part = memtable.keys.read(*part, rows, reverse=reverse)
             others += filter(None, map(memtable.newest.get, keys))
         if others:
-            by_key = {version[KEY]: version for version in (*newest, *others)}
+            by_key = {version.key: version for version in (*newest, *others)}
             newest = [by_key[key] for key in sorted(by_key)]
         low, high = part
-        is_narrowed = newest and (newest[0][KEY] < low or b"" < high <= newest[-1][KEY])
+        is_narrowed = newest and (newest[0].key < low or b"" < high <= newest[-1].key)
         return _in_range(newest, *part) if is_narrowed else newest, part
 
     def _remember_gap(
-        self, heads: list[Version], low: bytes, high: bytes, *, reverse: bool
+        self, heads: list[HeadOrVersion], low: bytes, high: bytes, *, reverse: bool
     ) -> None:
         """Record a range in which a scan found only deleted keys, so that later scans skip it.
 
@@ -608,7 +606,7 @@ class Keyspace:
         the part that the scan visited before reaching any of them.
         """
         if heads:
-            low, high = (heads[-1][KEY] + b"\0", high) if reverse else (low, heads[0][KEY])
+            low, high = (heads[-1].key + b"\0", high) if reverse else (low, heads[0].key)
         self._gaps.add(low, high)
 
     # Reads of the history
@@ -627,27 +625,27 @@ class Keyspace:
         self._loads = 0
         versions, resume = self._versions_from(since)
         work = 20 + (len(versions) if since <= self._disk.status.last else len(versions) // 10)
-        if versions and versions[-1][POSITION] >= before:
-            versions = [version for version in versions if version[POSITION] < before]
+        if versions and versions[-1].position >= before:
+            versions = [version for version in versions if version.position < before]
         events = [
             version
             for version in _in_range(versions, start, end)
-            if not version[IS_OVERWRITTEN] and (version[VERSION] or self._has_existed(version))
+            if not version.is_overwritten and (version.number or self._has_existed(version))
         ]
         if not events and resume is not None and resume <= self._disk.status.last:
             resume = self._skip_unrelated(start, end, resume)
         count, size = _within_chunk_bytes(events)
         replaced: list[Version | None] = []
         for version in events[:count] if previous else ():
-            old = self._rewind(version, position_of(version[MOD_REVISION], 0))
-            is_restored = old and old[MOD_REVISION] == version[MOD_REVISION]  # see `restore_event`
+            old = self._rewind(version, position_of(version.mod_revision, 0))
+            is_restored = old and old.mod_revision == version.mod_revision  # see `restore_event`
             replaced.append(None if is_restored else old)
             size += value_length(old) if old else 0
             if size >= 2 * CHUNK_BYTES:
                 count = len(replaced)
                 break
         if count < len(events):
-            events, resume = events[:count], events[count][POSITION]
+            events, resume = events[:count], events[count].position
         return EventChunk(
             self._rows(events),
             self._optional_rows(replaced) if replaced else [],
@@ -674,7 +672,7 @@ class Keyspace:
             first = memtable.index_of(since)
             if len(memtable.versions) - first > RECENT_BATCHES_MAX * self._layout.batch:
                 return None
-            keys += [version[KEY] for version in memtable.versions[first:]]
+            keys += [version.key for version in memtable.versions[first:]]
         return keys
 
     def recent_changes(self, since: Position, limit: int) -> tuple[list[Any], Position | None]:
@@ -688,10 +686,10 @@ class Keyspace:
         versions = self.memtable.versions
         first = self.memtable.index_of(since)
         changes = [
-            each[ROW] if type(each[VALUE]) is bytes else (*each[:VALUE], each[VALUE][LENGTH])
+            row_of(each) if type(each.value) is bytes else _summary_of_append(each)
             for each in versions[first : first + limit]
         ]
-        return changes, versions[first + limit][POSITION] if first + limit < len(versions) else None
+        return changes, versions[first + limit].position if first + limit < len(versions) else None
 
     def _versions_from(self, since: Position) -> tuple[list[Version], Position | None]:
         """Read the next batch of the MVCC history, starting at the position `since`.
@@ -707,18 +705,18 @@ class Keyspace:
         for memtable in self._memtables:
             first = memtable.index_of(since)
             versions += memtable.versions[first : first + limit + 1]
-        return versions[:limit], versions[limit][POSITION] if len(versions) > limit else None
+        return versions[:limit], versions[limit].position if len(versions) > limit else None
 
     def _first_unflushed(self) -> Position | None:
-        return next((each.versions[0][POSITION] for each in self._memtables if each.versions), None)
+        return next((each.versions[0].position for each in self._memtables if each.versions), None)
 
     def _has_existed(self, deletion: Version) -> bool:
         """Return whether a deleted key existed before the revision that deleted it.
 
         The result is False if one transaction both created and deleted the key.
         """
-        revision_start = position_of(deletion[MOD_REVISION], 0)
-        return deletion[PREVIOUS] < revision_start or bool(self._rewind(deletion, revision_start))
+        revision_start = position_of(deletion.mod_revision, 0)
+        return deletion.previous < revision_start or bool(self._rewind(deletion, revision_start))
 
     def _skip_unrelated(self, start: bytes, end: bytes, since: Position) -> Position | None:
         """Find the first change to a key in `[start, end)` from the history position `since` on.
@@ -736,36 +734,50 @@ class Keyspace:
             if remaining < 0:
                 break
             for head in newest:
-                if head[POSITION] >= since:
-                    first = min(first or LATEST, self._first_since(head, since)[POSITION])
+                if head.position >= since:
+                    first = min(first or LATEST, self._first_since(head, since).position)
             if high == end:
                 return first
             start = high
         return since
 
 
-def _in_range(versions: list[Version], start: bytes, end: bytes) -> list[Version]:
+def _deletion_row(key: bytes, revision: int) -> Row:
+    return key, 0, revision, 0, b"", 0
+
+
+def _summary_of_append(version: Version) -> tuple[bytes, int, int, int, int]:
+    """Describe an append by its length, because hashing the whole value would be quadratic."""
+    length = value_length(version)
+    return version.key, version.create_revision, version.mod_revision, version.number, length
+
+
+def _bytes_of(value: Appended | InBlob, blobs: dict[Position, bytes]) -> bytes:
+    buffer = blobs[value.owner] if isinstance(value, InBlob) else value.buffer
+    return bytes(buffer[: value.length])
+
+
+def _in_range(versions: list[VersionT], start: bytes, end: bytes) -> list[VersionT]:
     if end:
-        return [version for version in versions if start <= version[KEY] < end]
-    return [version for version in versions if start <= version[KEY]] if start else versions
+        return [version for version in versions if start <= version.key < end]
+    return [version for version in versions if start <= version.key] if start else versions
 
 
-def _without_values(versions: list[Version]) -> list[Row]:
+def _without_values(versions: list[HeadOrVersion]) -> list[Row]:
     return [
-        (each[KEY], each[CREATE_REVISION], each[MOD_REVISION], each[VERSION], b"", each[EXPIRY])
+        (each.key, each.create_revision, each.mod_revision, each.number, b"", each.expiry)
         for each in versions
     ]
 
 
-def _within_chunk_bytes(versions: list[Version]) -> tuple[int, int]:
+def _within_chunk_bytes(versions: Sequence[HeadOrVersion]) -> tuple[int, int]:
     """Return how many of `versions` one range read returns, and the total size of their values.
 
     Versions are counted in order, up to and including the one that brings the total to
     `CHUNK_BYTES`. If the total stays below that limit, all versions are counted.
     """
     lengths = [
-        value if type(value) is int else len(value) if type(value) is bytes else value[LENGTH]
-        for value in map(_VALUE, versions)
+        len(value) if type(value) is bytes else value.length for value in map(_value_of, versions)
     ]
     sizes = list(accumulate(lengths, initial=0))
     count = min(len(versions), bisect_left(sizes, CHUNK_BYTES))

@@ -8,7 +8,7 @@ from ..progress import report_progress
 from .database import Database, DictDatabase
 from .keyspace import Keyspace
 from .memtable import Memtable
-from .tables import Layout, Tables, VerificationCursor
+from .tables import CompactionBudget, Layout, Tables, VerificationCursor
 
 Databases = Callable[[int], Database]
 """A function that returns one transaction's view of a database, given the database's number."""
@@ -144,10 +144,11 @@ def flush(
         Whether compacted versions are left for the next flush to delete.
     """
     has_garbage = False
+    budget = CompactionBudget(layout, [memtable for memtable, _ in changes.memtables.values()])
     for database, compacted in retention.items():
         tables = Tables(databases(database), layout)
         unchanged = Memtable(), tables.status.live_bytes
-        for _ in tables.flush(*changes.memtables.get(database, unchanged), compacted):
+        for _ in tables.flush(*changes.memtables.get(database, unchanged), compacted, budget):
             after_batch()
             report_progress()
         has_garbage |= tables.status.compacted < position_of(compacted + 1, 0)

@@ -3,27 +3,17 @@
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import islice
-from operator import itemgetter
+
+from msgspec.structs import replace
 
 from ...messages.history import KeyRange, Position
-from .version import (
-    DELTA,
-    DEPTH,
-    IS_OVERWRITTEN,
-    KEY,
-    POSITION,
-    PREVIOUS,
-    VALUE,
-    Version,
-)
+from .version import Version, position_of_version
 
 VERSION_OVERHEAD_BYTES = 250
 """The estimated memory that one version of a key uses in addition to its key and value bytes."""
 
 SAMPLE_STEP = 50
 """`Memtable.parts` samples one key in this many to choose the boundaries of its key ranges."""
-
-_POSITION = itemgetter(POSITION)
 
 
 class SortedKeys:
@@ -109,17 +99,17 @@ class Memtable:
 
     def add(self, version: Version, size: int) -> None:
         """Append a version whose key and value take `size` bytes."""
-        key = version[KEY]
+        key = version.key
         if key not in self.newest:
             self.keys.add(key)
         self.newest[key] = version
         self.versions.append(version)
         self.data_bytes += size
-        if version[DELTA]:
-            self.key_growth += version[DELTA]
-            (self._created if version[DELTA] > 0 else self._deleted).add(key)
-        if not version[DEPTH]:
-            self.checkpoints.setdefault(key, []).append(version[POSITION])
+        if version.key_growth:
+            self.key_growth += version.key_growth
+            (self._created if version.key_growth > 0 else self._deleted).add(key)
+        if not version.depth:
+            self.checkpoints.setdefault(key, []).append(version.position)
 
     def pop(self) -> Version:
         """Undo the latest write: remove its key version from the memtable, and return it.
@@ -127,35 +117,36 @@ class Memtable:
         The memtable's size estimate, `data_bytes`, still counts an appended suffix.
         """
         version = self.versions.pop()
-        key = version[KEY]
-        previous = self.at(version[PREVIOUS])
-        if type(value := version[VALUE]) is bytes:
-            self.data_bytes -= len(key) + len(value)
+        key = version.key
+        previous = self.at(version.previous)
+        if isinstance(version.value, bytes):
+            self.data_bytes -= len(key) + len(version.value)
         if previous is None:
             del self.newest[key]
         else:
             self.newest[key] = previous
-        if version[DELTA]:  # cancels the entry that `add` made
-            self.key_growth -= version[DELTA]
-            (self._deleted if version[DELTA] > 0 else self._created).add(key)
-        if not version[DEPTH]:
+        if version.key_growth:  # cancels the entry that `add` made
+            self.key_growth -= version.key_growth
+            (self._deleted if version.key_growth > 0 else self._created).add(key)
+        if not version.depth:
             self.checkpoints[key].pop()
         return version
 
-    def mark_overwritten(self, version: Version) -> None:
+    def mark_overwritten(self, position: Position) -> None:
         """Flag a version whose key was written again in the same revision, so watches skip it."""
-        self.versions[self.index_of(version[POSITION])] = (*version[:IS_OVERWRITTEN], True)
+        index = self.index_of(position)
+        self.versions[index] = replace(self.versions[index], is_overwritten=True)
 
     def index_of(self, position: Position) -> int:
         """Return the index in `self.versions` of the first change at or after `position`."""
-        return bisect_left(self.versions, position, key=_POSITION)
+        return bisect_left(self.versions, position, key=position_of_version)
 
     def at(self, position: Position) -> Version | None:
         """Return the key version that was written at `position` in the history of changes.
 
         Return None if that write predates this memtable.
         """
-        if self.versions and position >= self.versions[0][POSITION]:
+        if self.versions and position >= self.versions[0].position:
             return self.versions[self.index_of(position)]
         return None
 

@@ -55,7 +55,12 @@ class Segment(msgspec.Struct):
 
     def plus(self, values: Sequence[bytes], sign: int = 1) -> "Segment":
         """Return a copy with these stored values added, or removed if `sign` is -1."""
-        checksums = unpack(f">{len(values)}I", b"".join(map(_checksum_of, values)))
+        packed = b"".join(map(_checksum_of, values))
+        if len(packed) != _CRC.size * len(values):
+            raise CorruptRecord(
+                f"an LMDB record from {self.start[:80]!r} on is too short to have a checksum"
+            )
+        checksums = unpack(f">{len(values)}I", packed)
         return Segment(
             self.start,
             self.end,
@@ -303,8 +308,15 @@ class Table:
         else:
             self._store_all(list(self._cut(last.start, last.end, keys, values)))
 
-    def delete(self, keys: Sequence[bytes]) -> None:
-        """Delete the rows with these keys. Missing and repeated keys are ignored."""
+    def delete(self, keys: Sequence[bytes]) -> int:
+        """Delete the rows with these keys, and return the size of their values.
+
+        Missing and repeated keys are ignored.
+        """
+        return sum(self.delete_in_steps(keys))
+
+    def delete_in_steps(self, keys: Sequence[bytes]) -> Iterator[int]:
+        """Like `delete`, but yield the size for each segment. The caller may stop there."""
         keys = sorted(self._stored(keys))
         first = 0
         while first < len(keys):  # one segment at a time, because its values may be large
@@ -314,6 +326,7 @@ class Table:
             first = last
             if deleted:
                 self._store_all([self._merged_if_small(segment.plus(deleted, -1))])
+                yield sum(map(len, deleted))
 
     def _store_all(self, segments: list[Segment]) -> None:
         self._cache.clear()

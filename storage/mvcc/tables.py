@@ -15,29 +15,26 @@ keys never touches large values. A short value is repeated in its head, which sa
 random lookup for each key. Each version points to the key's previous one.
 """
 
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Sequence
 from itertools import starmap
-from operator import itemgetter
 from struct import Struct
 from typing import NamedTuple
 
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from ...messages.history import CorruptRecord, Position, position_of, split_position
 from .database import Database, LongKeys
 from .memtable import Memtable
 from .table import SegmentLimit, Table, seal, unseal
 from .version import (
-    CREATE_REVISION,
-    DEPTH,
-    KEY,
-    LENGTH,
-    POSITION,
-    PREVIOUS,
-    SOURCE,
-    VALUE,
-    VERSION,
+    Appended,
+    Head,
+    InBlob,
+    StoredVersion,
+    Unloaded,
     Version,
+    position_of_version,
     value_length,
 )
 
@@ -54,10 +51,7 @@ _STATUS_KEY = b"a"
 _LIVE = b"k"
 _HEAD = Struct(">QQQIq12sB")
 _HEAD_BYTES = _HEAD.size
-_POSITION = itemgetter(POSITION)
-_decode_version = msgpack.Decoder(
-    tuple[bytes, int, int, int, bytes | tuple[bytes, int], int, bytes, int, bytes, int, bool]
-).decode
+_decode_version = msgpack.Decoder(StoredVersion).decode
 
 
 class Layout(NamedTuple):
@@ -69,6 +63,7 @@ class Layout(NamedTuple):
     batch: int = 1_000  # versions or keys that are processed at once
     compacted_min: int = 50_000  # versions that a flush may compact, however small it is
     head_value_bytes: int = 128  # a value up to this size is repeated in the key's head
+    compacted_bytes_min: int = 33_554_432  # like `compacted_min`, for the size of the versions
 
 
 class Status(NamedTuple):
@@ -78,6 +73,30 @@ class Status(NamedTuple):
     compacted: Position = b""  # the garbage left by versions before this one has been deleted
     live_bytes: int = 0  # of the current keys and values
     live_keys: int = 0
+
+
+class CompactionBudget:
+    """How much more old history one flush may delete, in all keyspaces together.
+
+    Other flushes and snapshots wait meanwhile, and deleting a value reads it. The budget grows with
+    what the flush writes, so that compaction keeps up with any load.
+    """
+
+    def __init__(self, layout: Layout, memtables: Collection[Memtable]) -> None:
+        self._versions = layout.compacted_min + 2 * sum(len(each.versions) for each in memtables)
+        self._bytes = layout.compacted_bytes_min + 2 * sum(each.data_bytes for each in memtables)
+
+    @property
+    def has_versions(self) -> bool:
+        return self._versions > 0
+
+    @property
+    def has_bytes(self) -> bool:
+        return self._bytes > 0
+
+    def spend(self, *, versions: int = 0, size: int = 0) -> None:
+        self._versions -= versions
+        self._bytes -= size
 
 
 class VerificationCursor(NamedTuple):
@@ -116,11 +135,13 @@ class Tables:
             raise CorruptRecord(
                 "a keyspace has data, but the record of its size and revision is missing"
             )
-        self.status = Status(*msgpack.decode(unseal(_STATUS_KEY, value))) if value else Status()
+        self.status = Status()
+        if value is not None:
+            self.status = Status(*msgpack.decode(unseal(_STATUS_KEY, value)))
 
     # Reads
 
-    def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Version | None:
+    def head(self, table: Table, key: bytes, *, verify_absence: bool = True) -> Head | None:
         """Return the metadata of a key's latest version, or None if `table` lacks the key.
 
         The result includes the value if it is short, and otherwise only its length. `table` is
@@ -130,13 +151,14 @@ class Tables:
         if body is None:
             return None
         created, modified, number, length, expiry, at, depth = _HEAD.unpack_from(body)
-        return key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth
+        value = body[_HEAD_BYTES:] or Unloaded(length)
+        return Head(key, created, modified, number, value, expiry, at, depth)
 
     def read_heads_ahead(self, keys: Iterable[bytes]) -> None:
         """Make the lookups of these keys' heads fast, if their pages are not in memory."""
         self._read_ahead([_LIVE + key for key in keys])
 
-    def version(self, position: Position) -> Version:
+    def version(self, position: Position) -> StoredVersion:
         """Return the change at `position`, which encodes a revision and an index within it.
 
         Raises CorruptRecord if that change is not on disk.
@@ -176,11 +198,10 @@ class Tables:
             total += count
         return total
 
-    def blobs(self, versions: Sequence[Version]) -> dict[Position, bytes]:
-        """Return the separately stored values of these versions, by the position of each blob."""
-        sources = [each[VALUE][SOURCE] for each in versions if type(each[VALUE]) is tuple]
+    def blobs(self, values: Iterable[bytes | Appended | InBlob]) -> dict[Position, bytes]:
+        """Return the blobs that any of these values refer to, by the position of their owner."""
         # The appends to one key share a blob.
-        positions = sorted({source for source in sources if type(source) is bytes})
+        positions = sorted({value.owner for value in values if type(value) is InBlob})
         return dict(zip(positions, self._blobs.get_many(positions), strict=True))
 
     def first_checkpoint(self, key: bytes, position: Position) -> Position | None:
@@ -217,107 +238,122 @@ class Tables:
 
     # Writes
 
-    def flush(self, memtable: Memtable, live_bytes: int, compacted: int) -> Iterator[None]:
+    def flush(
+        self, memtable: Memtable, live_bytes: int, compacted: int, budget: CompactionBudget
+    ) -> Iterator[None]:
         """Write a memtable to disk, and delete the key versions that compaction made obsolete.
 
-        `compacted` is the compaction revision. One call deletes a limited number of versions, and
-        the next call continues where it stopped. The generator yields after each batch of work.
+        `compacted` is the compaction revision. What exceeds the `budget` is left for the next call.
+        The generator yields after each batch of work.
         """
         for table in self._all if self._is_new else ():
             table.create()
         versions, horizon = memtable.versions, position_of(compacted + 1, 0)
-        reached = yield from self._compact(horizon, self._layout.compacted_min + 2 * len(versions))
+        reached = yield from self._compact(horizon, budget)
         # Versions must be compacted in order, or the pointers to older garbage would be lost.
         already_compacted = versions[: memtable.index_of(horizon)] if reached == horizon else []
         garbage: set[Position] = set()
         for batch in _batches(already_compacted, COMPACTED_BATCHES * self._layout.batch):
-            garbage.update(self._delete_garbage(batch))
-            yield
+            deleted = yield from self._delete_garbage(batch, budget)
+            if deleted is None:
+                reached = batch[0].position
+                break
+            garbage.update(deleted)
         if garbage:
-            versions = [version for version in versions if version[POSITION] not in garbage]
+            versions = [version for version in versions if version.position not in garbage]
         yield from self._write_versions(versions)
         for keys in memtable.parts(self._layout.batch):
             self._write_heads(list(map(memtable.newest.__getitem__, keys)), garbage)
             yield
-        last = memtable.versions[-1][POSITION] if memtable.versions else self.status.last
+        last = memtable.versions[-1].position if memtable.versions else self.status.last
         status = Status(last, reached, live_bytes, self.status.live_keys + memtable.key_growth)
-        if status != self.status:
+        if status != self.status or self._is_new:
             self._database.put_many([_STATUS_KEY], [seal(_STATUS_KEY, msgpack.encode(status))])
             self.status, self._is_new = status, False
 
-    def _compact(self, horizon: Position, limit: int) -> Generator[None, None, Position]:
-        """Delete the key versions that were overwritten or deleted before `horizon`.
+    def _compact(
+        self, horizon: Position, budget: CompactionBudget
+    ) -> Generator[None, None, Position]:
+        """Delete the key versions that were overwritten or deleted before `horizon`, oldest first.
 
-        `horizon` is a position in the history of changes. This examines about `limit` versions,
-        oldest first, and yields after each batch. It returns the position at which the next call
-        must continue.
+        `horizon` is a position in the history of changes. This yields after each batch, and returns
+        the position at which the next call must continue.
         """
-        position = self.status.compacted
-        while position < horizon and position <= self.status.last:
-            if limit <= 0:
-                return position
+        start = self.status.compacted
+        while start < horizon and start <= self.status.last:
+            if not (budget.has_versions and budget.has_bytes):
+                return start
             batch: list[Version] = []
-            while position < horizon and len(batch) < COMPACTED_BATCHES * self._layout.batch:
-                versions, position = self.versions_from(position)
-                batch += [version for version in versions if version[POSITION] < horizon]
-                position = position or horizon
-            self._delete_garbage(batch)
-            limit -= len(batch)
-            yield
+            end = start
+            while end < horizon and len(batch) < COMPACTED_BATCHES * self._layout.batch:
+                versions, end = self.versions_from(end)
+                batch += [version for version in versions if version.position < horizon]
+                end = end or horizon
+            budget.spend(versions=len(batch))
+            deleted = yield from self._delete_garbage(batch, budget)
+            if deleted is None:
+                return start
+            start = end
         return horizon
 
-    def _delete_garbage(self, compacted: list[Version]) -> list[Position]:
+    def _delete_garbage(
+        self, compacted: list[Version], budget: CompactionBudget
+    ) -> Generator[None, None, list[Position] | None]:
         """Delete the versions that compaction has made unreadable, and return their positions.
 
         For each version in `compacted`, this deletes the older version that it replaced. If the
         version is a tombstone, it is deleted too.
+
+        Return None if their blobs exceed the budget. Only some blobs have been deleted then, which
+        no read can reach, and a later call must repeat the batch.
         """
-        deletions = [version for version in compacted if not version[VERSION]]
-        garbage = [version[PREVIOUS] for version in compacted if version[PREVIOUS]]
-        garbage += map(_POSITION, deletions)
-        self._versions.delete(garbage)
-        self._blobs.delete(garbage)
-        checkpoints = [(v[KEY], v[PREVIOUS]) for v in compacted if v[DEPTH] == 1 and v[PREVIOUS]]
-        checkpoints += [(v[KEY], v[POSITION]) for v in deletions if not v[DEPTH]]
+        deletions = [version for version in compacted if not version.number]
+        garbage = [version.previous for version in compacted if version.previous]
+        garbage += map(position_of_version, deletions)
+        for size in self._blobs.delete_in_steps(garbage):
+            budget.spend(size=size)
+            yield
+            if not budget.has_bytes:
+                return None
+        budget.spend(size=self._versions.delete(garbage))
+        checkpoints = [(v.key, v.previous) for v in compacted if v.depth == 1 and v.previous]
+        checkpoints += [(v.key, v.position) for v in deletions if not v.depth]
         self._checkpoints.delete(list(starmap(_checkpoint_key, checkpoints)))
         self.deleted.delete(
             [
-                version[KEY]
+                version.key
                 for version in deletions
-                if (head := self.head(self.deleted, version[KEY], verify_absence=False))
-                and head[POSITION] <= version[POSITION]
+                if (head := self.head(self.deleted, version.key, verify_absence=False))
+                and head.position <= version.position
             ]
         )
+        yield
         return garbage
 
     def _write_versions(self, versions: list[Version]) -> Iterator[None]:
         # All appends to one buffer share the blob of the last one, which is compacted last.
-        owners = {id(v[VALUE][SOURCE]): v[POSITION] for v in versions if type(v[VALUE]) is tuple}
+        owners = {id(v.value.buffer): v.position for v in versions if type(v.value) is Appended}
         inline_bytes, pack = self._layout.inline_bytes, msgpack.Encoder().encode
         for batch in _batches(versions, self._layout.batch):
             blobs: dict[Position, bytes] = {}
             size = 0
             for index, version in enumerate(batch):
-                value = version[VALUE]
+                value = version.value
                 if type(value) is bytes and len(value) <= inline_bytes:
                     continue
-                position, length = version[POSITION], value_length(version)
-                owner = position if type(value) is bytes else owners[id(value[SOURCE])]
-                batch[index] = (*version[:VALUE], (owner, length), *version[VALUE + 1 :])
+                position = version.position
+                owner = owners[id(value.buffer)] if isinstance(value, Appended) else position
+                batch[index] = replace(version, value=InBlob(owner, value_length(version)))
                 if owner == position:
-                    blobs[position] = (
-                        value if type(value) is bytes else bytes(value[SOURCE][:length])
-                    )
-                    size += length
+                    blobs[position] = _unflushed_value(version)
+                    size += len(blobs[position])
                 if size >= BATCH_BYTES:
                     self._blobs.append(list(blobs), list(blobs.values()))
                     blobs, size = {}, 0
                     yield
             self._blobs.append(list(blobs), list(blobs.values()))
-            self._versions.append(list(map(_POSITION, batch)), list(map(pack, batch)))
-            checkpoints = sorted(
-                [_checkpoint_key(v[KEY], v[POSITION]) for v in batch if not v[DEPTH]]
-            )
+            self._versions.append(list(map(position_of_version, batch)), list(map(pack, batch)))
+            checkpoints = sorted([_checkpoint_key(v.key, v.position) for v in batch if not v.depth])
             self._checkpoints.put(checkpoints, [b""] * len(checkpoints), are_new=True)
             yield
 
@@ -326,43 +362,52 @@ class Tables:
 
         Existing keys go into the `live` table, and deleted keys into the `deleted` table.
         """
-        live = [version for version in newest if version[VERSION]]
-        deleted = [version for version in newest if not version[VERSION]]
+        live = [version for version in newest if version.number]
+        deleted = [version for version in newest if not version.number]
         value_bytes_max = self._layout.head_value_bytes
-        self.live.put([version[KEY] for version in live], _encode_heads(live, value_bytes_max))
-        self.live.delete([version[KEY] for version in deleted])
-        deleted = [version for version in deleted if version[POSITION] not in garbage]
-        self.deleted.put([version[KEY] for version in deleted], _encode_heads(deleted, 0))
+        self.live.put([version.key for version in live], _encode_heads(live, value_bytes_max))
+        self.live.delete([version.key for version in deleted])
+        deleted = [version for version in deleted if version.position not in garbage]
+        self.deleted.put([version.key for version in deleted], _encode_heads(deleted, 0))
         last_revision, _ = split_position(self.status.last or position_of(0, 0))
-        self.deleted.delete([v[KEY] for v in live if v[CREATE_REVISION] > last_revision])
+        self.deleted.delete([v.key for v in live if v.create_revision > last_revision])
 
 
 def _batches(versions: list[Version], size: int) -> Iterator[list[Version]]:
     return (versions[start : start + size] for start in range(0, len(versions), size))
 
 
-def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Version]:
-    """Decode stored rows into the latest version ("head") of each key.
+def _unflushed_value(version: Version) -> bytes:
+    value = version.value
+    assert not isinstance(value, InBlob)
+    return value if isinstance(value, bytes) else bytes(value.buffer[: value.length])
 
-    A row contains the value only if it is short. Otherwise the version has the value's length in
-    place of the value.
-    """
+
+def decode_heads(keys: list[bytes], bodies: list[bytes]) -> list[Head]:
+    """Decode rows of the tables `live` and `deleted`."""
     return [
-        (key, created, modified, number, body[_HEAD_BYTES:] or length, expiry, at, depth)
-        for key, body, (created, modified, number, length, expiry, at, depth) in zip(
+        Head(
+            key, created, modified, number, body[_HEAD_BYTES:] or Unloaded(size), expiry, at, depth
+        )
+        for key, body, (created, modified, number, size, expiry, at, depth) in zip(
             keys, bodies, map(_HEAD.unpack_from, bodies), strict=True
         )
     ]
 
 
 def _encode_heads(versions: list[Version], value_bytes_max: int) -> list[bytes]:
-    pack = _HEAD.pack
     return [
-        pack(
-            created, modified, number, len(v) if type(v) is bytes else v[LENGTH], expiry, at, depth
+        _HEAD.pack(
+            each.create_revision,
+            each.mod_revision,
+            each.number,
+            len(each.value) if type(each.value) is bytes else value_length(each),
+            each.expiry,
+            each.position,
+            each.depth,
         )
-        + (v if type(v) is bytes and len(v) <= value_bytes_max else b"")
-        for _, created, modified, number, v, expiry, at, depth, _, _, _ in versions
+        + (each.value if type(each.value) is bytes and len(each.value) <= value_bytes_max else b"")
+        for each in versions
     ]
 
 

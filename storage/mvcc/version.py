@@ -1,64 +1,112 @@
-"""Defines the tuple that represents one MVCC version of a key, in memtables and on disk.
+"""The types that represent one change to a key, in memtables and on disk.
 
-It is a plain tuple because Python's garbage collector stops tracking plain tuples. With a million
-instances of a class, it would pause all threads to traverse them.
+The garbage collector does not track their instances (`gc=False`). It would otherwise pause all
+threads to traverse a million of them. None of them may therefore be part of a reference cycle.
 
-The constants in this module are the indexes of the fields. The first six fields form a `Row`. A
-*head* is a key's latest version as stored in the on-disk index: a shorter tuple whose last field is
-`DEPTH`.
+Code that runs for every key compares types with `is`, which is faster than `isinstance`.
 """
 
-from typing import Any, Final
+from collections.abc import Callable
+from operator import attrgetter
+from typing import final
 
-Version = tuple[Any, ...]
+from msgspec import Struct
 
-KEY, CREATE_REVISION, MOD_REVISION, VERSION = 0, 1, 2, 3
-
-VALUE: Final = 4
-"""The index of the value field in a version tuple. The field holds one of:
-
-- bytes: The value.
-- (bytearray, length): The start of a buffer that consecutive appends share in a memtable.
-- (position, length): The start of the blob that the version at that position stores on disk.
-- int: The length of a value that was not loaded. Only a head has this.
-"""
-
-SOURCE, LENGTH = 0, 1
-"""The indexes within a value field that is a pair."""
-
-EXPIRY, POSITION = 5, 6
-
-DEPTH = 7
-"""The field that counts a key's earlier versions, modulo the checkpoint interval.
-
-A version with depth 0 is a *checkpoint*, which historical reads can jump to directly.
-"""
-
-PREVIOUS = 8
-"""The index of the field that holds the position of the key's previous version.
-
-The previous version may be a tombstone. The field is b"" if there is no previous version.
-"""
-
-DELTA = 9
-"""The index of the field that holds the version's effect on the number of keys.
-
-The field is 1 if the version created the key, -1 if it deleted the key, and otherwise 0.
-"""
-
-IS_OVERWRITTEN = 10
-"""The index of the flag that is set if the key was changed again in the same revision.
-
-A version with this flag produces no watch event.
-"""
-
-ROW = slice(POSITION)
+from ...messages.history import Position, Row
 
 
-def value_length(version: Version) -> int:
+@final
+class Appended(Struct, frozen=True, gc=False):
+    """A value in a memtable: the start of a buffer that consecutive appends to a key share."""
+
+    buffer: bytearray
+    length: int
+
+
+@final
+class InBlob(Struct, frozen=True, array_like=True, gc=False):
+    """A value on disk: the start of the blob that the version at position `owner` stores."""
+
+    owner: Position
+    length: int
+
+
+@final
+class Unloaded(Struct, frozen=True, gc=False):
+    """A value that is not part of a `Head`. The version at the head's position has it."""
+
+    length: int
+
+
+class Version(Struct, frozen=True, array_like=True, gc=False):
+    """One change to a key. The order of the fields is part of the disk format.
+
+    Attributes:
+        number: How many revisions have written the key since it was created, or 0 for a deletion.
+            Clients know it as the key's version.
+        depth: The number of the key's earlier versions, modulo the checkpoint interval. A version
+            with depth 0 is a *checkpoint*, to which historical reads can jump directly.
+        previous: The position of the key's previous version, which may be a deletion, or else b"".
+        key_growth: 1 if the change created the key, -1 if it deleted the key, and otherwise 0.
+        is_overwritten: Whether the key was changed again in the same revision. Such a version
+            produces no watch event.
+    """
+
+    key: bytes
+    create_revision: int
+    mod_revision: int
+    number: int
+    value: bytes | Appended | InBlob
+    expiry: int
+    position: Position
+    depth: int
+    previous: Position
+    key_growth: int
+    is_overwritten: bool = False
+
+
+class StoredVersion(Version, frozen=True):
+    """A version that was read from disk."""
+
+    value: bytes | InBlob
+
+
+class Head(Struct, frozen=True, gc=False):
+    """What the index on disk knows about a key's latest version. See `Version` for the fields."""
+
+    key: bytes
+    create_revision: int
+    mod_revision: int
+    number: int
+    value: bytes | Unloaded
+    expiry: int
+    position: Position
+    depth: int
+
+
+HeadOrVersion = Head | Version
+
+row_of: Callable[[HeadOrVersion], Row] = attrgetter(
+    "key", "create_revision", "mod_revision", "number", "value", "expiry"
+)
+"""Converts a head or a version to a `Row`. Its value must be of type `bytes`."""
+
+position_of_version: Callable[[HeadOrVersion], Position] = attrgetter("position")
+
+
+def row_with(version: HeadOrVersion, value: bytes) -> Row:
+    """Convert a head or a version to a `Row` with the given value."""
+    return (
+        version.key,
+        version.create_revision,
+        version.mod_revision,
+        version.number,
+        value,
+        version.expiry,
+    )
+
+
+def value_length(version: HeadOrVersion) -> int:
     """Return the length of a version's value without loading it."""
-    value = version[VALUE]
-    if type(value) is bytes:
-        return len(value)
-    length: int = value if type(value) is int else value[LENGTH]
-    return length
+    value = version.value
+    return len(value) if isinstance(value, bytes) else value.length

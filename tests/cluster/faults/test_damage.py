@@ -14,7 +14,6 @@ from kvorum.net.keys import read_key
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import Identity
 from kvorum.storage.mvcc.tables import Tables
-from kvorum.storage.mvcc.version import VALUE
 from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.saved import read_slot
 from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
@@ -251,5 +250,6 @@ def alter_value(cluster, node_id, key, value):
         tables = Tables(database, LAYOUT)
         head, body = tables.head(tables.live, key), tables.live.get(key)
         assert head is not None and body is not None
-        assert len(head[VALUE]) == len(value), "reads take a short value from the key's head"
-        tables.live.put([key], [body.removesuffix(head[VALUE]) + value])
+        assert isinstance(head.value, bytes), "reads take a short value from the key's head"
+        assert len(head.value) == len(value)
+        tables.live.put([key], [body.removesuffix(head.value) + value])

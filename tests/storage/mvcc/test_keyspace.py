@@ -1,5 +1,6 @@
 """The cost of a keyspace read depends on what it returns, not on how much is stored."""
 
+from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
@@ -107,3 +108,33 @@ def test_a_watch_of_one_key_skips_the_changes_of_other_keys(state):
     chunk = state.keyspaces[0].events(b"4999", b"4999\0", position_of(1, 0), LATEST)
 
     assert chunk.resume == position_of(5_000, 0)
+
+
+@pytest.mark.parametrize("is_flushed", [False, True], ids=["in the memtable", "on disk"])
+def test_a_flush_compacts_a_bounded_number_of_bytes(is_flushed, state, monkeypatch):
+    """Deleting a value reads it, while all other flushes and snapshots wait."""
+    limit = 2_000_000
+    monkeypatch.setattr("kvorum.storage.state.LAYOUT", LAYOUT._replace(compacted_bytes_min=limit))
+    keys = [b"%03d" % number for number in range(200)]
+    fill(state, 1, dict.fromkeys(keys, bytes(50_000)))
+    (fill if is_flushed else put)(state, 2, dict.fromkeys(keys))
+
+    sizes = [state.data_bytes]
+    while len(sizes) == 1 or state.has_garbage:
+        fill(state, 2, {}, compacted=2)
+        sizes.append(state.data_bytes)
+
+    assert max(before - after for before, after in pairwise(sizes)) < 2 * limit
+    assert sizes[-1] < limit // 10
+
+
+def test_a_new_keyspace_is_complete_although_another_has_used_up_the_budget(state, monkeypatch):
+    monkeypatch.setattr("kvorum.storage.state.LAYOUT", LAYOUT._replace(compacted_bytes_min=1))
+    fill(state, 1, {b"key": bytes(50_000)})
+    put(state, 2, {b"key": None})
+    state.freeze(b"", position(2), {0: 2, 1: 0})
+
+    state.flush()
+
+    state.release()
+    assert state.keyspaces[1].get(b"key") is None

@@ -44,7 +44,7 @@ class Model:
         self.random = random = Random(seed)
         segment = SegmentLimit(random.choice((1, 3, 8)), random.choice((100, 10_000)))
         interval, batch = random.choice((2, 3, 5)), random.choice((1, 4))
-        self.layout = Layout(segment, 8, interval, batch, 1, head_value_bytes=3)
+        self.layout = Layout(segment, 8, interval, batch, 1, 3, random.choice((1, 10_000)))
         count, is_long = random.choice((2, 8, 30)), random.random() < 0.3
         self.keys = [
             b"k" + (long_key(random) if is_long else b"%d" % each) for each in range(count)
