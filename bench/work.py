@@ -30,7 +30,7 @@ from ..kv.server.flush import FlushLimits
 from ..kv.server.server import Server
 from ..messages import client_codec, envelope, local_codec
 from ..messages.client import WAIT
-from ..messages.local import LogWritten, StateFlushed
+from ..messages.local import FlushReason, LogWritten, StateFlushed
 from ..messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
 from ..raft import core
 from ..raft.state.record import PersistentState, RaftConfig
@@ -118,7 +118,7 @@ class LockstepCluster:
             if not self._step():
                 self._tick()
         for node in nodes:
-            node.server.system.flushes.start()
+            node.server.system.request_flush(FlushReason.AGE)
         self._busy_servers.update(NODES)
         while self._step():
             pass

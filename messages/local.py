@@ -22,6 +22,7 @@ The KVServer relays the snapshot messages between Raft and the StateWriter. Raft
 that KVServers on different nodes exchange (`ServerMessage`), and answers `RaftViewRequest`.
 """
 
+from enum import StrEnum
 from typing import NamedTuple
 
 from .client import CounterList, RaftView, RaftViewRequest
@@ -283,10 +284,27 @@ class Slowness(NamedTuple):
     commit_ms: int
 
 
+class FlushReason(StrEnum):
+    """Why a flush starts. kv/server/flush.py has the conditions, and the log shows the value."""
+
+    AGE = "age"  # the region's last flush was long ago
+    BYTES = "bytes"  # the node's memtables or unflushed log entries are large
+    KEYS = "keys"  # the node's memtables have many keys
+    REGION_BYTES = "region_bytes"  # the memtable of a sharded space's region is large
+    GARBAGE = "garbage"  # the last flush left compacted versions on disk
+    TIGHT_DISK = "tight_disk"  # a larger memtable might not fit on the disk
+    FULL = "full"  # the region is full, and deletions free space only once they are flushed
+    QUOTA = "quota"  # compacted history still counts against the quota
+    COPY = "copy"  # a split or a merge copies only flushed keys
+    DEFRAGMENT = "defragment"
+    SHUTDOWN = "shutdown"
+
+
 class FlushState(NamedTuple):
     """Write the frozen memtable to disk. The response is `StateFlushed` or `FlushFailed`."""
 
     region: int
+    reason: FlushReason
 
 
 class StateFlushed(NamedTuple):

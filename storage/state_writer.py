@@ -20,6 +20,7 @@ from ..messages.local import (
     CreateState,
     DeleteState,
     FlushFailed,
+    FlushReason,
     FlushState,
     FromStateWriter,
     InstallState,
@@ -237,7 +238,7 @@ class StateWriter(Generic[StateT]):
     def _execute(self, request: ToStateWriter) -> list[FromStateWriter]:
         match request:
             case FlushState():
-                result = self._flush(request.region)
+                result = self._flush(*request)
                 return [*(copy.progress() for copy in self._copies_from(request.region)), result]
             case ReadChunk():
                 return [self._read_chunk(*request)]
@@ -259,10 +260,13 @@ class StateWriter(Generic[StateT]):
             state = self._peers.create(region, peer)
             if initial is not None:
                 finish(state, initial)
-        except OutOfSpace:
+        except OutOfSpace as error:
             self._peers.delete(region, peer)
+            if peer not in self._held_creations:
+                self._log_event("peer_postponed", "warning", region=region, reason=error)
             self._held_creations[peer] = request
             return []
+        self._held_creations.pop(peer, None)
         self._add(region, state)
         return [StateCreated(region, peer)]
 
@@ -328,7 +332,7 @@ class StateWriter(Generic[StateT]):
             until > self._clock() for until in self._no_room_until.values()
         )
         held: list[ToStateWriter] = [*self._held_installs.values(), *self._held_creations.values()]
-        self._held_installs, self._held_creations = {}, {}
+        self._held_installs = {}
         return [response for request in held for response in self.handle(request)]
 
     def intact_states(self) -> dict[int, StateT]:
@@ -349,7 +353,7 @@ class StateWriter(Generic[StateT]):
         for key in list(self._readers):
             self._close_reader(key)
 
-    def _flush(self, region: int) -> StateFlushed | FlushFailed:
+    def _flush(self, region: int, reason: FlushReason) -> StateFlushed | FlushFailed:
         started = self._clock()
         for copy in self._copies_from(region):
             copy.before_flush(region)
@@ -359,7 +363,8 @@ class StateWriter(Generic[StateT]):
             return FlushFailed(region)
         elapsed_s = self._clock() - started
         self.flushes.add(round(elapsed_s * 1e9))
-        self._log_event("state_flushed", "debug", flush_ms=round(elapsed_s * 1000), region=region)
+        flush_ms = round(elapsed_s * 1000)
+        self._log_event("state_flushed", "debug", flush_ms=flush_ms, region=region, because=reason)
         self._abandon_snapshots_without_room(region)
         return StateFlushed(region)
 

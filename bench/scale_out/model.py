@@ -35,6 +35,7 @@ from ...kv.server.server import Server
 from ...messages import client_codec, envelope, local_codec
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
+from ...messages.local import FlushReason
 from ...messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
 from ...raft import core
 from ...raft.state.record import PersistentState
@@ -263,7 +264,7 @@ class Node:
 
         def start() -> None:
             for region in self.server.regions.values():
-                region.flushes.start()
+                region.request_flush(FlushReason.AGE)
 
         self._server_thread.put(start)
 

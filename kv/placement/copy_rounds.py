@@ -7,7 +7,7 @@ of the copy's speed, so the rounds shrink until one is short enough to pause the
 
 from collections.abc import Sequence
 
-from ...messages.local import CopyProgress
+from ...messages.local import CopyProgress, FlushReason
 from ..region.proposals import OPERATION_COST
 from ..region.region import Region
 
@@ -83,7 +83,7 @@ class CopyRounds:
             self._add_working_time(now_ms - self._now_ms)
         elif sum(state.memtable_bytes for state in states) >= LAST_ROUND_BYTES:
             for parent in self._parents:
-                parent.flushes.start()
+                parent.request_flush(FlushReason.COPY)
         else:
             self.percent = 100
         if self._rounds >= ROUNDS_MAX:

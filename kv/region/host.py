@@ -2,11 +2,11 @@
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
-from ...messages.local import DiskSpace, ToDefragmenter, ToRaft, ToStateWriter
+from ...messages.local import DiskSpace, FlushReason, ToDefragmenter, ToRaft, ToStateWriter
 from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas
 from ..audit.auditor import Auditor
 from ..containment import Containment
@@ -188,6 +188,19 @@ class SystemReplica:
         self.machine = machine
 
 
+class FlushDecisions(Protocol):
+    """What regions need from the node's `FlushPolicy`, in kv/server/flush.py."""
+
+    def request(self, region: int, reason: FlushReason, /) -> None:
+        """Flush a region as soon as it is between two log entries."""
+
+    def on_applied(self, region: int, /) -> None:
+        """Start a flush if one is due after the entry that a region has just applied."""
+
+    def blocks_writes(self, region: int, /) -> bool:
+        """Return whether a region's writes have to wait for a flush."""
+
+
 class Host(NamedTuple):
     """The node-wide limits, budgets and outgoing queues shared by all regions."""
 
@@ -204,7 +217,7 @@ class Host(NamedTuple):
     system: SystemReplica
     timers: Timers
     wake: Callable[[int], None]  # gives a region a turn
-    is_flush_behind: Callable[[int], bool]  # whether a region's writes must wait for a flush
+    flush_policy: FlushDecisions
     wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
     audit: Auditor
     disk_queue: DiskQueue

@@ -7,6 +7,7 @@ from ...messages.client import Busy, Operation
 from ...messages.errors import ErrorCode
 from ...messages.local import (
     Committed,
+    FlushReason,
     ProposalRefused,
     Proposed,
     ReadIndexResponse,
@@ -66,7 +67,7 @@ class Region:
         self.replica = replica = Replica(setup, host)
         self.applier = Applier(replica, host, self._on_applied)
         self.fullness = Fullness(replica, host)
-        self.flushes = Flushes(replica, host, self.applier, self.fullness)
+        self.flushes = Flushes(replica, host)
         self.writes = Writes(replica, host, self.fullness)
         self._sweeper = Sweeper(replica, host, self.writes)
         self._scheduler = ReadScheduler(replica, host, setup.commit_index, self._on_job_failed)
@@ -113,6 +114,10 @@ class Region:
         elif replica.role.leader_id and self._host.system.machine.feature_level >= LIMIT_LEVEL:
             message = LimitWrites(self.id, replica.server_id, replica.role.leader_id, cost_per_s)
             self._host.outbox.to_raft.append(message)
+
+    def request_flush(self, reason: FlushReason) -> None:
+        """Have the applied changes written to disk. Repeat the call until they are."""
+        self._host.flush_policy.request(self.id, reason)
 
     def request_turn(self) -> None:
         """Have the next turn check whether an entry can be proposed."""
@@ -197,7 +202,7 @@ class Region:
 
     def _propose(self, now_ms: int) -> None:
         # While an entry is being applied, more entries would only lengthen the wait behind it.
-        is_blocked = self.flushes.blocks_writes() or self.applier.has_work
+        is_blocked = self._host.flush_policy.blocks_writes(self.id) or self.applier.has_work
         wait_ms = self.writes.propose(now_ms, is_blocked=is_blocked)
         self._may_propose = is_blocked or self.writes.proposals.is_delayed
         if wait_ms < IDLE_TIMER_MS:
@@ -270,7 +275,8 @@ class Region:
         self.writes.compaction.on_applied(
             cost.history_bytes, cost.stored_bytes, self.replica.machine.revision
         )
-        self.flushes.on_applied(index, len(entry.payload))
+        self.flushes.on_applied(len(entry.payload))
+        self._host.flush_policy.on_applied(self.id)
 
     def _audit(self, index: int, entry: Entry) -> None:
         changes, attempts = self.machine.trail.take(index, entry)

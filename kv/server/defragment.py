@@ -5,10 +5,11 @@ from typing import NamedTuple
 
 from ...messages.client import DefragmentRequest, DefragmentResponse
 from ...messages.errors import ErrorCode
-from ...messages.local import Defragment, Defragmented
+from ...messages.local import Defragment, Defragmented, FlushReason
 from ...messages.peer import SYSTEM_REGION
 from ..region.host import Host
 from ..region.region import Region
+from .flush import FlushPolicy
 
 WAITING_MAX = 128
 
@@ -27,9 +28,12 @@ class DefragmentService:
     only flushes delete it from disk. The StateWriter and the LogWriter then copy their files.
     """
 
-    def __init__(self, host: Host, regions: Mapping[int, Region]) -> None:
+    def __init__(
+        self, host: Host, regions: Mapping[int, Region], flush_policy: FlushPolicy
+    ) -> None:
         self._host = host
         self._regions = regions
+        self._flush_policy = flush_policy
         self._waiting: list[_Caller] = []
         self._current: list[_Caller] = []
         self._unflushed: dict[Region, int] = {}  # the log index that each region has to flush
@@ -68,8 +72,10 @@ class DefragmentService:
     def _flush(self) -> None:
         for region, index in list(self._unflushed.items()):
             is_running = self._regions.get(region.id) is region
-            if is_running and region.flushes.is_behind(index):
-                region.flushes.start()
+            # After a flush has found the disk full, waiting for another one may not help.
+            can_flush = is_running and not self._flush_policy.has_failed(region.id)
+            if can_flush and region.flushes.is_behind(index):
+                region.request_flush(FlushReason.DEFRAGMENT)
             else:
                 del self._unflushed[region]
         if self._unflushed:

@@ -1,17 +1,23 @@
-"""Decides when to flush each region's memtables to disk.
+"""Decides when to flush each region's memtables to disk. Every flush starts here.
 
 The KVServer only freezes a memtable, which is instant. The StateWriter then writes it on its own
 thread, while new changes go into a fresh memtable.
 """
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
+from ...messages.local import FlushReason
 from ...messages.peer import SYSTEM_REGION
-from ..region.host import DiskStatus
+from ..region.host import DiskStatus, Limits
 from ..region.region import Region
+from ..shares import Shares
 
 FULL_DISK_INTERVAL_S = 1.0
 """The time between flushes on a full disk. Deletions free space only once they are flushed."""
+
+RESERVE_SHARE = 32
+"""A full region flushes once its unflushed changes reach this fraction of the disk's reserve."""
 
 UNFLUSHED_BYTES_MAX = 134_217_728
 """The limit for a node's memtables, unless twice `FlushLimits.bytes_max` is more.
@@ -43,18 +49,138 @@ class FlushLimits(NamedTuple):
 
 
 class FlushPolicy:
-    """Decides when to flush a node's memtables, and checks that the disk has space for them."""
+    """Decides when to flush a node's memtables, and when writes have to wait for that.
 
-    def __init__(self, disk: DiskStatus, limits: FlushLimits, now_s: float) -> None:
+    Most reasons are checked in `tick`. Those of a full region cannot wait that long, so they are
+    checked after each log entry and before each proposal. An operation that needs a region's data
+    on disk calls `request`.
+
+    Args:
+        regions: The running regions, by ID.
+        disk: Is told which regions lack the space for a flush.
+        write_budget: The memory of the pending writes.
+        node_limits: The quota and the disk's reserve.
+        limits: The thresholds for flushing.
+        now_s: The current time on the clock that is passed to `tick`.
+    """
+
+    def __init__(
+        self,
+        regions: Mapping[int, Region],
+        disk: DiskStatus,
+        write_budget: Shares,
+        node_limits: Limits,
+        limits: FlushLimits,
+        now_s: float,
+    ) -> None:
         self.is_measured = False  # reset in each turn, in which hundreds of regions may ask
         self._memtable_bytes = 0
         self._is_cold = False
+        self._regions = regions
         self._disk = disk
+        self._write_budget = write_budget
+        self._node_limits = node_limits
         self._limits = limits
         self._started_s = now_s
         self._flushed_at_s: dict[int, float] = {}
         self._unflushed: dict[int, Region] = {}  # the regions that may have changes to flush
         self._failed: set[int] = set()  # the regions whose last flush found the disk full
+        self._postponed: dict[int, FlushReason] = {}  # until the end of the region's current entry
+        self._had_alarm = False  # the system region's NOSPACE alarm, before the current entry
+        self._quota_index = 0  # if set, the quota cannot be checked until this index is flushed
+
+    # Starting flushes
+
+    def request(self, region_id: int, reason: FlushReason) -> None:
+        """Start a flush, unless one is running or none is needed.
+
+        If a log entry is only partly applied, the flush is postponed until that entry is finished.
+        """
+        region = self._regions[region_id]
+        if region.applier.is_mid_entry:
+            self._postponed[region_id] = reason
+        else:
+            region.flushes.start(reason)
+
+    def tick(self, now_s: float, *, is_cold: bool) -> None:
+        """Update the disk status and start the flushes that are due."""
+        self._is_cold = is_cold
+        was_full = self._disk.full_states
+        regions = [r for r in self._unflushed.values() if _may_need_flush(r) or r.id in was_full]
+        self._unflushed = {region.id: region for region in regions}
+        full = self._failed | {region.id for region in regions if not region.state.has_space()}
+        self._disk.on_state_status(full)
+        largest = self._largest_if_over_limits()
+        for region in regions:
+            region.fullness.update()
+            if reason := largest.get(region.id) or self._reason_for(region, now_s):
+                self._flushed_at_s[region.id] = now_s
+                self.request(region.id, reason)
+
+    def on_applied(self, region_id: int) -> None:
+        """Start a flush if one is due after the entry that a region has just applied."""
+        region = self._regions[region_id]
+        if self._node_limits.quota_bytes and region_id == SYSTEM_REGION:
+            has_alarm = region.machine.catalog.is_out_of_space
+            if self._had_alarm and not has_alarm:
+                self._quota_index = region.machine.applied_index
+            self._had_alarm = has_alarm
+        if region_id in self._postponed:
+            self.request(region_id, self._postponed.pop(region_id))
+        elif region.fullness.is_reclaiming and self._strains_reserve(region):
+            self.request(region_id, FlushReason.FULL)
+
+    def _largest_if_over_limits(self) -> dict[int, FlushReason]:
+        """Return the region to flush, if any, because all of them together have too much."""
+        regions = [region for region in self._unflushed.values() if region.id not in self._failed]
+        if not regions:
+            return {}
+        if sum(map(_unflushed_bytes, regions)) >= self._limits.bytes_max:
+            return {max(regions, key=_unflushed_bytes).id: FlushReason.BYTES}
+        if sum(map(_unflushed_keys, regions)) >= self._limits.keys_max:
+            return {max(regions, key=_unflushed_keys).id: FlushReason.KEYS}
+        return {}
+
+    def _reason_for(self, region: Region, now_s: float) -> FlushReason | None:
+        age_s = now_s - self._flushed_at_s.get(region.id, self._started_s)
+        if age_s >= self._limits.age_s_max:
+            return FlushReason.AGE
+        if region.fullness.is_reclaiming and age_s >= FULL_DISK_INTERVAL_S:
+            return FlushReason.FULL
+        if region.id in self._failed:  # the other reasons would repeat it on every tick
+            return None
+        if region.id not in self._disk.full_states and not region.state.has_space(DISK_SHARERS):
+            return FlushReason.TIGHT_DISK
+        if self._exceeds_its_share(region):
+            return FlushReason.REGION_BYTES
+        return FlushReason.GARBAGE if region.state.has_garbage else None
+
+    def _exceeds_its_share(self, region: Region) -> bool:
+        share = max(REGION_BYTES_MAX, self._limits.bytes_max // 4)
+        return region.id != SYSTEM_REGION and region.machine.keyspaces.memtable_bytes >= share
+
+    def _strains_reserve(self, region: Region) -> bool:
+        """Return whether a full region must flush, so that its log and history can be deleted."""
+        if region.id in self._failed:  # no flush may succeed until deletions get through
+            return False
+        return _unflushed_bytes(region) >= self._node_limits.reserve_bytes // RESERVE_SHARE
+
+    # Making writes wait
+
+    def blocks_writes(self, region_id: int) -> bool:
+        """Return whether writes have to wait for a flush, for memory, disk space or the quota."""
+        region = self._regions[region_id]
+        if region.fullness.is_reclaiming and self._strains_reserve(region):
+            self.request(region_id, FlushReason.FULL)
+            return region.flushes.is_running
+        if self._quota_index and region_id == SYSTEM_REGION:
+            # A NOSPACE alarm was disarmed. Compacted history counts against the quota until a flush
+            # deletes it from disk.
+            if region.flushes.is_behind(self._quota_index) and self._disk.has_space:
+                self.request(region_id, FlushReason.QUOTA)
+                return True
+            self._quota_index = 0
+        return self._write_budget.total > 0 and self.is_behind(region_id)
 
     def is_behind(self, region_id: int) -> bool:
         """Return whether a region's writes have to wait until a flush frees memory.
@@ -80,6 +206,13 @@ class FlushPolicy:
             return 2 * region.state.memtable_bytes
         return region.replica.machine.keyspaces.memtable_bytes
 
+    # Following the regions
+
+    def on_system_loaded(self, system: Region) -> None:
+        """Start following the system region."""
+        self._had_alarm = system.machine.catalog.is_out_of_space
+        self.on_turn(system)
+
     def on_turn(self, region: Region) -> None:
         """Note that the event loop has processed `region`, which may therefore need a flush."""
         self._unflushed[region.id] = region
@@ -91,49 +224,16 @@ class FlushPolicy:
         else:
             self._failed.discard(region.id)
 
+    def has_failed(self, region: int) -> bool:
+        """Return whether a region's last flush found the disk full."""
+        return region in self._failed
+
     def forget(self, region: int) -> None:
         """Stop flushing a region that has been removed from the node."""
         self._failed.discard(region)
         self._flushed_at_s.pop(region, None)
         self._unflushed.pop(region, None)
-
-    def tick(self, now_s: float, *, is_cold: bool) -> None:
-        """Update the disk status and start the flushes that are due."""
-        self._is_cold = is_cold
-        was_full = self._disk.full_states
-        regions = [r for r in self._unflushed.values() if _may_need_flush(r) or r.id in was_full]
-        self._unflushed = {region.id: region for region in regions}
-        full = self._failed | {region.id for region in regions if not region.state.has_space()}
-        self._disk.on_state_status(full)
-        largest = self._largest_if_over_budget()
-        for region in regions:
-            region.fullness.update()
-            has_space = region.id not in full
-            age_s_max = self._limits.age_s_max
-            if region.fullness.is_reclaiming:
-                age_s_max = min(FULL_DISK_INTERVAL_S, age_s_max)
-            is_old = now_s - self._flushed_at_s.get(region.id, self._started_s) >= age_s_max
-            is_disk_tight = has_space and not region.state.has_space(DISK_SHARERS)
-            has_garbage = region.state.has_garbage and region.id not in self._failed
-            is_large = region is largest or self._exceeds_its_share(region)
-            if is_old or is_disk_tight or is_large or has_garbage:
-                self._flushed_at_s[region.id] = now_s
-                region.flushes.start()
-
-    def _exceeds_its_share(self, region: Region) -> bool:
-        if region.id == SYSTEM_REGION or region.id in self._failed:
-            return False
-        share = max(REGION_BYTES_MAX, self._limits.bytes_max // 4)
-        return region.machine.keyspaces.memtable_bytes >= share
-
-    def _largest_if_over_budget(self) -> Region | None:
-        # A failed flush is retried only by age, or it would be retried on every tick.
-        regions = [region for region in self._unflushed.values() if region.id not in self._failed]
-        if sum(map(_unflushed_bytes, regions)) >= self._limits.bytes_max:
-            return max(regions, key=_unflushed_bytes, default=None)
-        if sum(region.state.memtable_keys for region in regions) >= self._limits.keys_max:
-            return max(regions, key=lambda region: region.state.memtable_keys, default=None)
-        return None
+        self._postponed.pop(region, None)
 
 
 def _may_need_flush(region: Region) -> bool:
@@ -144,3 +244,7 @@ def _may_need_flush(region: Region) -> bool:
 def _unflushed_bytes(region: Region) -> int:
     """Return the bytes awaiting a flush, including log entries that a restart would replay."""
     return max(region.state.memtable_bytes, region.flushes.unflushed_log_bytes)
+
+
+def _unflushed_keys(region: Region) -> int:
+    return region.state.memtable_keys

@@ -38,6 +38,7 @@ from ...messages.local import (
     Defragmented,
     DiskSpace,
     FlushFailed,
+    FlushReason,
     FromStateWriter,
     InstallState,
     LogStatus,
@@ -149,7 +150,9 @@ class Server:
         self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
         self._catalog: object = None  # as of the last turn
         self._is_sharded = False
-        self._flush_policy = FlushPolicy(self.disk, flush_limits, now_s)
+        self._flush_policy = FlushPolicy(
+            self.regions, self.disk, self._write_budget, limits, flush_limits, now_s
+        )
         store = store or StoreSetup()
         self._damage_errors = store.damage_errors
         self._page_cache = store.page_cache
@@ -171,7 +174,7 @@ class Server:
             system=self._admission.system,
             timers=self.timers,
             wake=self._pending.setdefault,
-            is_flush_behind=self._flush_policy.is_behind,
+            flush_policy=self._flush_policy,
             wall_clock=wall_clock,
             audit=self.audit,
             disk_queue=self.disk_queue,
@@ -186,12 +189,12 @@ class Server:
         )
         for setup in others:
             self.placement.peers.run(setup)
-        self._flush_policy.on_turn(self.system)
+        self._flush_policy.on_system_loaded(self.system)
         probe, placement = probe or HostProbe(), self.placement
         self._admin = AdminService(
             info, host, endpoints, self.regions, self.metrics, probe, placement
         )
-        self._defragment = DefragmentService(host, self.regions)
+        self._defragment = DefragmentService(host, self.regions, self._flush_policy)
 
     @property
     def can_stop(self) -> bool:
@@ -435,7 +438,7 @@ class Server:
         """
         for region in self.regions.values():
             self._outbox.to_raft.append(TransferLeadership(region.id, 0, "the node is stopping"))
-            region.flushes.start()
+            region.request_flush(FlushReason.SHUTDOWN)
 
     def _on_damage(self, region: Region, error: Exception) -> None:
         if region.id == SYSTEM_REGION:

@@ -8,7 +8,7 @@ import zmq
 from kvorum.actors.disk_watchdog import STATE_HUNG_S, DiskWatchdog
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.messages import local_codec
-from kvorum.messages.local import FlushState, StateDamaged, StateSwitched
+from kvorum.messages.local import FlushReason, FlushState, StateDamaged, StateSwitched
 from kvorum.net.sockets import INPROC_STATEWRITER, local_dealer
 
 
@@ -43,10 +43,10 @@ def test_requests_wait_while_the_kvserver_replaces_a_file():
     ):
         handle, _ = actor.sockets().values()
 
-        handle([b"kvserver", local_codec.encode([FlushState(0)])])
+        handle([b"kvserver", local_codec.encode([FlushState(0, FlushReason.AGE)])])
         actor.tick()
         actor.flush()
         assert writer.mock_calls == []
 
         handle([b"kvserver", local_codec.encode([StateSwitched(0)])])
-        writer.handle.assert_called_once_with(FlushState(0))
+        writer.handle.assert_called_once_with(FlushState(0, FlushReason.AGE))

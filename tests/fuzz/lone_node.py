@@ -14,6 +14,7 @@ from kvorum.messages import local, local_codec
 from kvorum.messages.client import ClientRequest, OpenSession, Operation, WriteRequest
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import NotInMemory
+from kvorum.messages.local import FlushReason
 from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.page_cache import PageCache
@@ -78,7 +79,7 @@ class LoneNode:
 
     def flush(self) -> None:
         for region in self.server.regions.values():
-            region.flushes.start()
+            region.request_flush(FlushReason.AGE)
         self.run(turns=1)
 
     def restart(self) -> None:

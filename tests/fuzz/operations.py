@@ -35,6 +35,7 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import KEY, VALUE
+from kvorum.messages.local import FlushReason
 from tests.kv.conftest import NODE_INFO, Node, rows_of
 
 T = TypeVar("T")
@@ -93,7 +94,7 @@ class AuthNode(Node):
 
     def restart(self) -> None:
         """Flush, then reload the state machine from disk."""
-        self.region.flushes.start()
+        self.region.request_flush(FlushReason.AGE)
         if self.durable.is_flushing:
             self.durable.flush()
             self.durable.release()

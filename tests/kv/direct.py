@@ -17,7 +17,7 @@ from kvorum.kv.commands.validate import SizeLimits
 from kvorum.kv.commands.watch import Changes
 from kvorum.messages.client import WAIT, ClientRequest
 from kvorum.messages.client_codec import decode_reply, encode
-from kvorum.messages.local import Committed, Proposed, StateFlushed
+from kvorum.messages.local import Committed, FlushReason, Proposed, StateFlushed
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.nodes.store import TINY_LAYOUT, StateDisk
 from tests.kv.conftest import LIMITS, NODE_INFO, Node
@@ -116,7 +116,7 @@ class DirectCluster:
 
     def flush(self) -> None:
         """Start a flush unless one is in progress, and complete it."""
-        self.node.region.flushes.start()
+        self.node.region.request_flush(FlushReason.AGE)
         self.node.durable.flush()
         self.node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
 

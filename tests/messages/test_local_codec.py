@@ -63,7 +63,7 @@ MESSAGES = [
     local.SnapshotEnded(7, 3, "the peer has been removed"),
     local.SnapshotProgress(7, None),
     local.ChunkStaged(SYSTEM_REGION, 1, 7, 13),
-    local.FlushState(SYSTEM_REGION),
+    local.FlushState(SYSTEM_REGION, local.FlushReason.AGE),
     local.StateFlushed(SYSTEM_REGION),
     local.FlushFailed(SYSTEM_REGION),
     StateHashRequest(0, 1, 2, 9),

@@ -28,9 +28,9 @@ MUTANTS = (
     Mutant(
         "flush-in-mid-entry",
         "atomicity",
-        "kv/region/flushes.py",
-        "self._is_wanted = self._applier.is_mid_entry",
-        "self._is_wanted = False",
+        "kv/server/flush.py",
+        "if region.applier.is_mid_entry:",
+        "if False:",
         "Half of an entry reaches the disk, and a restart applies that half again.",
         f"{TESTS}test_a_flush_waits_for_the_end_of_the_entry",
     ),

@@ -21,7 +21,7 @@ from kvorum.kv.server.flush import FlushPolicy
 from kvorum.messages import access
 from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import DesiredPeers
+from kvorum.messages.local import DesiredPeers, FlushReason
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.messages.regions import CRAMPED_PREFIX, RegionCatalog, RegionState
 from kvorum.raft.state.record import RaftConfig
@@ -292,7 +292,7 @@ def test_a_restart_with_an_older_catalog_does_not_recreate_a_deleted_peer(monkey
     nodes = sorted(peer.node for peer in scenario.invariants.records[FIRST_REGION].peers)
     source = scenario.cluster.servers[nodes[position]]
     (target,) = scenario.cluster.disks.keys() - nodes
-    source.server.system.flushes.start()
+    source.server.system.request_flush(FlushReason.AGE)
     scenario.succeed(scenario.other.call(MovePeer(FIRST_REGION, 0, source.number, target)))
     scenario.healing.settle()
     created = scenario.timeline.stats["peers created"]

@@ -15,6 +15,7 @@ from kvorum.messages.local import (
     CopyState,
     CreateState,
     DeleteState,
+    FlushReason,
     FlushState,
     ParentCopy,
     ReadChunk,
@@ -69,7 +70,7 @@ class Store:
         machine, state = self.parent, self.peers.get(11)
         apply(machine, Payload(1, 0, 0, (), operations=tuple(map(encode, commands))))
         state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
-        self.writer.handle(FlushState(1))
+        self.writer.handle(FlushState(1, FlushReason.AGE))
         state.release()
 
     def start_copy(self):

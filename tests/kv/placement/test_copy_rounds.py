@@ -17,12 +17,11 @@ class Parent:
 
     def __init__(self) -> None:
         self.state = SimpleNamespace(is_flushing=False, memtable_bytes=0)
-        self.flushes = SimpleNamespace(start=self.flush)
         self.limits: list[int] = []
         self.limit_writes = self.limits.append
         self.uncopied = self.flush_count = 0
 
-    def flush(self):
+    def request_flush(self, _reason):
         self.uncopied += self.state.memtable_bytes
         self.state.memtable_bytes = 0
         self.flush_count += 1

@@ -16,7 +16,14 @@ from kvorum.kv.state import budget, leases
 from kvorum.messages.client import STALE, ReadRequest, StatusRequest
 from kvorum.messages.client_codec import encode as encode_message
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import Applied, Committed, FlushFailed, LogStatusRequest, StateInstalled
+from kvorum.messages.local import (
+    Applied,
+    Committed,
+    FlushFailed,
+    FlushReason,
+    LogStatusRequest,
+    StateInstalled,
+)
 from kvorum.messages.meta import decode_meta
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, LEADER, Node, rows_of, values_of
@@ -148,7 +155,7 @@ def test_raft_is_not_told_that_a_paused_entry_is_applied(cluster):
 def test_a_flush_waits_for_the_end_of_the_entry(cluster):
     call = start(cluster, LONG)
 
-    cluster.node.region.flushes.start()
+    cluster.node.region.request_flush(FlushReason.AGE)
 
     assert not cluster.node.durable.is_flushing
     cluster.wait(call)
@@ -162,7 +169,7 @@ def test_an_interruption_at_any_slice_changes_nothing_and_a_crash_recovers(write
     for slices in count():
         cluster = filled_cluster()
         node = cluster.node
-        node.region.flushes.start()
+        node.region.request_flush(FlushReason.AGE)
         call = start(cluster, write)
         for _ in range(slices):
             cluster.turn()

@@ -25,7 +25,7 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import RoleChanged
+from kvorum.messages.local import FlushReason, RoleChanged
 from kvorum.messages.peer import SYSTEM_REGION
 from tests.kv.conftest import FOLLOWER, LIMITS, Node, open_watch
 
@@ -266,7 +266,7 @@ def test_only_a_running_watch_reads_compacted_events_and_only_until_a_flush(node
 
     assert errors_of(node.send(b"clerk", watch(3))) == [ErrorCode.COMPACTED]
     assert len(keys_of(node.send(b"clerk", ContinueWatch(1, 1)))) == 3
-    node.region.flushes.start()
+    node.region.request_flush(FlushReason.AGE)
     assert errors_of(node.send(b"clerk", ContinueWatch(2, 1))) == [ErrorCode.COMPACTED]
 
 

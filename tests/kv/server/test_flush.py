@@ -10,6 +10,7 @@ from kvorum.messages.local import (
     ChunkStaged,
     Committed,
     FlushFailed,
+    FlushReason,
     FlushState,
     InstallState,
     Propose,
@@ -67,7 +68,7 @@ def harness():
 def test_raft_learns_of_a_flush_once_it_is_durable(harness):
     harness.commit(through=5)
 
-    assert harness.reach_flush_age() == ([], [FlushState(SYSTEM_REGION)])
+    assert harness.reach_flush_age() == ([], [FlushState(SYSTEM_REGION, FlushReason.AGE)])
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     assert harness.turn() == ([StateSaved(SYSTEM_REGION, 5)], [])
@@ -81,14 +82,14 @@ def test_a_flush_starts_at_the_key_or_byte_limit(harness):
     harness.commit(through=1)
 
     harness.server.tick(0.0)
-    assert harness.turn()[1] == [FlushState(SYSTEM_REGION)]
+    assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.KEYS)]
 
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     harness.store.keyspaces[0].put(3, b"long", bytes(LIMITS.bytes_max))
     harness.commit(through=2)
     harness.server.tick(0.0)
-    assert harness.turn()[1] == [FlushState(SYSTEM_REGION)]
+    assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.BYTES)]
 
 
 def test_a_flush_starts_when_the_unflushed_log_is_large(harness):
@@ -99,7 +100,7 @@ def test_a_flush_starts_when_the_unflushed_log_is_large(harness):
 
     harness.server.on_raft(Committed(SYSTEM_REGION, 2, (entry,)))
     harness.server.tick(0.0)
-    assert harness.turn()[1] == [FlushState(SYSTEM_REGION)]
+    assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.BYTES)]
 
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
@@ -124,7 +125,7 @@ def test_a_failed_flush_is_merged_back_and_retried_later(harness):
     assert values_of(harness.store.keyspaces[0]) == {b"b": b"2"}
 
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
-    assert harness.turn() == ([], [FlushState(SYSTEM_REGION)])
+    assert harness.turn() == ([], [FlushState(SYSTEM_REGION, FlushReason.FULL)])
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
@@ -145,6 +146,23 @@ def test_leftover_garbage_does_not_repeat_a_failed_flush_on_every_tick(harness):
     assert harness.turn() == ([], [])
 
 
+def test_leftover_garbage_starts_the_next_flush_at_once(harness):
+    harness.store.has_garbage = True
+
+    harness.server.tick(0.0)
+
+    assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.GARBAGE)]
+
+
+def test_a_flush_starts_early_while_the_disk_has_room_for_only_a_few(harness, monkeypatch):
+    monkeypatch.setattr(harness.store, "has_space", lambda times=1: times == 1)
+    harness.commit(through=1)
+
+    harness.server.tick(0.0)
+
+    assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.TIGHT_DISK)]
+
+
 def test_a_flush_needs_new_entries_and_no_flush_in_progress(harness):
     assert harness.reach_flush_age() == ([], [])
     harness.commit(through=1)
@@ -162,7 +180,7 @@ def test_a_flush_queued_behind_a_snapshot_is_not_reported(harness):
     harness.server.on_raft(InstallState(SYSTEM_REGION, Snapshot(9, 3, MEMBERS)))
     assert harness.reach_flush_age()[1] == [
         InstallState(SYSTEM_REGION, Snapshot(9, 3, MEMBERS)),
-        FlushState(SYSTEM_REGION),
+        FlushState(SYSTEM_REGION, FlushReason.AGE),
     ]
 
     harness.install(9)
@@ -188,7 +206,7 @@ def test_no_flush_starts_until_one_queued_behind_a_snapshot_is_answered(harness)
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
     harness.server.tick(3 * LIMITS.age_s_max)
-    assert harness.turn() == ([], [FlushState(SYSTEM_REGION)])
+    assert harness.turn() == ([], [FlushState(SYSTEM_REGION, FlushReason.AGE)])
 
 
 def test_a_flush_overtaken_by_a_snapshot_is_not_reported(harness):
@@ -223,7 +241,7 @@ def test_shutdown_transfers_leadership_and_flushes(harness):
 
     assert harness.turn() == (
         [TransferLeadership(SYSTEM_REGION, 0, "the node is stopping")],
-        [FlushState(SYSTEM_REGION)],
+        [FlushState(SYSTEM_REGION, FlushReason.SHUTDOWN)],
     )
     harness.store.flush()
     harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))

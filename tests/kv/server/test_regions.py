@@ -37,6 +37,7 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import (
     Committed,
+    FlushReason,
     FlushState,
     Propose,
     ReadIndexResponse,
@@ -220,7 +221,7 @@ def test_a_sealed_region_ends_its_watches_and_serves_only_its_history(server):
 )
 def test_a_large_region_reports_a_shard_key_boundary_near_its_middle(server, keys, split_key):
     commit(server, *(Put(key, Value(bytes(50)), SPACE) for key in keys))
-    server.regions[7].flushes.start()
+    server.regions[7].request_flush(FlushReason.AGE)
     server.regions[7].state.flush()
     server.on_state_writer(StateFlushed(7))
 
@@ -278,7 +279,7 @@ def test_the_largest_region_is_flushed_when_all_together_exceed_the_limit(server
 
     server.tick(0)
 
-    assert server.turn(0).to_state_writer == [FlushState(7)]
+    assert server.turn(0).to_state_writer == [FlushState(7, FlushReason.BYTES)]
 
 
 def test_a_sharded_region_is_flushed_before_it_uses_the_whole_budget(server, monkeypatch):
@@ -292,7 +293,7 @@ def test_a_sharded_region_is_flushed_before_it_uses_the_whole_budget(server, mon
 
     server.tick(0)
 
-    assert server.turn(0).to_state_writer == [FlushState(7)]
+    assert server.turn(0).to_state_writer == [FlushState(7, FlushReason.REGION_BYTES)]
 
 
 def run(node: Node, *commands: Command) -> list[int]:
