@@ -39,6 +39,9 @@ PARENT_POLL_S = 0.1
 ZEROS_BYTES = 1_048_576
 RETAINED_HEAP_BYTES = 16_777_216
 
+ADDRESS_SPACE_BYTES_MAX = 1 << 47
+"""The address space of a process on x86-64, and on most other 64-bit systems."""
+
 UNLIMITED_DESCRIPTORS = 131_072
 """The number that stands in for an infinite limit on open files."""
 
@@ -439,6 +442,26 @@ def retain_heap() -> None:
         mallopt(_M_TRIM_THRESHOLD, RETAINED_HEAP_BYTES)
 
 
+def address_space_bytes() -> int:
+    """Return the size of this process's address space, including the part that is in use."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if 0 <= limit < ADDRESS_SPACE_BYTES_MAX:  # no limit is -1 on Linux, and huge on macOS
+        return limit
+    size = ADDRESS_SPACE_BYTES_MAX
+    # The program lies in the middle of its address space, so only half of that is in one piece.
+    while not _can_reserve(size // 2):
+        size //= 2
+    return size
+
+
+def _can_reserve(size: int) -> bool:
+    try:
+        mmap.mmap(-1, size, mmap.MAP_PRIVATE, prot=0).close()  # without access, it takes no memory
+    except OSError:
+        return False
+    return True
+
+
 def mapped_addresses(file: Path) -> range:
     """Return the addresses at which this process has mapped `file`. It is empty if unknown.
 
@@ -479,9 +502,9 @@ def is_in_memory(addresses: range) -> bool:
 
     The result is False if that is unknown, because the addresses may not be mapped at all.
     """
-    size = len(addresses)
+    start, size = _from_page_start(addresses)
     pages = (ctypes.c_char * -(-size // mmap.PAGESIZE))()
-    has_failed = _mincore()(addresses.start, size, pages)
+    has_failed = _mincore()(start, size, pages)
     return not has_failed and 0 not in pages.raw
 
 
@@ -502,7 +525,14 @@ def wait_for_reading(addresses: range) -> None:
 
 def _advise(addresses: range, advice: int) -> None:
     if madvise := _libc("madvise"):
-        madvise(ctypes.c_void_p(addresses.start), ctypes.c_size_t(len(addresses)), advice)
+        start, size = _from_page_start(addresses)
+        madvise(ctypes.c_void_p(start), ctypes.c_size_t(size), advice)
+
+
+def _from_page_start(addresses: range) -> tuple[int, int]:
+    """Return an aligned start and a size. LMDB's pages may be smaller than the kernel's."""
+    offset = addresses.start % mmap.PAGESIZE
+    return addresses.start - offset, offset + len(addresses)
 
 
 @cache

@@ -53,6 +53,7 @@ from ..raft.core import start
 from ..raft.replication import LogRegressionError
 from ..raft.state.record import PersistentState
 from ..raftstore.store import Store
+from ..storage.address_space import map_sizes
 from ..storage.boot import load_region
 from ..storage.damage import crash_reports
 from ..storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
@@ -91,6 +92,11 @@ from .state_writer import StateWriterActor
 JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 
 JOINING_STALE = "the node's data was older than what it had acknowledged, and was moved to {}"
+
+UNKNOWN_LAYOUT = (
+    "the file does not have the format of LMDB 0.9, so the node works without checking its page"
+    " headers, reading its pages in the background, or saving a sync on log writes"
+)
 
 SWITCH_INTERVAL_S = 0.0005
 """How long a busy thread may hold the GIL while another thread waits for it.
@@ -270,6 +276,8 @@ class Node:
             applied=applied,
             last=base.last_included_index + len(entries),
         )
+        for path in self._files_of_unknown_layout():
+            self._log.event("unknown_file_layout", "warning", path=path, reason=UNKNOWN_LAYOUT)
 
     def _write_initial_membership(self) -> None:
         """Write a new cluster's first Raft configuration, with all initial members as voters."""
@@ -404,10 +412,22 @@ class Node:
             ("disk_hung", int(is_disk_hung)),
             ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
             ("snapshots_without_room", self._writer.snapshots_without_room),
+            ("address_space_full", int(self._is_address_space_full())),
+            ("unknown_file_layout", int(bool(self._files_of_unknown_layout()))),
             ("repairs", self._process.repairs),
             *self._process.gateway_counters(),
             *reported_settings(self._config, self._address),
         )
+
+    def _states(self) -> list[StateStore]:
+        return [self._state, *self._peer_states.states()]
+
+    def _is_address_space_full(self) -> bool:
+        return self._peer_states.is_full or any(state.is_map_full for state in self._states())
+
+    def _files_of_unknown_layout(self) -> list[Path]:
+        disks = [self._log_store.disk, *(state.disk for state in self._states())]
+        return [disk.path for disk in disks if not disk.has_known_layout]
 
     def _free_bytes(self, data: Path) -> int:
         return max(0, free_bytes(data) - self._config.storage.disk_reserve_bytes)
@@ -479,6 +499,7 @@ class Node:
             page_cache=self._disk_reads.cache,
             report_bug=InternalErrorLog(self._log).report,
             on_apply_failed=self._on_apply_failed,
+            peers_max=map_sizes().regions_max,
         )
         probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
         flush_at = FlushLimits(

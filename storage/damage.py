@@ -9,7 +9,6 @@ A marker is inside the directory that it describes, so replacing the directory a
 """
 
 import faulthandler
-import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -18,7 +17,6 @@ from typing import TextIO
 
 from ..platforms import sync, sync_directory
 from .errors import LOG, REGIONS, STATE, Damaged
-from .page_format import META_PAGES
 
 MARKER = "damaged"
 CRASH_REPORT = "crash.log"
@@ -27,6 +25,7 @@ UNEXPLAINED = "unexplained"
 _FRAME = re.compile(r'^  File "(.*)", line \S+ in (\S+)$', re.MULTILINE)
 _CRASHED_CHECK = re.compile(r"^Checking (\S+)\nFatal Python error: (.*)$", re.MULTILINE)
 _LOG_MODULES = {"log", "log_writer"}
+_MEMORY_READERS = {"read_memory", "string_at"}  # with them, page_finder.py reads LMDB's map
 
 
 def mark_damaged(node: Path, damage: Damaged) -> None:
@@ -49,8 +48,7 @@ def check_usable(environment: Path) -> None:
     marker, file = environment / MARKER, environment / "data.mdb"
     if marker.exists():
         raise Damaged(environment.name, marker.read_text(errors="replace").strip())
-    # Without both of its meta pages, LMDB would silently create a new environment.
-    if not file.exists() or file.stat().st_size < META_PAGES * os.sysconf("SC_PAGE_SIZE"):
+    if not file.exists() or not file.stat().st_size:  # LMDB would silently start a new one
         raise Damaged(environment.name, f"{file} is missing or empty")
 
 
@@ -138,6 +136,7 @@ def damage_behind(report: str) -> Damaged | None:
     """
     stack = report.partition("\nCurrent thread ")[2].partition("\n\n")[0]
     frames = [(Path(file), function) for file, function in _FRAME.findall(stack)]
+    frames = [(file, function) for file, function in frames if function not in _MEMORY_READERS]
     if not frames or "storage" not in frames[0][0].parts[-3:-1]:
         return None
     is_log = any(file.stem in _LOG_MODULES or function == "open_log" for file, function in frames)

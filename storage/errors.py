@@ -31,6 +31,10 @@ class Damaged(StorageUnusable):
         self.detail = str(detail)
 
 
+class OutOfAddressSpace(StorageUnusable):
+    """The process may not map another file."""
+
+
 class OutOfSpace(Exception):
     """The disk is full and nothing was written. The write may be retried once there is space."""
 

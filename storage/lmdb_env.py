@@ -9,24 +9,19 @@ from collections.abc import Generator, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import lmdb
 
 from ..messages.meta import DATABASES
 from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
-from .errors import LOG, Damaged, DiskFailed, OutOfSpace, StorageUnusable
+from . import lmdb_file
+from .address_space import RAISE_LIMIT_HINT, REGION_MAP_BYTES_MIN, map_sizes
+from .errors import LOG, Damaged, DiskFailed, OutOfAddressSpace, OutOfSpace, StorageUnusable
 from .identity import Identity, decode_identity
-from .page_check import check_pages, claimed_bytes
+from .lmdb_file import META_PAGES
 from .page_finder import PageFinder
-from .page_format import META_PAGES
 from .progress import report_progress
-
-MAP_BYTES = 1 << 40
-"""The size of the memory map. It reserves address space only, because the files are sparse."""
-
-MAP_BYTES_MIN = 1 << 30
-"""The smallest memory map that a node accepts. With less address space, it refuses to start."""
 
 READERS_MAX = 126
 DATABASES_MAX = 2 * DATABASES + 8
@@ -39,12 +34,6 @@ Client commands are refused when less than this is free.
 
 FULL_BYTES = 1024 * 1024
 """The free space below which an LMDB I/O error is interpreted as a full disk."""
-
-UNWRITTEN_PAGES_MAX = 64
-"""The most pages that may be missing at the end of an LMDB file before it counts as truncated.
-
-LMDB can allocate pages and free them again without ever writing them.
-"""
 
 UNMAP_INTERVAL_S = 0.1
 
@@ -84,6 +73,11 @@ class Disk:
     """Runs durable write transactions on one LMDB environment.
 
     After an I/O error, all further transactions are refused.
+
+    Attributes:
+        has_known_layout: Whether storage/lmdb_file.py can read the file. If not, `check_pages`
+            checks nothing, and `find_large_value` and `page_finder` must not be called.
+        map_bytes: The size that the file cannot exceed.
     """
 
     _delay_s = 0.0
@@ -96,6 +90,8 @@ class Disk:
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.environment = environment
         self.path = Path(environment.path())
+        self.has_known_layout = lmdb_file.has_known_layout(self.path / "data.mdb")
+        self.map_bytes = environment.info()["map_size"]
         self._directory = environment.path()  # checked on every write, and a Path is slower
         self._reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
@@ -227,8 +223,22 @@ class Disk:
         """Delete whatever is left of `write_copy`."""
         shutil.rmtree(self.path / COPY, ignore_errors=True)
 
+    def check_pages(self) -> None:
+        """Raise ValueError if LMDB's page headers or its list of free pages are damaged."""
+        if self.has_known_layout:
+            lmdb_file.check_pages(self.path / "data.mdb", self._page_bytes)
+
+    def find_large_value(self, key: bytes) -> int:
+        """Return the file offset of a value in the root database that is larger than a page."""
+        assert self.has_known_layout
+        try:
+            return lmdb_file.find_large_value(self.path / "data.mdb", self._page_bytes, key)
+        except (ValueError, *lmdb_file.DECODE_ERRORS) as error:
+            raise Damaged(self.path.name, error) from error
+
     def page_finder(self, name: bytes) -> PageFinder:
         """Return a `PageFinder` for a named database. It is valid until the file is closed."""
+        assert self.has_known_layout
         return PageFinder(self._addresses, self._page_bytes, name)
 
     def unmap_pages(self) -> None:
@@ -275,7 +285,11 @@ class Disk:
             is_committed = True
             if not (can_redo or self._lmdb_syncs_meta_page):
                 self.environment.sync(True)  # noqa: FBT003 - before lmdb 3.0 it takes no keyword
-        except (lmdb.Error, OSError) as error:
+        except (lmdb.Error, OSError, SystemError) as raised:
+            # If LMDB fails right after `Cursor.delete`, py-lmdb wraps its error in a SystemError.
+            error = raised.__cause__ if isinstance(raised, SystemError) else raised
+            if not isinstance(error, (lmdb.Error, OSError)):
+                raise
             if not is_committed and _is_full(error, self.path):
                 raise OutOfSpace(
                     f"not enough disk space to write to {self.path}: {error}"
@@ -283,9 +297,19 @@ class Disk:
             self._failed = True
             if _is_damage(error):
                 raise Damaged(self.path.name, error) from error
+            self._rule_out_damage()
             raise DiskFailed(f"cannot write to {self.path}: {error}") from error
         finally:
             self._is_busy = False
+
+    def _rule_out_damage(self) -> None:
+        """Raise `Damaged` if a page header is invalid, which LMDB may report as an I/O error."""
+        try:
+            with suppress(OSError, lmdb.Error):
+                if self.environment.info()["last_txnid"]:  # a new file has nothing to check
+                    self.check_pages()
+        except ValueError as error:
+            raise Damaged(self.path.name, error) from error
 
 
 def _compact(environment: lmdb.Environment) -> Generator[bytes]:
@@ -303,6 +327,14 @@ def _compact(environment: lmdb.Environment) -> Generator[bytes]:
         sending.result()
 
 
+def is_unused(txn: "lmdb.Transaction[bytes]") -> bool:
+    """Return whether an environment has nothing but its identity.
+
+    Only then may databases be created. If damage hides one, an empty one must not take its place.
+    """
+    return txn.stat()["entries"] <= 1
+
+
 def free_bytes(path: Path | str) -> int:
     """Return how many bytes this process may still write to the file system at `path`."""
     status = os.statvfs(path)
@@ -316,7 +348,7 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
     """
     environment = open_environment(path, identity, must_exist=must_exist)
     try:
-        check_pages(path / "data.mdb", environment.stat()["psize"])
+        Disk(environment).check_pages()
         _sync_meta_pages(environment)
     except (ValueError, OSError, lmdb.Error) as error:
         environment.close()
@@ -356,13 +388,14 @@ def open_environment(
         readers_max: The limit on concurrent read transactions.
         must_exist: Fail instead of initializing an empty environment.
         map_bytes: The address space to reserve, which limits the size of the file. The default is
-            MAP_BYTES.
+            the share of the log or the system region's state.
 
     Raises:
         Damaged: The environment is damaged.
         StorageUnusable: It cannot be opened, or has another owner or format.
         OutOfSpace: The disk is too full to create it.
     """
+    map_bytes = map_bytes or map_sizes().map_bytes
     try:
         path.mkdir(exist_ok=True)
         is_foreign = not (path / "data.mdb").exists() and any(path.iterdir())
@@ -372,7 +405,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, map_bytes or MAP_BYTES)
+    environment = _open(path, readers_max, map_bytes)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever
@@ -401,7 +434,7 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         source.copy(str(path), compact=True)
     except lmdb.Error as error:
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
-    copy = _open(path, READERS_MAX, MAP_BYTES)
+    copy = _open(path, READERS_MAX, source.info()["map_size"])
     with closing(copy), Disk(copy).transaction() as txn:
         original = decode_identity(txn.get(IDENTITY_KEY, b""))
         txn.put(IDENTITY_KEY, identity._replace(format=original.format).encode())
@@ -409,6 +442,9 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
 
 def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
     """Open the environment with the largest memory map that the system allows."""
+    file = path / "data.mdb"
+    # An existing file is opened by the LMDB that wrote it.
+    options: dict[str, Any] = {} if file.exists() else lmdb_file.new_file_options()
     map_bytes = map_bytes_max
     while True:
         try:
@@ -422,33 +458,29 @@ def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
                 metasync=path.name != LOG,  # for the log, `Disk.transaction` decides
                 sync=True,  # if false, a power cut may mix old and new pages
                 writemap=False,  # if true, a full disk would raise SIGBUS
+                **options,
             )
         except lmdb.Error as error:
             if _is_full(error, path) and map_bytes == map_bytes_max:
                 raise OutOfSpace(f"not enough disk space to open {path}: {error}") from error
             if _is_damage(error):
                 raise Damaged(path.name, error) from error
-            # LMDB maps at least as many pages as the file claims to have.
-            if claimed_bytes(path / "data.mdb") > map_bytes_max:
-                raise Damaged(
-                    path.name, f"the header of {path} has an invalid page count"
-                ) from error
-            if not _mentions(error, _MAP_TOO_LARGE_MESSAGES) or map_bytes <= MAP_BYTES_MIN:
+            if lmdb_file.has_damaged_meta_page(file):
+                raise Damaged(path.name, f"the header of {file} is invalid") from error
+            if not _mentions(error, _MAP_TOO_LARGE_MESSAGES):
                 raise StorageUnusable(f"cannot open {path}: {error}") from error
+            if map_bytes <= REGION_MAP_BYTES_MIN:
+                raise OutOfAddressSpace(
+                    f"not enough address space to open {path}: {RAISE_LIMIT_HINT}"
+                ) from error
             map_bytes //= 2
 
 
 def _check_length(environment: lmdb.Environment) -> None:
-    """Raise `Damaged` if the LMDB file is truncated.
-
-    Reading a missing page would crash the process with SIGBUS. A few missing pages at the end are
-    normal, because a transaction can allocate pages and free them again without writing them.
-    """
     file = Path(environment.path()) / "data.mdb"
-    size, page = file.stat().st_size, environment.stat()["psize"]
-    missing = (environment.info()["last_pgno"] + 1) * page - size
-    if missing > UNWRITTEN_PAGES_MAX * page or (missing > 0 and size % page):
-        raise Damaged(file.parent.name, f"{file} is truncated by {missing} bytes")
+    last_page = environment.info()["last_pgno"]
+    if lmdb_file.is_truncated(file, last_page, environment.stat()["psize"]):
+        raise Damaged(file.parent.name, f"{file} is truncated: it should end with page {last_page}")
 
 
 def _check_identity(

@@ -34,8 +34,8 @@ from ..messages.peer import (
 from . import redo
 from .errors import LOG, Damaged, OutOfSpace
 from .identity import REDO_FORMAT, decode_identity
-from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk
-from .page_check import find_large_value
+from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk, is_unused
+from .lmdb_file import keys_of_database
 
 CHUNK_ENTRIES_MAX = 1_000
 """The maximum number of log entries per LMDB call, to avoid blocking other threads for long."""
@@ -57,6 +57,7 @@ _CRC = Struct(">I")
 _ENTRIES = b"entries"
 _REDO_AREA = b"redo_area"
 _LAST_WRITE = b"last_write"
+_WITHOUT_CHECKSUM = {IDENTITY_KEY, _REDO_AREA, *keys_of_database(_ENTRIES)}  # in the root database
 _KINDS = {COMMAND, NOOP, MEMBERSHIP}
 _NO_HARD_STATE = HardState(0, NOBODY, 0)
 _NO_BASE = Snapshot(0, 0, Membership())
@@ -117,9 +118,13 @@ class LogStore:
     def enable_redo(self) -> None:
         """Sync small writes only once from now on. Older versions can no longer open the log.
 
+        Does nothing if the file has an unknown layout.
+
         Raises:
             OutOfSpace: The disk has no room for the redo area.
         """
+        if not self.disk.has_known_layout:
+            return
         if self._last_write is None:
             self.disk.check_space()
             with self.disk.transaction() as txn:
@@ -128,9 +133,8 @@ class LogStore:
                 txn.put(_REDO_AREA, bytes(redo.AREA_BYTES))
                 txn.put(*_last_write_row(0))
             self._last_write = 0
-        file = self.disk.path / "data.mdb"
-        offset = find_large_value(file, self.disk.environment.stat()["psize"], _REDO_AREA)
-        self._redo_area = None if offset is None else redo.RedoArea(file, offset)
+        offset = self.disk.find_large_value(_REDO_AREA)
+        self._redo_area = redo.RedoArea(self.disk.path / "data.mdb", offset)
 
     def load(self, region: int) -> LoadedLog:
         """Read a region's log. A region that was never written has an empty one.
@@ -145,7 +149,7 @@ class LogStore:
         logs: dict[int, LoadedLog] = {}
         try:
             with self.disk.environment.begin() as txn:
-                root = dict(_checked_rows(txn, None, {IDENTITY_KEY, _ENTRIES, _REDO_AREA}))
+                root = dict(_checked_rows(txn, None, _WITHOUT_CHECKSUM))
                 root.pop(_LAST_WRITE, None)
                 all_rows = _checked_rows(txn, self._entries)
                 for region, rows in groupby(all_rows, lambda row: int.from_bytes(row[0][:8])):
@@ -240,7 +244,7 @@ class LogStore:
 
     def _open_entries(self) -> None:
         with self.disk.transaction() as txn:
-            self._entries = self.disk.environment.open_db(_ENTRIES, txn)
+            self._entries = self.disk.environment.open_db(_ENTRIES, txn, create=is_unused(txn))
             self.disk.track_databases([self._entries])
             cursor = txn.cursor(self._entries)
             self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
@@ -311,7 +315,9 @@ class LogStore:
         if base is not None:
             _put_base(txn, region, base)
             base_index = base.last_included_index
-        assert first_index <= max(base_index, last_index) + 1, "a log with a gap"
+        if first_index > max(base_index, last_index) + 1:
+            self.load_all()  # raises if damage has hidden the last entries
+            raise AssertionError("a log with a gap")
         if first_index <= last_index:
             _delete_from(txn.cursor(self._entries), region, first_index)
         if entries:
@@ -328,10 +334,10 @@ class LogStore:
         prefix = _KEY.pack(region, 0)
         if not cursor.set_range(prefix) or not cursor.key().startswith(prefix[:8]):
             return EntryRange(base_index, base_index + 1, base_index)
-        _, first_index = _KEY.unpack(cursor.key())
+        first_index = _index_of(cursor.key())
         is_end = not cursor.set_range(_KEY.pack(region + 1, 0))
         _ = cursor.last() if is_end else cursor.prev()
-        return EntryRange(base_index, first_index, _KEY.unpack(cursor.key())[1])
+        return EntryRange(base_index, first_index, _index_of(cursor.key()))
 
     def _append(self, cursor: "lmdb.Cursor[bytes]", write: LogWrite) -> None:
         region, _, _, first_index, entries = write
@@ -365,8 +371,8 @@ def _hard_state_row(region: int, hard_state: HardState) -> tuple[bytes, bytes]:
 def _rewrite_hard_state(txn: "lmdb.Transaction[bytes]", region: int) -> None:
     """Make a write that changes nothing, because LMDB does not commit an empty transaction."""
     key = _root_key(b"hard_state", region)
-    value = txn.get(key)
-    assert value is not None
+    value = txn.get(key, b"")
+    _checked_body(key, value)
     txn.put(key, value)
 
 
@@ -377,8 +383,19 @@ def _put_base(txn: "lmdb.Transaction[bytes]", region: int, base: Snapshot) -> No
 
 
 def _base_index(txn: "lmdb.Transaction[bytes]", region: int) -> int:
-    raw = txn.get(_root_key(b"base", region))
-    return int(_BASE.unpack_from(raw)[0]) if raw else 0
+    key = _root_key(b"base", region)
+    value = txn.get(key)
+    if value is None:
+        return 0
+    index, _ = _BASE.unpack_from(_checked_body(key, value))
+    return int(index)
+
+
+def _index_of(key: bytes) -> int:
+    if len(key) != _KEY.size:
+        raise Damaged(LOG, f"the key {key[:24]!r} is not that of an entry")
+    _, index = _KEY.unpack(key)
+    return int(index)
 
 
 def _is_only_region(cursor: "lmdb.Cursor[bytes]", region: int) -> bool:
@@ -426,7 +443,7 @@ def _row(key: bytes, body: bytes) -> tuple[bytes, bytes]:
 def _checked_body(key: bytes, value: bytes) -> bytes:
     body = value[: -_CRC.size]
     if _CRC.pack(crc32(body, crc32(key))) != value[-_CRC.size :]:
-        raise ValueError(f"the row {key[:24]!r} does not match its checksum")
+        raise Damaged(LOG, f"the row {key[:24]!r} does not match its checksum")
     return body
 
 
@@ -435,7 +452,7 @@ def _checked_rows(
     database: "lmdb._Database | None",
     skipped: Container[bytes] = (),
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the key and data of every row, and raise ValueError if any is altered or missing.
+    """Yield the key and data of every row, and raise an error if any is altered or missing.
 
     The number of rows read is compared with LMDB's own count. Otherwise a damaged page could hide
     the last log entries unnoticed, because their loss leaves no gap.

@@ -6,39 +6,23 @@ module descends the same B-tree, but asks the kernel about each page before it l
 The answers are only hints. Results always come from LMDB, so a wrong hint can only cost time.
 """
 
-import struct
-from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from ..messages.history import NotInMemory
 from ..platforms import is_in_memory, read_memory
-from .page_format import (
-    BRANCH,
-    FORMAT,
-    IN_OVERFLOW,
-    META,
-    META_PAGES,
-    NODE,
-    NUMBER,
-    OVERFLOW_PAGE,
-    PAGE,
-    TREE,
-    Meta,
+from .lmdb_file import (
+    DECODE_ERRORS,
+    PAGE_HEADER_BYTES,
+    Page,
     Tree,
+    find_in_root_database,
+    find_leaves,
 )
-
-DEPTH_MAX = 32
-"""No B-tree of LMDB is deeper."""
 
 KNOWN_LEAVES_MAX = 4_096
 """For how many keys the leaf is remembered, because a lookup is repeated after each disk read."""
-
-SEARCHES_BEFORE_DECODING = 16
-"""Decoding all keys of a page costs as much as this many searches, and makes further ones cheap."""
-
-_NO_TREE = Tree(0, 0, 0)
 
 
 class Missing(NamedTuple):
@@ -46,44 +30,6 @@ class Missing(NamedTuple):
 
     extents: list[range]  # the addresses of the pages that are not in memory
     unfinished_keys: Sequence[bytes] = ()  # those that may need further pages, below these
-
-
-class _Page:
-    """A branch or leaf page: an ordered array of nodes, each of which has a key."""
-
-    def __init__(self, data: bytes) -> None:
-        _, self.kind, lower, _ = PAGE.unpack_from(data)
-        self._data = data
-        self._offsets = memoryview(data)[PAGE.size : lower & ~1].cast("H")
-        self._keys: list[bytes] = []
-        self._searches = 0
-
-    def key(self, index: int) -> bytes:
-        return self._key_at(self._offsets[index])
-
-    def find(self, key: bytes) -> int:
-        """Return the index of the last node whose key is at most `key`, or else 0."""
-        self._searches += 1
-        if self._searches == SEARCHES_BEFORE_DECODING:
-            self._keys = list(map(self._key_at, self._offsets))
-        if self._keys:
-            return bisect_right(self._keys, key, 1) - 1
-        return bisect_right(self._offsets, key, 1, key=self._key_at) - 1
-
-    def child(self, index: int) -> int:
-        low, high, _ = NODE.unpack_from(self._data, self._offsets[index])
-        return int(low | high << 32)
-
-    def value(self, index: int) -> tuple[int, int, bytes]:
-        """Return a leaf node's flags, the size of its value, and the bytes after its key."""
-        offset = self._offsets[index]
-        size, flags, key_bytes = NODE.unpack_from(self._data, offset)
-        return flags, size, self._data[offset + NODE.size + key_bytes :]
-
-    def _key_at(self, offset: int) -> bytes:
-        _, _, key_bytes = NODE.unpack_from(self._data, offset)
-        start = offset + NODE.size
-        return self._data[start : start + key_bytes]
 
 
 class PageFinder:
@@ -103,8 +49,8 @@ class PageFinder:
         self._page_bytes = page_bytes
         self._name = name
         self._tree: Tree | None = None
-        self._upper_pages: dict[int, _Page] = {}  # those above the lowest level of branches
-        self._leaves: dict[bytes, int] = {}  # by key
+        self._upper_pages: dict[int, Page] = {}  # those above the lowest level of branches
+        self._leaves: dict[bytes, list[int]] = {}  # by key; one, unless the database is empty
 
     def for_keys(self, keys: Sequence[bytes]) -> Missing:
         """Return what is missing to read these keys and their values."""
@@ -112,49 +58,38 @@ class PageFinder:
 
     def for_range(self, start: bytes, end: bytes) -> list[range]:
         """Return what is missing to list the keys in `[start, end)`, which must be few."""
-
-        def find(tree: Tree) -> Missing:
-            return Missing(list(self._below_range(start, end, tree.root, tree.depth)))
-
-        return self._search(find).extents
+        return self._search(partial(self._for_range, start, end)).extents
 
     def _search(self, find: Callable[[Tree], Missing], keys: Sequence[bytes] = ()) -> Missing:
         try:
-            tree = self._tree = self._tree or self._find_tree()
-            return find(tree) if 0 < tree.depth <= DEPTH_MAX else Missing([])
+            if self._tree is None:
+                value = find_in_root_database(self._read, self._name)
+                if value is None:
+                    return Missing([])
+                self._tree = Tree.decode(value.data)
+            return find(self._tree)
         except NotInMemory as error:
             return Missing(list(error.args), keys)
-        except (struct.error, IndexError):
+        except DECODE_ERRORS:
             return Missing([])  # damage is for the lookup itself to report
-
-    def _find_tree(self) -> Tree:
-        metas = [Meta(*META.unpack_from(self._read(number))) for number in range(META_PAGES)]
-        meta = max(metas, key=lambda each: each.txn_id)
-        if (meta.magic, meta.version) != FORMAT:
-            return _NO_TREE
-        number = meta.main_root
-        for _ in range(DEPTH_MAX):
-            page = _Page(self._read(number))
-            index = page.find(self._name)
-            if page.kind != BRANCH:
-                _, _, value = page.value(index)
-                return Tree(*TREE.unpack_from(value))
-            number = page.child(index)
-        return _NO_TREE
 
     def _for_keys(self, keys: Sequence[bytes], tree: Tree) -> Missing:
         missing: set[range] = set()
         unfinished_keys = []
-        branches: dict[int, _Page] = {}
+        read_branch = partial(self._read_branch, {})
         by_leaf: dict[int, list[bytes]] = {}
         for key in keys:
             try:
-                leaf = self._leaves.get(key) or self._find_leaf(key, tree, branches)
+                leaves = self._leaves.get(key) or find_leaves(tree, read_branch, key, key)
             except NotInMemory as error:
                 missing.update(error.args)
                 unfinished_keys.append(key)
             else:
-                by_leaf.setdefault(leaf, []).append(key)
+                self._leaves[key] = leaves
+                for leaf in leaves:
+                    by_leaf.setdefault(leaf, []).append(key)
+        if len(self._leaves) > KNOWN_LEAVES_MAX:
+            self._leaves.clear()
         for leaf, its_keys in by_leaf.items():
             extent = self._extent(leaf, self._page_bytes)
             if not is_in_memory(extent):
@@ -162,41 +97,40 @@ class PageFinder:
                 if tree.overflow_pages:
                     unfinished_keys += its_keys
             elif tree.overflow_pages:
-                missing.update(self._large_values(its_keys, _Page(read_memory(extent))))
+                missing.update(self._large_values(its_keys, Page(read_memory(extent))))
         return Missing(list(missing), unfinished_keys)
 
-    def _find_leaf(self, key: bytes, tree: Tree, branches: dict[int, _Page]) -> int:
-        """Return the number of a key's leaf. `branches` keeps the pages just above the leaves."""
-        number = tree.root
-        for depth in range(tree.depth, 1, -1):
-            known = self._upper_pages if depth > 2 else branches
-            page = known.get(number)
-            if page is None:
-                page = known[number] = _Page(self._read(number))
-            number = page.child(page.find(key))
-        if len(self._leaves) >= KNOWN_LEAVES_MAX:
-            self._leaves.clear()
-        self._leaves[key] = number
-        return number
+    def _read_branch(self, lowest_branches: dict[int, Page], number: int, height: int) -> Page:
+        """Return a branch page. The many just above the leaves are kept only for one search."""
+        known = self._upper_pages if height > 1 else lowest_branches
+        page = known.get(number)
+        if page is None:
+            page = known[number] = Page(self._read(number))
+        return page
 
-    def _large_values(self, keys: list[bytes], leaf: _Page) -> Iterator[range]:
+    def _large_values(self, keys: list[bytes], leaf: Page) -> Iterator[range]:
         for key in keys:
-            index = leaf.find(key)
-            flags, size, value = leaf.value(index)
-            if flags & IN_OVERFLOW and leaf.key(index) == key:
-                (number,) = NUMBER.unpack_from(value)
-                extent = self._extent(number, OVERFLOW_PAGE.size + size)
+            value = leaf.get(key)
+            if value and value.overflow_page:
+                extent = self._extent(value.overflow_page, PAGE_HEADER_BYTES + value.size)
                 if not is_in_memory(extent):
                     yield extent
 
-    def _below_range(self, start: bytes, end: bytes, number: int, depth: int) -> Iterator[range]:
-        extent = self._extent(number, self._page_bytes)
-        if not is_in_memory(extent):
-            yield extent
-        elif depth > 1:
-            page = _Page(read_memory(extent))
-            for index in range(page.find(start), page.find(end) + 1):
-                yield from self._below_range(start, end, page.child(index), depth - 1)
+    def _for_range(self, start: bytes, end: bytes, tree: Tree) -> Missing:
+        missing: list[range] = []
+
+        def read_if_in_memory(number: int, _height: int) -> Page | None:
+            try:
+                return Page(self._read(number))
+            except NotInMemory as error:
+                missing.extend(error.args)
+                return None
+
+        for leaf in find_leaves(tree, read_if_in_memory, start, end):
+            extent = self._extent(leaf, self._page_bytes)
+            if not is_in_memory(extent):
+                missing.append(extent)
+        return Missing(missing)
 
     def _read(self, number: int) -> bytes:
         extent = self._extent(number, self._page_bytes)

@@ -20,17 +20,14 @@ from ..messages.history import CorruptRecord
 from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
 from ..platforms import make_directory, sync_directory
+from .address_space import RAISE_LIMIT_HINT, map_sizes
 from .boot import RecoveredState, load_region
 from .damage import check_usable
-from .errors import REGIONS, STATE, Damaged, OutOfSpace
+from .errors import REGIONS, STATE, Damaged, OutOfAddressSpace, OutOfSpace
 from .identity import Identity
-from .lmdb_env import FULL_BYTES, ReadFailed, free_bytes, open_environment
+from .lmdb_env import FULL_BYTES, Disk, ReadFailed, free_bytes, open_environment
 from .log import LoadedLog, LogStore
-from .page_check import check_pages
 from .state import UNMAP_BYTES, StateStore
-
-MAP_BYTES = 1 << 38
-"""The LMDB map size of one peer. A full store's peers use half of a process's address space."""
 
 SLOW_DELETION_BYTES = 268_435_456
 """A larger file is freed in the background, because flushes and splits would wait for that."""
@@ -55,7 +52,7 @@ def check_state(identity: Identity, path: Path) -> None:
     numbers = ALL_DATABASES if path.name == STATE else SHARD_DATABASES
     try:
         with closing(open_environment(path, identity, must_exist=True)) as environment:
-            check_pages(path / "data.mdb", environment.stat()["psize"])
+            Disk(environment).check_pages()
             with closing(StateStore(environment, 0, numbers)) as state:
                 verifier = state.new_verifier()
                 while not verifier.is_done:
@@ -93,6 +90,15 @@ class PeerDirectory:
         self._identity = identity
         self._reserve_bytes = reserve_bytes
         self._open: dict[int, StateStore] = {}  # by peer
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the address space has no room for the two children of a split."""
+        return len(self._open) + 2 > map_sizes().regions_max
+
+    def states(self) -> list[StateStore]:
+        """Return the open states."""
+        return list(self._open.values())
 
     def load(
         self, log: LogStore, logs: dict[int, LoadedLog], log_event: Callable[..., None]
@@ -138,7 +144,10 @@ class PeerDirectory:
             raise OutOfSpace(f"not enough disk space to create {self.path(region, peer)}")
         if not self._path.exists():
             make_directory(self._path)
-        state = self._open_state(region, peer, must_exist=False)
+        try:
+            state = self._open_state(region, peer, must_exist=False)
+        except OutOfAddressSpace as error:
+            raise OutOfSpace(error) from error  # like disk space, a deletion may free some
         sync_directory(self.path(region, peer))
         sync_directory(self._path)
         return state
@@ -174,9 +183,15 @@ class PeerDirectory:
         path = self.path(region, peer)
         if must_exist:
             check_usable(path)
+        sizes = map_sizes()
+        if len(self._open) >= sizes.regions_max:
+            raise OutOfAddressSpace(
+                f"cannot open {path}, because the address space has room for only"
+                f" {sizes.regions_max} replicas of regions: {RAISE_LIMIT_HINT}"
+            )
         with ExitStack() as cleanup:
             environment = open_environment(
-                path, self._identity, must_exist=must_exist, map_bytes=MAP_BYTES
+                path, self._identity, must_exist=must_exist, map_bytes=sizes.region_map_bytes
             )
             cleanup.enter_context(closing(environment))
             self._open[peer] = StateStore(environment, self._reserve_bytes, SHARD_DATABASES)

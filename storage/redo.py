@@ -22,13 +22,15 @@ from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
+from .lmdb_file import PAGE_HEADER_BYTES
+
 FEATURE_LEVEL = 2
 """The feature level from which a log may have a redo area."""
 
 SLOTS = 2
 SLOT_BYTES = 65_536
 
-PADDING_BYTES = 4_096 - 16
+PADDING_BYTES = 4_096 - PAGE_HEADER_BYTES
 """Unused bytes after LMDB's page header, so that a slot shares no disk sector with other data."""
 
 AREA_BYTES = PADDING_BYTES + SLOTS * SLOT_BYTES

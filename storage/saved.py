@@ -16,7 +16,7 @@ import lmdb
 from ..messages.codec import CodecError, decode_membership, encode_membership
 from ..messages.peer import Membership, Snapshot
 from .errors import STATE, Damaged
-from .lmdb_env import Disk
+from .lmdb_env import Disk, is_unused
 
 Slot = dict[int, "lmdb._Database"]  # noqa: SLF001 lmdb has no public name for this type
 """A set of LMDB databases, by database number, that holds one copy of the state machine.
@@ -64,7 +64,7 @@ def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
         Damaged: A database or the header is missing from an existing state.
     """
     with disk.transaction() as txn:
-        is_new = txn.get(_SAVED) is None
+        is_new = is_unused(txn)
         first, second = (
             {
                 number: disk.environment.open_db(database_name(slot, number), txn, create=is_new)
@@ -73,11 +73,9 @@ def open_slots(disk: Disk, numbers: Sequence[int]) -> tuple[Slot, Slot]:
             for slot in range(2)
         )
         if is_new:
-            if any(
-                txn.stat(database)["entries"] for database in (*first.values(), *second.values())
-            ):
-                raise Damaged(STATE, "it contains keys but no header record")
             write_header(txn, EMPTY)
+        elif txn.get(_SAVED) is None:
+            raise Damaged(STATE, "it has databases but no header record")
     return first, second
 
 

@@ -172,14 +172,27 @@ class StateStore:
         """Whether a memtable flush has started and its memtable has not been freed yet."""
         return self._frozen is not None
 
+    @property
+    def is_map_full(self) -> bool:
+        """Whether the file may not grow enough for another flush, however large the disk is."""
+        return not self._fits_map(self._needed_bytes(1))
+
     def has_space(self, times: int = 1) -> bool:
         """Return whether the free disk space is at least `times` times what a flush needs.
 
         The space that is reserved for emergencies does not count as free, and neither does half as
-        much again, for the history that a full region keeps for scans.
+        much again, for the history that a full region keeps for scans. A file that has filled its
+        map has no space either.
         """
+        needed_bytes = self._needed_bytes(times)
+        return self._fits_map(needed_bytes) and self.disk.has_space(needed_bytes)
+
+    def _needed_bytes(self, flushes: int) -> int:
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
-        return self.disk.has_space(self._reserve_bytes * 3 // 2 + times * size)
+        return self._reserve_bytes * 3 // 2 + flushes * size
+
+    def _fits_map(self, size: int) -> bool:
+        return self._data_pages * self._page_bytes + size <= self.disk.map_bytes
 
     def load(self) -> tuple[int, bytes]:
         """Return the applied index of the state on disk, and the state machine's metadata."""
@@ -380,7 +393,7 @@ class StateStore:
         self, txn: "lmdb.Transaction[bytes]", slot: int, cache: PageCache | None
     ) -> Databases:
         databases = databases_of(txn, self.slots[slot])
-        if cache is None:
+        if cache is None or not self.disk.has_known_layout:
             return databases
 
         def open_cold(number: int) -> ColdDatabase:

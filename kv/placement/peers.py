@@ -13,6 +13,7 @@ A node has at most one peer of each region, not counting DAMAGED ones. A node th
 the cluster stops all its peers, but keeps their data.
 """
 
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -26,6 +27,7 @@ from ...messages.local import (
     CreateState,
     DeleteState,
     DesiredPeers,
+    FlushReason,
     ParentCopy,
     PeerStopped,
     StartPeer,
@@ -80,6 +82,7 @@ class StoreSetup(NamedTuple):
     page_cache: PageCache | None = None  # also for the system region; None if all is in memory
     report_bug: BugReporter = raise_again
     on_apply_failed: Callable[[int, int, Exception], None] = lambda *_: None  # see `Host`
+    peers_max: int = sys.maxsize  # how many the process has the address space for
 
 
 class Phase(Enum):
@@ -189,10 +192,17 @@ class LocalPeers:
             self._create_missing(catalog)
         return [self._split(catalog, *each) for each in list(self._splitting.items())]
 
+    def free_bytes(self) -> int:
+        """Return the disk space for new peers, or 0 if a split would exceed `peers_max`."""
+        return self._setup.free_bytes() if self._has_room_for_split() else 0
+
+    def _has_room_for_split(self) -> bool:
+        return len(self._peers) + 2 <= self._setup.peers_max
+
     def reports(self, catalog: RegionCatalog) -> list[PeerReport]:
         """Return a status report for each peer that is running or damaged."""
         reports = []
-        free_bytes = self._setup.free_bytes()
+        free_bytes = self.free_bytes()
         feature_level = self._host.system.machine.feature_level
         for peer, local in list(self._peers.items()):
             if local.phase is Phase.DAMAGED:
@@ -333,7 +343,7 @@ class LocalPeers:
             del self._splitting[peer]
             self.is_report_due = True
         elif sealed_index and not _is_seal_flushed(region):
-            region.flushes.start()
+            region.request_flush(FlushReason.COPY)
         is_drained = _close_or_reopen(region, record)
         self.is_report_due |= is_drained and not local.was_drained
         local.was_drained = is_drained
@@ -398,6 +408,8 @@ class LocalPeers:
         self._host.outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
         self.created += 1
         setup.log_event("peer_started", region=region)
+        if not self._has_room_for_split():
+            setup.log_event("address_space_full", "warning", peers=len(self._peers))
 
     def _stop(self, peer: int, local: _LocalPeer, *, is_kept: bool) -> None:
         if local.phase is Phase.RUNNING:

@@ -305,7 +305,7 @@ class Placement:
             # The controller would give this store replicas without knowing where it is.
             self.peers.is_report_due = True
             return
-        free_bytes = self._setup.free_bytes() if self._host.disk.has_space else 0
+        free_bytes = self.peers.free_bytes() if self._host.disk.has_space else 0
         status = StoreStatus(free_bytes, tuple(self._reports))
         if system.replica.is_leader:
             self._on_status(system.replica.server_id, status)

@@ -4,18 +4,27 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import lmdb
 import pytest
 
+from kvorum.storage import lmdb_file
 from kvorum.storage.directory import NodeDirectory, open_node
 from kvorum.storage.lmdb_env import free_bytes, open_environment
 from kvorum.storage.state import StateStore
 from tests.smalldisk import mounted
 from tests.storage.fakes import DISK_BYTES, IDENTITY
+from tests.storage.pages import ENGINE
 
 MEMORY = Path("/dev/shm")
 ENOUGH_BYTES = 1 << 30
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _engine() -> Iterator[None]:
+    with patch.object(lmdb_file, "ENGINE", ENGINE):
+        yield
 
 
 @pytest.fixture

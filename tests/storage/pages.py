@@ -4,7 +4,20 @@ import os
 from pathlib import Path
 from struct import Struct
 
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+import lmdb
+import pytest
+
+PAGE_BYTES = min(os.sysconf("SC_PAGE_SIZE"), 32_768)
+"""The size of LMDB's pages."""
+
+ENGINE = int(os.environ.get("STORAGE_TESTS_LMDB", "0"))
+"""The major version of the LMDB that creates the files of these tests; see test_variants.py."""
+
+needs_both_engines = pytest.mark.skipif(
+    not hasattr(lmdb.Environment, "lib_version"), reason="requires version 3 of the lmdb package"
+)
+needs_known_layout = pytest.mark.skipif(ENGINE != 0, reason="requires the layout of LMDB 0.9")
+
 BRANCH, LEAF = 1, 2
 
 _HEADER = Struct("=10xHHH")  # the flags, and the start and end of the page's free space

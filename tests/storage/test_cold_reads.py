@@ -32,6 +32,9 @@ from kvorum.storage.state import StateStore
 from tests.cluster.harness.cluster import pause, until
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill, unwrapped
 from tests.storage.fakes import IDENTITY
+from tests.storage.pages import needs_known_layout
+
+pytestmark = needs_known_layout
 
 KEYS = [b"key%04d" % number for number in range(3_000)]
 VALUES = {key: key * 140 for key in Random(0).sample(KEYS, len(KEYS))}

@@ -10,7 +10,7 @@ from kvorum.storage.damage import CRASH_REPORT, MARKER, crash_reports
 from kvorum.storage.errors import STATE
 from kvorum.storage.peers import PeerDirectory, check_state
 from tests.storage.fakes import IDENTITY, fill
-from tests.storage.pages import hide_rows
+from tests.storage.pages import hide_rows, needs_known_layout
 from tests.storage.test_damage import VALUES, write_node
 
 FIRST, SECOND = "regions/1-65537", "regions/2-131073"
@@ -48,11 +48,13 @@ def _keep_the_fault_handler(monkeypatch):
 
 
 @pytest.mark.parametrize("part", [STATE, SECOND])
+@needs_known_layout
 def test_state_that_fails_its_check_is_blamed(node, part):
     hide_rows(node / part / "data.mdb", b"kkey0300")
     assert blamed_after(node, CRASH) == [part]
 
 
+@needs_known_layout
 def test_state_whose_check_crashed_is_blamed_but_not_one_whose_check_was_killed(node):
     checks = f"{CRASH}Checking {STATE}\nChecking {FIRST}\n"
     assert blamed_after(node, checks + CRASH) == [FIRST]

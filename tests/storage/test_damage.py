@@ -18,12 +18,13 @@ from kvorum.storage.errors import LOG, STATE, Damaged
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
+from tests import ROOT
 from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
-from tests.storage.pages import BRANCH, PAGE_BYTES, hide_rows, pages_with
+from tests.storage.pages import BRANCH, PAGE_BYTES, hide_rows, needs_known_layout, pages_with
 from tests.storage.test_log import HARD_STATE
 from tests.storage.test_snapshot import read
 
-VALUES = {b"key%04d" % number: b"%d" % number * 5 for number in range(600)}
+VALUES = {b"key%04d" % number: b"%d" % number * 5 for number in range(600 * PAGE_BYTES // 4_096)}
 
 
 def alter(state: StateStore, prefix: bytes, change: Callable[[bytes], bytes | None]) -> None:
@@ -76,6 +77,34 @@ def test_verification_and_snapshots_fail_on_any_damaged_row(prefix, change, stat
     assert_detected(state)
 
 
+@pytest.mark.parametrize("length", range(4))
+@pytest.mark.parametrize("prefix", [b"a", b"b", b"k", b"sl", b"v"])
+def test_a_row_that_is_shorter_than_a_checksum_is_damage(prefix, length, state):
+    fill(state, 1, {b"a": bytes(2_000)})
+    alter(state, prefix, lambda value: value[:length])
+
+    with pytest.raises(CorruptRecord):
+        pairs(state)
+    with pytest.raises(CorruptRecord):
+        fill(state, 2, {b"a": None}, compacted=2)
+
+
+@pytest.mark.parametrize("part", [LOG, STATE])
+@pytest.mark.parametrize(
+    "step",
+    [
+        pytest.param(101, marks=pytest.mark.slow),
+        pytest.param(7, marks=pytest.mark.exhaustive),
+    ],
+)
+def test_no_flipped_bit_causes_a_wrong_result_or_an_internal_error(part, step, directory):
+    command = [sys.executable, "-m", "tests.storage.flips", part, str(directory), str(step)]
+
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
 def test_a_row_under_the_wrong_key_is_not_served(state):
     """A misdirected page write leaves a row that is internally consistent."""
     fill(state, 1, {b"a": b"1", b"b": b"2"})
@@ -111,6 +140,7 @@ def test_a_flush_does_not_conceal_a_missing_row(state):
     assert_detected(state)
 
 
+@needs_known_layout
 def test_a_space_that_lost_all_rows_but_its_status_does_not_look_empty(state):
     fill(state, 1, {b"a": b"1"})
     hide_rows(state.disk.path / "data.mdb", b"ka", keep=1)
@@ -121,6 +151,7 @@ def test_a_space_that_lost_all_rows_but_its_status_does_not_look_empty(state):
     assert_detected(state)
 
 
+@needs_known_layout
 def test_keys_hidden_by_a_bit_in_a_leaf_header_are_not_omitted(state):
     fill(state, 1, VALUES)
     hide_rows(state.disk.path / "data.mdb", b"kkey0300")
@@ -131,6 +162,7 @@ def test_keys_hidden_by_a_bit_in_a_leaf_header_are_not_omitted(state):
 
 
 @pytest.mark.parametrize("shift", [-1, 1])
+@needs_known_layout
 def test_a_damaged_branch_page_does_not_hide_keys_from_a_search(shift, state):
     """A scan still finds every key. Only a search from the root is sent to the wrong leaf."""
     fill(state, 1, VALUES)
@@ -211,6 +243,7 @@ def write_node(path: Path) -> None:
             fill(state, 1, VALUES)
 
 
+@needs_known_layout
 def test_entries_hidden_at_the_end_of_the_log_are_detected(directory):
     """Losing the last entries leaves no gap in the log, but they may have been acknowledged."""
     write_node(directory)
@@ -223,6 +256,7 @@ def test_entries_hidden_at_the_end_of_the_log_are_detected(directory):
         LogStore(environment).load(0)
 
 
+@needs_known_layout
 def test_a_damaged_meta_page_does_not_undo_the_last_log_write(directory):
     write_node(directory)
     with (directory / LOG / "data.mdb").open("r+b") as file:
@@ -237,6 +271,7 @@ def test_a_damaged_meta_page_does_not_undo_the_last_log_write(directory):
     "offset", [0, 4, 10, 12, 14], ids=["page number", "high", "kind", "lower", "upper"]
 )
 @pytest.mark.parametrize("page", ["entries", "free list"])
+@needs_known_layout
 def test_a_damaged_page_header_in_the_log_is_found_before_a_write_uses_it(page, offset, directory):
     """The rows may all be readable, but the next write would free or overwrite the wrong bytes."""
     write_node(directory)
@@ -307,6 +342,7 @@ def test_a_crash_is_blamed_on_the_environment_that_was_in_use(part, directory):
 
 
 @pytest.mark.parametrize("bit", [20, 35, 51])
+@needs_known_layout
 def test_a_file_that_claims_too_many_pages_is_damaged(tmp_path, bit):
     open_environment(tmp_path / STATE, IDENTITY).close()
     with (tmp_path / STATE / "data.mdb").open("r+b") as file:

@@ -15,10 +15,11 @@ import pytest
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.history import Record
 from kvorum.storage import lmdb_env
+from kvorum.storage.address_space import map_sizes
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import DiskFailed, OutOfSpace, StorageUnusable
 from kvorum.storage.identity import FORMAT, Identity
-from kvorum.storage.lmdb_env import MAP_BYTES, Disk, open_environment
+from kvorum.storage.lmdb_env import Disk, open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import IDENTITY, commands, fill
@@ -28,7 +29,7 @@ from tests.storage.test_log import HARD_STATE
 def test_a_directory_is_created_and_reopened(directory):
     for _ in range(3):
         opened = open_node(directory / "data" / "n1", IDENTITY)
-        assert opened.log.info()["map_size"] == MAP_BYTES
+        assert opened.log.info()["map_size"] == map_sizes().map_bytes
         opened.close()
 
     names = sorted(path.name for path in (directory / "data" / "n1").iterdir())
@@ -265,17 +266,15 @@ def test_limited_address_space_gets_a_smaller_map(directory):
     assert 1 << 33 <= int(output) < limit
 
 
-def test_too_little_address_space_is_refused(directory, monkeypatch):
-    monkeypatch.setattr(lmdb_env, "MAP_BYTES_MIN", 1 << 59)
-    monkeypatch.setattr(lmdb_env, "MAP_BYTES", 1 << 60)
+def test_a_map_that_the_system_does_not_grant_is_refused(directory, monkeypatch):
+    monkeypatch.setattr(lmdb_env, "REGION_MAP_BYTES_MIN", 1 << 59)
 
-    with pytest.raises(StorageUnusable, match="cannot open"):
-        open_environment(directory / "log", IDENTITY)
+    with pytest.raises(StorageUnusable, match="not enough address space"):
+        open_environment(directory / "log", IDENTITY, map_bytes=1 << 60)
 
 
-def test_a_full_map_is_treated_as_a_full_disk(directory, monkeypatch):
-    monkeypatch.setattr(lmdb_env, "MAP_BYTES", 1 << 18)
-    environment = open_environment(directory / "log", IDENTITY)
+def test_a_full_map_is_treated_as_a_full_disk(directory):
+    environment = open_environment(directory / "log", IDENTITY, map_bytes=1 << 19)
     log = LogStore(environment)
     log.write(0, HARD_STATE, None, 1, commands(1, b"a"))
 

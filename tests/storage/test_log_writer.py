@@ -11,6 +11,7 @@ from kvorum.storage.identity import FORMAT, REDO_FORMAT, decode_identity
 from kvorum.storage.log import LogStore
 from kvorum.storage.log_writer import LogWriter
 from tests.storage.fakes import commands, position
+from tests.storage.pages import needs_known_layout
 
 RESERVE_BYTES = 1 << 20
 FULL = DiskSpace(has_space=False, has_space_for_deletions=False)
@@ -111,6 +112,7 @@ def test_a_slow_write_is_timed_and_logged(disk):
     assert events == [("slow_disk", {"write_ms": 1000})]
 
 
+@needs_known_layout
 def test_older_versions_can_open_the_log_until_feature_level_2(disk, environment):
     disk.writer.write([append(0)])
     assert stored_format(environment) == FORMAT
@@ -119,6 +121,7 @@ def test_older_versions_can_open_the_log_until_feature_level_2(disk, environment
     assert stored_format(environment) == REDO_FORMAT
 
 
+@needs_known_layout
 def test_a_vote_does_not_wait_until_the_redo_area_fits(disk, environment):
     write = vote(0)._replace(feature_level=2)
     disk.free_bytes = 0

@@ -1,6 +1,5 @@
 """The state behaves like a dict, and the disk always holds it as of one applied index."""
 
-import os
 from threading import Thread
 
 import pytest
@@ -15,6 +14,7 @@ from kvorum.storage.mvcc.memtable import VERSION_OVERHEAD_BYTES
 from kvorum.storage.mvcc.table import Table
 from kvorum.storage.state import LAYOUT, StateStore
 from tests.storage.fakes import fill, pairs, position, put, scan
+from tests.storage.pages import PAGE_BYTES
 
 
 def test_a_new_state_is_empty(state):
@@ -110,15 +110,16 @@ def test_the_memtable_reports_its_size(state):
 
 def test_the_flush_size_includes_rewritten_pages(state):
     fill(state, 1, {b"%05d" % number: bytes(950) for number in range(1_000)})
+    keys_per_page = PAGE_BYTES / 1_024
     change_bytes = VERSION_OVERHEAD_BYTES + 5
-    page = os.sysconf("SC_PAGE_SIZE")
+    page = PAGE_BYTES
 
     put(state, 2, {b"00007": b""})
     assert state.memtable_bytes == change_bytes + page
     put(state, 3, {b"%05d" % number: b"" for number in range(1_000)})
 
     pages = (state.memtable_bytes - 1_001 * change_bytes) / page
-    assert 1_000 / 4 <= pages < 1_000 / 2, "three or so of these keys fit into a page"
+    assert 1_000 / keys_per_page <= pages < 2_000 / keys_per_page
 
 
 def test_new_versions_fill_their_pages(state):

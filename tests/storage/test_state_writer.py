@@ -5,7 +5,10 @@ import pytest
 from kvorum.messages.local import (
     ChunkRead,
     ChunkStaged,
+    CreateState,
+    DeleteState,
     FlushFailed,
+    FlushReason,
     FlushState,
     InstallState,
     ReadChunk,
@@ -13,11 +16,13 @@ from kvorum.messages.local import (
     SnapshotUnavailable,
     StageChunk,
     StagingFailed,
+    StateCreated,
     StateFlushed,
     StateInstalled,
 )
 from kvorum.messages.peer import InstallSnapshot, StateRequest
 from kvorum.storage import lmdb_env, snapshot
+from kvorum.storage.address_space import MapSizes
 from kvorum.storage.errors import OutOfSpace
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.peers import PeerDirectory
@@ -105,8 +110,8 @@ def test_a_flush_affects_only_its_region(leader, monkeypatch):
         state.freeze(b"", position(10), {0: 0})
     monkeypatch.setattr(leader.states[0], "flush", disk_full)
 
-    assert leader.writer.handle(FlushState(0)) == [FlushFailed(0)]
-    assert leader.writer.handle(FlushState(7)) == [StateFlushed(7)]
+    assert leader.writer.handle(FlushState(0, FlushReason.AGE)) == [FlushFailed(0)]
+    assert leader.writer.handle(FlushState(7, FlushReason.AGE)) == [StateFlushed(7)]
 
     for state in leader.states.values():
         state.release()
@@ -222,7 +227,7 @@ def test_a_snapshot_is_abandoned_before_it_fills_the_senders_disk(
     put(leader.states[7], 10, {b"a": bytes(100_000)})
     leader.states[7].freeze(b"", position(10), {0: 0})
 
-    leader.writer.handle(FlushState(7))
+    leader.writer.handle(FlushState(7, FlushReason.AGE))
     leader.writer.tick()
 
     assert isinstance(leader.read(7), ChunkRead) is has_room
@@ -257,3 +262,15 @@ def test_a_transfer_restarts_if_resuming_it_would_hold_up_the_flushes(leader, mo
     monkeypatch.setattr(snapshot, "FORWARD_BYTES_MAX", 0)
 
     assert leader.read(7, offset).chunk.data == INVALID_CHUNK
+
+
+def test_a_replica_that_does_not_fit_is_reported_once_and_created_later(leader, monkeypatch):
+    with monkeypatch.context() as limited:
+        limited.setattr("kvorum.storage.peers.map_sizes", lambda: MapSizes(1, 1, regions_max=0))
+        assert leader.writer.handle(CreateState(3, 30, None)) == []
+        assert leader.writer.tick() == []
+    assert [name for name, _ in leader.events] == ["peer_postponed"]
+
+    assert leader.writer.tick() == [StateCreated(3, 30)]
+    assert leader.writer.tick() == []
+    leader.writer.handle(DeleteState(3, 30))

@@ -20,11 +20,12 @@ from kvorum.storage.log import LogStore
 from kvorum.storage.redo import DATA_BYTES_MAX
 from tests.storage.crashes.test_disk_full import fill_disk
 from tests.storage.fakes import IDENTITY, MemoryLog, commands, next_write, position
+from tests.storage.pages import PAGE_BYTES, needs_known_layout
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = [pytest.mark.exhaustive, needs_known_layout]
 
 SECTOR_BYTES = 512
-META_PAGES_BYTES = 2 * os.sysconf("SC_PAGE_SIZE")
+META_PAGES_BYTES = 2 * PAGE_BYTES
 REGIONS = (0, 7)
 HARD_STATE = HardState(1, 2, 0)
 
