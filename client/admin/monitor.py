@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
-from ...host.failed_entry import FailedEntry
 from ...host.members_file import KnownMembers, Nodes
 from ...host.processes import SERVING_STATES, ChildState
 from ...kv.clerk.login import Credentials
@@ -15,7 +14,7 @@ from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
 from ..target import TIMEOUT_S, parse_endpoints
-from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, failed_entry_problem, node_problems
+from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, node_problems
 from .status import (
     Leadership,
     NodeReport,
@@ -58,7 +57,7 @@ class NodeStatus:
     exit_reason: str = ""  # why it crashed or refused to start, while it is down for that reason
     incompatibility: str = ""  # names both versions if they keep its report from being read
     is_foreign: bool = False  # another cluster or node responded at its address
-    failed_entry: FailedEntry | None = None  # known only on the node's own host
+    failed_entry: Problem | None = None  # an entry that it cannot apply; known only on its own host
     is_silent: bool = False  # it accepts connections, but has not responded in time
     has_internal_error: bool = False  # a bug keeps it from reporting its status or its counters
 
@@ -91,7 +90,7 @@ class NodeStatus:
     @property
     def problems(self) -> list[Problem]:
         """What is known to be wrong. Most of that comes from the node's counters."""
-        problems = [failed_entry_problem(self.failed_entry)] if self.failed_entry else []
+        problems = [self.failed_entry] if self.failed_entry else []
         if self.report:
             problems += node_problems(self.report.counters)
         if self.has_internal_error and INTERNAL_ERRORS not in problems:

@@ -37,6 +37,28 @@ DISK_FULL = Problem(
     readiness_check=None,  # clients must still reach the node, to read and to delete keys
 )
 
+ADDRESS_SPACE_FULL = Problem(
+    check="address space",
+    detail="the process has too little address space for more regions or larger files",
+    fix="Raise its limit (`ulimit -v`, or LimitAS in the systemd unit), and restart the node.",
+    readiness_check=None,  # it keeps serving the regions that it has
+    is_warning=True,
+)
+
+UNKNOWN_FILE_LAYOUT = Problem(
+    check="file format",
+    detail=(
+        "a file does not have the format of LMDB 0.9, so writes and disk reads are slower, and"
+        " some damage is found later"
+    ),
+    fix=(
+        "Install the `lmdb` package from its wheel, which includes LMDB 0.9, and run"
+        " `kvorum member rebuild NODE`."
+    ),
+    readiness_check=None,
+    is_warning=True,
+)
+
 INTERNAL_ERRORS = Problem(
     check="internal errors",
     detail="the node has had an internal error since it started, which is a bug in Kvorum",
@@ -101,24 +123,32 @@ def node_problems(counters: Mapping[str, int]) -> list[Problem]:
         problems.append(DISK_FULL)
     if gateway := gateway_problem(counters):
         problems.append(gateway)
+    if counters.get("address_space_full"):
+        problems.append(ADDRESS_SPACE_FULL)
+    if counters.get("unknown_file_layout"):
+        problems.append(UNKNOWN_FILE_LAYOUT)
     if counters.get("internal_errors"):
         problems.append(INTERNAL_ERRORS)
     problems.extend(_certificate_warnings(counters))
     return problems
 
 
-def failed_entry_problem(entry: FailedEntry) -> Problem:
+def failed_entry_problem(entry: FailedEntry, *, is_applied_by_majority: bool) -> Problem:
     """Describe a node that stops whenever it applies a log entry."""
-    return Problem(
-        check="node",
-        detail=str(entry),
-        fix=(
+    if is_applied_by_majority:
+        fix = (
+            "A majority of the replicas has applied that entry, so only this node's copy is at"
+            " fault. Report the traceback in the node's log, and replace the copy with"
+            " `kvorum member rebuild NODE`, which loses nothing."
+        )
+    else:
+        fix = (
             "Restarting does not help. Report the traceback in the node's log, and install a"
-            " version that fixes this bug, which loses nothing. If you cannot wait, stop all nodes"
-            f" and run `kvorum recover NODE {entry.discard_option}`, which loses writes."
-        ),
-        readiness_check=None,
-    )
+            " version that fixes this bug, which loses nothing. If the other nodes stop at that"
+            " entry too and you cannot wait, stop all nodes and run"
+            f" `kvorum recover NODE {entry.discard_option}`, which loses writes."
+        )
+    return Problem(check="node", detail=str(entry), fix=fix, readiness_check=None)
 
 
 def gateway_problem(counters: Mapping[str, int]) -> Problem | None:

@@ -21,7 +21,6 @@ from ...client.admin.problems import (
     DISK_FULL,
     INTERNAL_ERRORS,
     describe_expiry,
-    failed_entry_problem,
 )
 from ...config import Config, ConfigError, is_loopback, raft_config
 from ...host.resources import DESCRIPTORS_RESERVED
@@ -165,8 +164,8 @@ def _leader(survey: Survey) -> Finding:
         return finding(SKIPPED, "the cluster is not running yet" if survey.is_new else "unknown")
     for node in survey.nodes:
         if node.failed_entry:
-            fix = failed_entry_problem(node.failed_entry).fix
-            return finding(FAILED, "none, because a log entry stops the nodes", fix)
+            detail = "none, because a log entry stops the nodes"
+            return finding(FAILED, detail, node.failed_entry.fix)
     fix = "Start a majority of the nodes, and let them reach each other's peer ports."
     if any(node.is_silent for node in survey.nodes):
         fix = f"Check the nodes that are {SILENT}, because one of them may be the leader."

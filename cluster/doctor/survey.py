@@ -12,12 +12,12 @@ from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...client.target import TIMEOUT_S
 from ...config import Config, NodeAddress
-from ...host.failed_entry import FailedEntryFile
 from ...host.settings import reported_settings
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
 from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
 from ..local.handle import ClusterHandle
+from ..status.failed_entries import FailedEntries
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
 
 CONNECT_S = 2.0
@@ -96,10 +96,11 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
         survey = _survey(monitor.read(), encryption, timeout_s)
     survey.config = config
     survey.can_connect = all(map(monitor.can_connect, config.nodes))
+    failed_entries = FailedEntries(cluster.data, encryption)
     for node in survey.nodes:
         if node.name in lookups:
             node.has_data = os.path.exists(cluster.data / node.name / "member")  # noqa: PTH110
-            node.failed_entry = FailedEntryFile(cluster.data / node.name).entry
+            node.failed_entry = failed_entries.problem_of(node, survey.nodes)
             node.is_local = node.has_data or lookups[node.name]() is True
             node.connection = None if node.is_local else connections[node.name]()
         if node.is_local and not node.counters:

@@ -15,12 +15,12 @@ from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
 from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
-from ...host.failed_entry import FailedEntryFile
 from ...host.members_file import write_members_file
 from ...host.processes import ChildState
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
 from ..local.handle import ClusterHandle
+from .failed_entries import FailedEntries
 
 GRACE_S = 3.0
 """How long a problem must persist before it is reported. A node may be restarting, for example."""
@@ -49,6 +49,7 @@ class LocalMonitor(ClusterMonitor):
         self._cluster = cluster
         config = cluster.config
         encryption = configured_encryption(config)
+        self._failed_entries = FailedEntries(cluster.data, encryption)
         known = cluster.known_members()
         for node in config.nodes:
             encryption.check(node.client)
@@ -130,7 +131,7 @@ class LocalMonitor(ClusterMonitor):
         """Return the status, with the entries that this host's nodes could not apply."""
         status = super().status(processes)
         for node in status.nodes:
-            node.failed_entry = FailedEntryFile(self._cluster.data / node.name).entry
+            node.failed_entry = self._failed_entries.problem_of(node, status.nodes)
         return status
 
     def save(self) -> None:
