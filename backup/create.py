@@ -1,9 +1,7 @@
 """Creates a backup of a running cluster."""
 
-import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
@@ -56,18 +54,6 @@ timeout therefore doubles for as long as every region responds.
 STATUS_TIMEOUTS_S = 1, 2, 4, 8, 16, 32
 """The timeouts of the attempts to find nodes to read from. Those that answer first are chosen."""
 
-THROTTLE_RATIO = 6
-"""The ratio of sleep time to read time for each page of keys, while clients are writing.
-
-An unthrottled backup would halve the write throughput of a host that has no idle core.
-"""
-
-THROTTLE_S_MAX = 120.0
-"""The maximum total time that a backup sleeps for throttling.
-
-The limit helps the backup finish before its revision is compacted.
-"""
-
 LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
 """Lists the spaces with their names as bytes, which need not be valid UTF-8."""
 
@@ -104,7 +90,7 @@ class Backup:
         Args:
             clerk: A client that may read all spaces. A `BulkClerk` waits through slow spells.
             without: The names of spaces to exclude.
-            fast: Do not throttle the backup while clients are writing.
+            fast: Read ahead in unsharded spaces even while clients are writing.
 
         Raises:
             BackupError: An excluded space does not exist, a region is unavailable, or no node
@@ -140,7 +126,7 @@ class Backup:
         self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
-        self._throttle_budget_s = 0.0 if fast else THROTTLE_S_MAX
+        self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 
     def _take_cut(self, clerk: Clerk, without: Collection[bytes]) -> tuple[int, Any]:
@@ -217,14 +203,16 @@ class Backup:
         revision = self._revision_of(space)
         pages = PageReader(clerk.space(space), Paginator(revision=revision, consistency="stale"))
         while pages.request_next():
-            started = time.monotonic()
-            previous = pages.latest_revision or revision
+            previous_revision = pages.latest_revision or revision
             try:
                 items = pages.receive()
             except Compacted:
                 raise BackupError(_compacted_message(space, revision)) from None
-            with self._pacing(pages, started, gives_way=pages.latest_revision > previous):
-                yield from self._to_entries(clerk, items, self._clock_ms)
+            # While clients are writing, reading and saving take turns. The backup then keeps only
+            # one core busy at a time, as a scan does.
+            if self._is_fast or pages.latest_revision <= previous_revision:
+                pages.request_next()
+            yield from self._to_entries(clerk, items, self._clock_ms)
 
     def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
         """Yield the keys of a sharded space, and save its layout for the backup's summary.
@@ -252,17 +240,10 @@ class Backup:
         paginator = Paginator(start=region.start, end=region.end, revision=region.revision)
         paginator.pin()
         pages = PageReader(space, paginator)
-        keys_read = 0
         while pages.request_next():
-            started = time.monotonic()
-            previous = pages.latest_revision or region.revision
             items = pages.receive()
-            keys_read += len(items)
-            # If clients write faster than the backup reads, the region's history may run out.
-            is_ahead = keys_read > pages.latest_revision - region.revision
-            gives_way = is_ahead and pages.latest_revision > previous
-            with self._pacing(pages, started, gives_way=gives_way):
-                yield from self._to_entries(space, items, region.clock_ms)
+            pages.request_next()  # a region keeps little history, so the backup always reads ahead
+            yield from self._to_entries(space, items, region.clock_ms)
 
     def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
         ttls_ms = self._lease_ttls_ms
@@ -280,18 +261,6 @@ class Backup:
         for item in items:
             remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
-
-    @contextmanager
-    def _pacing(self, pages: PageReader, started: float, *, gives_way: bool) -> Iterator[None]:
-        """Sleep after saving a page, or else have the node read the next one meanwhile."""
-        if gives_way and self._throttle_budget_s > 0:
-            yield
-            delay = min(self._throttle_budget_s, THROTTLE_RATIO * (time.monotonic() - started))
-            self._throttle_budget_s -= delay
-            time.sleep(delay)
-        else:
-            pages.request_next()
-            yield
 
 
 def _responding_nodes(clerk: Clerk) -> dict[str, Status]:
@@ -319,8 +288,8 @@ def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
 def _compacted_region_message(space: bytes) -> str:
     name = space.decode(errors="replace")
     return (
-        f"a region of space {name} discarded its history before it was read: use --fast,"
-        f" or exclude the space with --without {name}. {_FULL_STORE_ADVICE}"
+        f"a region of space {name} discarded its history before it was read: slow its"
+        f" writers down, or exclude the space with --without {name}. {_FULL_STORE_ADVICE}"
     )
 
 

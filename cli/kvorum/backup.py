@@ -44,7 +44,7 @@ RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 """The delay before a failed backup is retried. It doubles after each consecutive failure."""
 
 _fast_option = click.option(
-    "--fast", is_flag=True, help="Do not throttle the backup while clients are writing."
+    "--fast", is_flag=True, help="Read ahead even while clients are writing."
 )
 _without_option = click.option(
     "--without", multiple=True, metavar="SPACE", help="Exclude a space. Repeatable."
