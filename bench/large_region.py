@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 from threading import Event
+from typing import NamedTuple
 
 from .. import Clerk, Cluster, KvorumError, RegionInfo
 from ..backup.create import Backup
@@ -28,6 +29,11 @@ regions: {{region_bytes_max: {region}, region_load_max: 0, balance: false, store
 replication: {{log_behind_bytes_max: {log}}}
 storage: {{flush_bytes: {flush}}}
 """
+
+
+class _Write(NamedTuple):
+    latency_s: float
+    sent_at: float
 
 
 def large_region(config: Path, _rounds: int, mib: int = FULL_MIB) -> None:
@@ -106,21 +112,23 @@ def _measure(
             outcome = f"FAILED after {time.monotonic() - started:.1f} s ({error})"
         finally:
             stop.set()
-    latencies = [latency for writer in writers for latency in writer.result()[0]]
+    writes = [write for writer in writers for write in writer.result()[0]]
+    longest = max(writes, default=_Write(0, started))
     failures = sum(writer.result()[1] for writer in writers)
     print(
-        f"{name}: {outcome}; {len(latencies) * VALUE_BYTES / 2**20:,.0f} MiB written,"
-        f" longest write {max(latencies, default=0):.2f} s, {failures} failed;"
+        f"{name}: {outcome}; {len(writes) * VALUE_BYTES / 2**20:,.0f} MiB written,"
+        f" longest write {longest.latency_s:.2f} s, sent at {longest.sent_at - started:.1f} s;"
+        f" {failures} failed;"
         f" peak anonymous memory of a node {memory.result() / 2**20:,.0f} MiB;"
         f" {len(percents.result())} steps of progress shown",
         flush=True,
     )
 
 
-def _overwrite(cluster: Cluster, keys: list[bytes], stop: Event) -> tuple[list[float], int]:
-    """Return the latency of each write, and how many have failed."""
+def _overwrite(cluster: Cluster, keys: list[bytes], stop: Event) -> tuple[list[_Write], int]:
+    """Return the timing of each write, and how many have failed."""
     random = Random()
-    latencies = []
+    writes = []
     failures = 0
     with cluster.clerk() as clerk:
         space = clerk.space(SPACE)
@@ -131,8 +139,8 @@ def _overwrite(cluster: Cluster, keys: list[bytes], stop: Event) -> tuple[list[f
                 space.put(random.choice(keys), value)
             except KvorumError:
                 failures += 1
-            latencies.append(time.monotonic() - started)
-    return latencies, failures
+            writes.append(_Write(time.monotonic() - started, started))
+    return writes, failures
 
 
 def _peak_memory(pids: list[int], stop: Event) -> int:
