@@ -372,7 +372,9 @@ class Node:
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
         search = MemberSearch(self._process)
-        store = Store(rafts, config.raft.tick_ms, time.monotonic_ns)
+        store = Store(
+            rafts, config.raft.tick_ms, time.monotonic_ns, InternalErrorLog(self._log).report
+        )
         if store.system.raft.membership.servers() == {self._server}:
             store.system.campaign_early()  # there is no leader to wait for
         return RaftActor(
@@ -484,25 +486,24 @@ class Node:
         flush_at = FlushLimits(
             config.storage.flush_bytes, config.storage.flush_keys, config.storage.flush_ms / 1000
         )
+        server = Server(
+            info, limits, flush_at, [system, *regions], time.monotonic(), probe, store, time.time
+        )
+        audit_log = AuditLog(
+            self._process.path.parent,
+            address.name,
+            config.logging.file_bytes_max,
+            self._log,
+            server.audit,
+        )
         return KVServerActor(
             self._context,
-            Server(
-                info,
-                limits,
-                flush_at,
-                [system, *regions],
-                time.monotonic(),
-                probe,
-                store,
-                time.time,
-            ),
+            server,
             config.listen_address(address, "client"),
             self._client_port_key,
             TRANSFER_TIMEOUT_MS / 1000,
             self._log,
-            AuditLog(
-                self._process.path.parent, address.name, config.logging.file_bytes_max, self._log
-            ),
+            audit_log,
             is_encrypted=self._process.encryption.covers(address.client),
             local=served_socket(config, address),
             disk_reads=self._disk_reads,

@@ -8,10 +8,12 @@ from zlib import crc32
 
 from ..config import Config
 from ..host.audit import AuditLog
+from ..host.internal_errors import InternalErrorLog
 from ..host.members_file import read_members_file
 from ..host.settings import VERSION_COUNTERS
 from ..kv.audit.auditor import Auditor
 from ..kv.audit.records import Action
+from ..kv.containment import Containment
 from ..kv.timers import Timers
 from ..messages.access import OPERATOR, operator_secret
 from ..messages.client import (
@@ -69,9 +71,13 @@ class StandbyPort:
         self._process = process
         self._reason_ticks = 0
         self._permitted_until = 0.0
-        self._auditor = Auditor(timers, time.time)
+        self._auditor = Auditor(
+            timers, time.time, Containment(InternalErrorLog(process.log).report)
+        )
         bytes_max = process.config.logging.file_bytes_max
-        self._audit = AuditLog(process.path.parent, address.name, bytes_max, process.log)
+        self._audit = AuditLog(
+            process.path.parent, address.name, bytes_max, process.log, self._auditor
+        )
 
     @property
     def is_bootstrap_permitted(self) -> bool:

@@ -145,7 +145,7 @@ class RaftActor(Actor):
             if not self._store.knows_members:
                 self._transport.add_seeds(self._search.poll())
             self._transport.request_join()
-        self._store.counters.on_turn(time.clock_gettime_ns(_CLOCK) - self._turn_started_ns)
+        self._store.reporter.on_turn_end(time.clock_gettime_ns(_CLOCK) - self._turn_started_ns)
 
     def wait_ms(self) -> int:
         """Return how long the thread may sleep before a Raft timer could expire."""

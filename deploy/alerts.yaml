@@ -120,6 +120,15 @@ groups:
           summary: "Node {{ $labels.instance }} has hit a bug in the last hour, and keeps serving."
           action: "Search its log for 'internal error', and report the traceback."
 
+      - alert: KvorumAuditRecordsLost
+        expr: >-
+          kvorum_audit_records_lost_total > 0
+          unless kvorum_audit_records_lost_total == kvorum_audit_records_lost_total offset 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has lost audit records in the last hour."
+          action: "Search its log for 'audit file unwritable' and 'internal error'."
+
       - alert: KvorumDiskHung
         expr: kvorum_disk_hung == 1
         labels: {severity: critical}

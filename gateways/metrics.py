@@ -75,6 +75,11 @@ COUNTERS = (
         "Bugs that failed a request or a periodic task, without stopping the node.",
         "internal_errors",
     ),
+    Definition(
+        "kvorum_audit_records_lost_total",
+        "Audit records that were not written, because of a bug or a disk that stayed full.",
+        "audit_records_lost",
+    ),
     Definition("kvorum_log_entries_total", "Entries written to the Raft log.", "entries"),
     Definition(
         "kvorum_snapshot_received_bytes_total",

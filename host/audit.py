@@ -17,6 +17,7 @@ from ..platforms import sync, sync_directory
 from .logging import EventLog, stamp
 
 if TYPE_CHECKING:  # the supervisor lists the files, and must not load the commands
+    from ..kv.audit.auditor import Auditor
     from ..kv.audit.records import AuditRecord
 
 CHANGES, ATTEMPTS, PREVIOUS = ".changes.audit", ".attempts.audit", ".1"
@@ -35,10 +36,16 @@ def audit_files(data: Path, node: str | None = None) -> list[Path]:
 
 
 class AuditLog:
-    """Writes one node's records to its audit files, and copies them to its event log."""
+    """Writes one node's records to its audit files, and copies them to its event log.
 
-    def __init__(self, data: Path, node: str, bytes_max: int, log: EventLog) -> None:
+    `auditor` is told about each record that is lost.
+    """
+
+    def __init__(
+        self, data: Path, node: str, bytes_max: int, log: EventLog, auditor: "Auditor"
+    ) -> None:
         self._node = node
+        self._auditor = auditor
         self._log = log
         self._changes = _File(data / f"{node}{CHANGES}", bytes_max, is_synced=True)
         self._attempts = _File(data / f"{node}{ATTEMPTS}", bytes_max, is_synced=False)
@@ -57,15 +64,22 @@ class AuditLog:
         """
         for record in records:
             if record.id.encode() not in self._written_before:
-                fields = self._fields(record)
-                (self._attempts if record.attempts else self._changes).add(fields)
-                self._log.audit(fields)
+                self._add(record)
         for file in (self._changes, self._attempts):
             try:
                 file.flush()
             except OSError:
                 self._failures += 1
                 self._log.report_growth("audit_file_unwritable", {"writes": self._failures})
+                self._auditor.on_dropped(file.drop_excess())
+
+    def _add(self, record: "AuditRecord") -> None:
+        try:
+            fields = self._fields(record)
+            (self._attempts if record.attempts else self._changes).add(fields)
+            self._log.audit(fields)
+        except Exception as error:  # noqa: BLE001
+            self._auditor.on_bug(error)
 
     def _fields(self, record: "AuditRecord") -> dict[str, object]:
         return {
@@ -92,12 +106,15 @@ class _File:
         self._unwritten.append(json.dumps(fields).encode() + b"\n")
 
     def flush(self) -> None:
-        try:
-            if self._unwritten:
-                self._append(b"".join(self._unwritten))
-                self._unwritten.clear()
-        finally:
-            del self._unwritten[UNWRITTEN_MAX:]
+        if self._unwritten:
+            self._append(b"".join(self._unwritten))
+            self._unwritten.clear()
+
+    def drop_excess(self) -> int:
+        """Drop the newest records if too many are waiting, and return how many."""
+        excess = len(self._unwritten[UNWRITTEN_MAX:])
+        del self._unwritten[UNWRITTEN_MAX:]
+        return excess
 
     def _append(self, lines: bytes) -> None:
         if self._path.exists() and self._path.stat().st_size >= self._bytes_max:

@@ -2,7 +2,7 @@
 
 A client retries its request on the next node, so such a bug would otherwise stop all of them.
 A bug anywhere else, such as in Raft, a flush or applying an entry, does stop the node.
-docs/internals/architecture.md lists the boundaries, which are the only callers of this module.
+docs/internals/architecture.md lists the boundaries, and what each one fails.
 """
 
 from collections.abc import Callable, Iterator

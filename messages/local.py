@@ -132,6 +132,7 @@ class LogStatus(NamedTuple):
     last_index: int
     truncated_index: int
     counters: CounterList = ()
+    internal_errors: int = 0  # the exceptions that the Raft thread has contained
 
 
 class TransferLeadership(NamedTuple):

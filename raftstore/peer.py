@@ -81,7 +81,6 @@ from .health_check import HealthCheck
 from .open_snapshots import OpenSnapshots
 from .reconcile import admit_server, remove_servers
 from .senders import SenderFilter
-from .trace import RaftCounters
 
 FULL_DISK_REPORT_MS = 2_000
 """How long a follower counts as full after it has said so."""
@@ -120,19 +119,17 @@ class Peer:
 
     Args:
         raft: The region's Raft core.
-        counters: The node's metrics.
         tick_ms: The length of a tick. It is used only in log messages.
 
     Attributes:
         log_id: The ID under which the LogWriter stores this peer's log.
     """
 
-    def __init__(self, raft: Raft, counters: RaftCounters, tick_ms: int) -> None:
+    def __init__(self, raft: Raft, tick_ms: int) -> None:
         self.raft = raft
         self.region = raft.group
         self.log_id = SYSTEM_REGION if raft.group == SYSTEM_REGION else raft.server_id
         self.senders = SenderFilter(raft)
-        self._counters = counters
         self._tick_ms = tick_ms
         self._transfer_reason = ""
         self._full_until: dict[int, int] = {}  # by follower, on the store's clock
@@ -390,7 +387,6 @@ class Peer:
         elif write is not None:
             to_writer.append(self._log_request(write))
         for chunk in ready.chunks_received:
-            self._counters.on_chunk(len(chunk.data))
             to_server.append(StageChunk(region, chunk))
         if self._snapshots.transfers:
             to_server += self._snapshots.update(self.senders.silent())
@@ -428,7 +424,7 @@ class Peer:
         if refusal:
             self._output.to_server.append(ReadIndexResponse(self.region, message.context, None))
 
-    def report_status(self, node_counters: CounterList) -> None:
+    def report_status(self, node_counters: CounterList, bugs: int = 0) -> None:
         """Answer a `LogStatusRequest`."""
         raft, log = self.raft, self.raft.log
         follower_lag = tuple(
@@ -438,7 +434,7 @@ class Peer:
         )
         indexes = (raft.commit_index, log.last_index, log.truncated_index)
         counters = (*node_counters, *follower_lag)
-        self._output.to_server.append(LogStatus(self.region, *indexes, counters))
+        self._output.to_server.append(LogStatus(self.region, *indexes, counters, bugs))
 
     def _on_transfer_leadership(self, message: TransferLeadership) -> None:
         voters = {node_of(server): server for server in self.raft.membership.voters}

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ..messages.client import RECEIVED, SENT, RaftView, RaftViewRequest
+from ..messages.client import RaftView, RaftViewRequest
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import node_of
 from ..messages.local import (
@@ -22,7 +22,6 @@ from ..messages.local import (
     LogWritten,
     PeerStopped,
     Propose,
-    RoleChanged,
     Slowness,
     StartPeer,
     StopPeer,
@@ -55,7 +54,7 @@ from .idle import IdleRegions
 from .outdated import check_notice, commit_notices
 from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
-from .trace import RARE, MessageTrace, RaftCounters
+from .reporter import BugReporter, Reporter
 
 JOIN_TICKS = 20
 """The interval between join requests from a node that is not a voter yet, and has free space."""
@@ -102,14 +101,20 @@ class Store:
         rafts: The Raft core of each region that the node hosts, including the system region.
         tick_ms: The length of a tick.
         clock_ns: Returns monotonic nanoseconds. It is used only for metrics and the trace.
+        report_bug: Is told about the bugs in those, which otherwise raise.
     """
 
-    def __init__(self, rafts: Iterable[Raft], tick_ms: int, clock_ns: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        rafts: Iterable[Raft],
+        tick_ms: int,
+        clock_ns: Callable[[], int],
+        report_bug: BugReporter | None = None,
+    ) -> None:
         self._clock_ns = clock_ns
-        self.counters = RaftCounters()
         self._tick_ms = tick_ms
-        self._traces = {SYSTEM_REGION: MessageTrace(self._clock_us)}
-        self.peers = {raft.group: Peer(raft, self.counters, tick_ms) for raft in rafts}
+        self.peers = {raft.group: Peer(raft, tick_ms) for raft in rafts}
+        self.reporter = Reporter(self.peers, clock_ns, report_bug)
         self.system = self.peers[SYSTEM_REGION]
         self._config = self.system.raft.config
         self._idle = IdleRegions(self.peers)
@@ -207,9 +212,7 @@ class Store:
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
         """Handle messages from another node, or raise `OutdatedCopy`."""
-        for trace in self._traces.values():
-            if trace.is_watched or not RARE.isdisjoint(map(type, messages)):
-                trace.on_messages(RECEIVED, messages)
+        self.reporter.on_received(messages)
         system = self._active[SYSTEM_REGION] = self.system
         for message in messages:
             if message.group != SYSTEM_REGION or type(message) is FullDisk:
@@ -269,39 +272,25 @@ class Store:
             to_peers += [ping._replace(sent_at=self._ticks) for ping in self._pings]
             self._pings = []
         to_server, self._to_server = self._to_server, []
-        for region, peer in self._active.items():
+        for peer in self._active.values():
             for_peers, for_server, for_writer = peer.turn()
             to_peers += for_peers
             to_server += for_server
             to_writer += for_writer
-            if RoleChanged in map(type, for_server) and region in self._traces:
-                self._traces[region].on_role_changed(peer.raft)
-                self.counters.on_role_changed(self.system.raft)
+        self.reporter.on_output(to_peers, to_server, to_writer, has_ticked=self._turn_ticks > 0)
         if self._turn_ticks or self._elections_due:
             self._after_ticks()
         self._active.clear()
-        if to_server:
-            raft = self.system.raft
-            last_index = raft.log.last_index if raft.role is LEADER else 0
-            self.counters.on_progress(self._clock_ns(), last_index, raft.applying_index)
-        for trace in self._traces.values() if to_peers else ():
-            if trace.is_watched or not RARE.isdisjoint(map(type, to_peers)):
-                trace.on_messages(SENT, to_peers)
         for write in to_writer:
             if write.region != SYSTEM_REGION:
                 self._logs.on_write(write)
-            self.counters.on_write(self._clock_ns(), write.region, len(write.entries))
         fields = to_peers, to_server, to_writer, self._endpoints, self._requests_join
         self._endpoints, self._requests_join = None, False
         return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
     def _tick_traces(self) -> None:
-        for region, trace in list(self._traces.items()):
-            if trace.is_watched:
-                trace.on_tick(self.peers[region].raft)
-                self._idle.wake(self.peers[region])  # so that there are heartbeats to look at
-            elif region != SYSTEM_REGION:
-                del self._traces[region]
+        for peer in self.reporter.on_tick() or ():
+            self._idle.wake(peer)  # so that the page has heartbeats to show
 
     def _late_ticks_max(self) -> int:
         return max(0, TURN_TICKS_MAX // len(self._idle.awake) - 1)
@@ -336,24 +325,15 @@ class Store:
     def _after_ticks(self) -> None:
         self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
         self._turn_ticks = 0
-        for region, trace in self._traces.items():
-            trace.members.on_tick(self.peers[region].raft, self.peers[region].senders.silent_ticks)
         for region, peer in self._active.items():
             if peer.would_campaign:
                 self._elections_due.add(region)
             else:
                 self._elections_due.discard(region)
 
-    def _clock_us(self) -> int:
-        return self._clock_ns() // 1000
-
     def _view(self, request: RaftViewRequest) -> RaftView:
-        peer = self.peers.get(request.region)
-        if peer is None:
-            return RaftView(request.request_id, self._clock_us(), (), (), (), ())
-        if peer.region not in self._traces:
-            self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
-        return self._traces[peer.region].view(request, peer.raft)
+        empty = RaftView(request.request_id, self._clock_ns() // 1000, (), (), (), ())
+        return self.reporter.view(request) or empty
 
     def _is_removed(self, server: int) -> bool:
         committed = membership_at(self.system.raft, self.system.raft.commit_index)
@@ -411,7 +391,7 @@ class Store:
         region, server, snapshot, campaigns = message
         assert region not in self.peers, "two peers of one region on a store"
         raft = core.create(region, server, self._config, self.system.raft.random, snapshot)
-        peer = self.peers[region] = self._active[region] = Peer(raft, self.counters, self._tick_ms)
+        peer = self.peers[region] = self._active[region] = Peer(raft, self._tick_ms)
         self._by_log[server] = peer
         self._idle.wake(peer)
         self._limit_logs()
@@ -424,7 +404,7 @@ class Store:
         if self._by_log.pop(message.peer, None):
             del self.peers[region]
             self._active.pop(region, None)
-            self._traces.pop(region, None)
+            self.reporter.on_stopped(region)
             self._elections_due.discard(region)
             self._idle.forget(region)
             self._limit_logs()
@@ -446,14 +426,15 @@ class Store:
             peer.propose(message, self._space)
             return
         if kind is LogStatusRequest:
-            peer.report_status((*self.counters.counters(), *self._pace.counters(self._tick_ms)))
+            counters = self.reporter.counters(self._pace, self._tick_ms)
+            peer.report_status(counters or (), self.reporter.bugs)
             return
         if kind is LogWritten:
             # Raft's count of ticks includes the wait for earlier writes, but only the writer's
             # measurement includes the ticks that were skipped.
             measured_ticks = message.duration_ns // (self._tick_ms * 1_000_000)
             self._pace.on_write(max(peer.raft.write_elapsed, measured_ticks))
-            self.counters.on_written(self._clock_ns(), message.region, message.duration_ns)
+            self.reporter.on_written(message)
         peer.on_local(message)
         if kind is DesiredMembers and peer is self.system:
             self._addresses.on_desired_members(message)

@@ -8,6 +8,8 @@ import asyncio
 from contextlib import suppress
 
 from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
+from ...host.internal_errors import InternalErrorLog
+from ...host.logging import EventLog
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import health_problem, readiness_problem, region_summary
@@ -19,15 +21,18 @@ REGIONS_TIMEOUT_S = 0.4
 """How long /livez waits for the region counts, which never affect its status code."""
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
+PROMETHEUS_TEXT = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Monitoring:
     """Serves one node's metrics and health checks over HTTP. `target` must list only that node."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, log: EventLog) -> None:
         (self._endpoint,) = target.endpoints
         self._clerk = AsyncClerk(target)
-        self._internal_errors = 0
+        self._bug_log = InternalErrorLog(log)
+        self._internal_errors = 0  # of the node, when it last reported them
+        self._rendering_errors = 0
 
     async def handle(self, request: HttpRequest) -> HttpResponse | None:
         """Serve /metrics, /livez or /readyz. Return None for any other path."""
@@ -59,7 +64,16 @@ class Monitoring:
         counters: dict[str, int] = {}
         with suppress(NotApplied):
             counters = await self._read_counters()
-        return HttpResponse(200, *exposition(status, counters, request.headers.get("accept", "")))
+        if self._rendering_errors:
+            counters["internal_errors"] = self._internal_errors + self._rendering_errors
+        try:
+            content_type, body = exposition(status, counters, request.headers.get("accept", ""))
+        except Exception as error:  # noqa: BLE001
+            self._bug_log.report("metrics", error)
+            self._rendering_errors += 1
+            errors = self._internal_errors + self._rendering_errors
+            content_type, body = PROMETHEUS_TEXT, b"kvorum_internal_errors_total %d\n" % errors
+        return HttpResponse(200, content_type, body)
 
     async def _read_counters(self) -> dict[str, int]:
         try:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...client import KvorumError, PermissionDenied, Target, follow_key, operator_target
+from ...host.logging import EventLog
 from ..http import HttpRequest, HttpResponse, serve_until
 from .jobs import JobBrowser
 from .keys import KeyBrowser, Query
@@ -92,7 +93,8 @@ class PageServer:
         others = (other.client for other in config.nodes if other is not node)
         target = local._replace(endpoints=[node.client, *others])
         self._page = Page(settings, key.current().cluster, target, self._token)
-        self._monitoring = Monitoring(local)
+        log = EventLog(node.name, config.logging.level, config.logging.format)
+        self._monitoring = Monitoring(local, log)
 
     def close(self) -> None:
         """Close the connections to the nodes."""

@@ -1,6 +1,7 @@
 """Queues a node's audit records, and limits the rate of those that an attacker can cause."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from msgspec.structs import asdict
@@ -11,6 +12,7 @@ from ...messages.errors import ErrorCode
 from ...messages.payload import AuditedWrite, SessionWrite
 from ..commands import OPCODE, OPCODES
 from ..commands.audit import RecordDenial
+from ..containment import Containment
 from ..timers import Timers
 from .records import Action, AuditRecord, actor_of, describe_attempt, outcome_of, text
 
@@ -57,10 +59,15 @@ class Auditor:
 
     Attributes:
         records: What the actor must write before it sends the output of the current turn.
+        lost: How many records were not written, because of a bug or a disk that stayed full.
     """
 
-    def __init__(self, timers: Timers, wall_clock: Callable[[], float]) -> None:
+    def __init__(
+        self, timers: Timers, wall_clock: Callable[[], float], containment: Containment
+    ) -> None:
         self.records: list[AuditRecord] = []
+        self.lost = 0
+        self._containment = containment
         self._timers = timers
         self._wall_clock = wall_clock
         self._address_of: Callable[[bytes], str] = lambda _: ""
@@ -84,6 +91,14 @@ class Auditor:
     def take(self) -> list[AuditRecord]:
         records, self.records = self.records, []
         return records
+
+    def on_bug(self, error: Exception) -> None:
+        """Contain an exception that has cost a record."""
+        self._containment.contain("audit", error)
+        self.lost += 1
+
+    def on_dropped(self, records: int) -> None:
+        self.lost += records
 
     def on_forward(self, client: bytes, source: str) -> None:
         """Trust a connection as a gateway's. The caller must have verified the cluster key."""
@@ -154,6 +169,12 @@ class Auditor:
     def _count(
         self, user: bytes | None, source: str, action: Action, code: int, attempts: int = 1
     ) -> None:
+        with self._recording():
+            self._count_or_record(user, source, action, code, attempts)
+
+    def _count_or_record(
+        self, user: bytes | None, source: str, action: Action, code: int, attempts: int
+    ) -> None:
         name, details = action
         kind, repeats = _Kind(actor_of(user), source, name, code), self._repeats
         if kind not in repeats and len(repeats) >= KINDS_MAX and code in _UNVERIFIED:
@@ -164,12 +185,22 @@ class Auditor:
             repeats[kind] += attempts
         else:
             repeats[kind] = 0
-            self.records.append(_record(kind, attempts)._replace(details=details))
             self._timers.call_within(WINDOW_MS, self._end_window)
+            self.records.append(_record(kind, attempts)._replace(details=details))
 
     def _end_window(self) -> None:
-        self.records += [_record(kind, count) for kind, count in self._repeats.items() if count]
+        for kind, count in self._repeats.items():
+            if count:
+                with self._recording():
+                    self.records.append(_record(kind, count))
         self._repeats.clear()
+
+    @contextmanager
+    def _recording(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001
+            self.on_bug(error)
 
 
 def _record(kind: _Kind, attempts: int) -> AuditRecord:

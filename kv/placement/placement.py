@@ -242,8 +242,9 @@ class Placement:
         if self._confirmed_ms is None:
             # The peers already serve, so operators must see them even without a system quorum.
             if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
-                self._reports = self.peers.reports(self.catalog)
                 self._reported_ms, self.peers.is_report_due = now_ms, False
+                with self._host.containment.around("placement"):
+                    self._reports = self.peers.reports(self.catalog)
             return []
         changed = self.peers.turn(self.catalog, now_ms)
         if not self._system.replica.is_caught_up_leader:
@@ -256,7 +257,9 @@ class Placement:
         )
         divisor = URGENT_DIVISOR if is_urgent else CHANGING_DIVISOR if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // divisor:
-            self._report()
+            self._reported_ms, self._reported_to = now_ms, self._system.replica.role.leader_id
+            with self._host.containment.around("placement"):
+                self._report()
         divisor = URGENT_DIVISOR if self._is_decision_due else 1
         if self._controller and now_ms - self._decided_ms >= self._interval_ms // divisor:
             with self._host.containment.around("placement"):
@@ -298,7 +301,6 @@ class Placement:
             for each in self.peers.reports(catalog)
         ]
         self.peers.is_report_due = False
-        self._reported_ms, self._reported_to = self._now_ms, system.replica.role.leader_id
         records = filter(None, (catalog.regions.get(report.region) for report in self._reports))
         self._is_changing = any(record.is_changing for record in records)
         if self.zones.is_pending():

@@ -253,7 +253,7 @@ class Region:
         self, index: int, entry: Entry, responses: list[Response], cost: EntryCost
     ) -> None:
         trail = self.replica.machine.trail
-        if trail.changes or trail.attempts:
+        if trail.changes or trail.attempts or trail.errors:
             self._audit(index, entry)
         target = self.replica.machine.take_leader_transfer()
         if self.replica.is_leader:
@@ -273,6 +273,8 @@ class Region:
         self.flushes.on_applied(index, len(entry.payload))
 
     def _audit(self, index: int, entry: Entry) -> None:
+        for error in self.machine.trail.take_errors():
+            self._host.audit.on_bug(error)
         changes, attempts = self.machine.trail.take(index, entry)
         if self.id == SYSTEM_REGION:  # the members of other regions change with every rebalancing
             self._host.audit.record(*changes)

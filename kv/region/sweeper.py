@@ -9,6 +9,9 @@ from .writes import Writes
 PAUSE_MS = 50
 """The time between two proposals, in which notices and seals can be proposed instead."""
 
+RETRY_MS = 1_000
+"""The pause after the search has hit a bug."""
+
 
 class Sweeper:
     """Compares a region's leases with the node's replica of the system region."""
@@ -16,6 +19,7 @@ class Sweeper:
     def __init__(self, replica: Replica, host: Host, writes: Writes) -> None:
         self._replica = replica
         self._system = host.system
+        self._containment = host.containment
         self._writes = writes
         self._has_proposed = False
         self._resume_at_ms = 0
@@ -31,8 +35,15 @@ class Sweeper:
         if self._has_proposed:
             self._has_proposed, self._resume_at_ms = False, now_ms + PAUSE_MS
             return True
-        views = machine.read_view(OPERATOR), self._system.machine.read_view(OPERATOR)
-        if ended := machine.pinned.find_ended(*views):
+        try:
+            views = machine.read_view(OPERATOR), self._system.machine.read_view(OPERATOR)
+            ended = machine.pinned.find_ended(*views)
+        except Exception as error:  # noqa: BLE001
+            self._containment.contain("placement", error)
+            machine.pinned.reset()  # the search may have dropped a lease without checking it
+            self._resume_at_ms = now_ms + RETRY_MS
+            return True
+        if ended:
             self._writes.submit_internal(list(map(encode, ended)))
             self._has_proposed = True
         return machine.pinned.has_work

@@ -189,7 +189,7 @@ class AdminService:
                 if isinstance(request, StatusRequest):
                     self._reply(client, self._status(request.request_id, message))
                 else:
-                    counters = counters or (*self._counters(), *message.counters)
+                    counters = counters or (*self._counters(message), *message.counters)
                     self._reply(client, Counters(request.request_id, counters))
 
     @contextmanager
@@ -338,7 +338,7 @@ class AdminService:
             return ""
         return JOINING if self._host.disk.has_space else JOINING_DISK_FULL
 
-    def _counters(self) -> CounterList:
+    def _counters(self, raft: LogStatus) -> CounterList:
         machine = self._system.machine
         regions = self._regions.values()
         refusals = self._host.outbox.refusals.items()
@@ -364,7 +364,8 @@ class AdminService:
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             *self._restore_counters(),
             ("can_defragment", 1),
-            ("internal_errors", self._host.containment.count),
+            ("internal_errors", self._host.containment.count + raft.internal_errors),
+            ("audit_records_lost", self._host.audit.lost),
             *([("zoned_members", len(zones))] if zones else ()),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),

@@ -138,7 +138,9 @@ class Server:
         self.disk = DiskStatus()
         self.bad_frames = self.queued_writes = 0
         self.timers = Timers()
-        self.audit = Auditor(self.timers, wall_clock)
+        store = store or StoreSetup()
+        self.containment = Containment(store.report_bug, store.damage_errors)
+        self.audit = Auditor(self.timers, wall_clock, self.containment)
         self._outbox = Outbox()
         self._write_budget = Shares(limits.pending_bytes_max)
         self._admission = Admission(
@@ -150,11 +152,9 @@ class Server:
         self._catalog: object = None  # as of the last turn
         self._is_sharded = False
         self._flush_policy = FlushPolicy(self.disk, flush_limits, now_s)
-        store = store or StoreSetup()
         self._damage_errors = store.damage_errors
         self._page_cache = store.page_cache
         self._was_cold = False  # at the last tick
-        self.containment = Containment(store.report_bug, store.damage_errors)
         self.disk_queue = DiskQueue(store.page_cache, self.timers, self.containment)
         endpoints = dict(info.endpoints)
         host = Host(

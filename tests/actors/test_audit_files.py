@@ -2,17 +2,31 @@
 
 import errno
 import os
+from unittest.mock import Mock
 
+from kvorum.host import audit
 from kvorum.host.audit import AuditLog, AuditReader, audit_files
 from kvorum.host.logging import EventLog
+from kvorum.kv.audit.auditor import Auditor
 from kvorum.kv.audit.records import AuditRecord, actor_of
+from kvorum.kv.containment import Containment, raise_again
+from kvorum.kv.timers import Timers
 
 BYTES_MAX = 4_096
 FIRST, SECOND = (AuditRecord("operator", "", "user.add", {}, id=f"{n}.0.ab") for n in (1, 2))
 
 
-def start(data):
-    return AuditLog(data, "node1", BYTES_MAX, EventLog("node1", "error", "human"))
+def start(data, auditor=None):
+    log = EventLog("node1", "error", "human")
+    return AuditLog(data, "node1", BYTES_MAX, log, auditor or new_auditor())
+
+
+def new_auditor(report=raise_again):
+    return Auditor(Timers(), float, Containment(report))
+
+
+def fail_without_space(*_: object) -> None:
+    raise OSError(errno.ENOSPC, "full")
 
 
 def ids(data):
@@ -54,14 +68,30 @@ def test_a_replay_after_a_crash_writes_only_the_record_that_was_torn(tmp_path):
 
 
 def test_a_record_waits_until_the_disk_has_space(tmp_path, monkeypatch):
-    def fail(*_: object) -> None:
-        raise OSError(errno.ENOSPC, "full")
-
     log = start(tmp_path)
     with monkeypatch.context() as patch:
-        patch.setattr(os, "write", fail)
+        patch.setattr(os, "write", fail_without_space)
         log.write([FIRST])
     assert ids(tmp_path) == []
 
     log.write()
     assert ids(tmp_path) == [FIRST.id]
+
+
+def test_the_records_that_do_not_fit_in_memory_are_counted_as_lost(tmp_path, monkeypatch):
+    log = start(tmp_path, auditor := new_auditor())
+    monkeypatch.setattr(audit, "UNWRITTEN_MAX", 1)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "write", fail_without_space)
+        log.write([FIRST, SECOND])
+    log.write()
+
+    assert (ids(tmp_path), auditor.lost) == ([FIRST.id], 1)
+
+
+def test_a_record_that_cannot_be_formatted_costs_no_other(tmp_path):
+    auditor = new_auditor(report := Mock())
+
+    start(tmp_path, auditor).write([FIRST._replace(details={"bug": object()}), SECOND])
+
+    assert (ids(tmp_path), auditor.lost, report.call_count) == ([SECOND.id], 1, 1)

@@ -29,7 +29,7 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
     fill(node.store, {b"%d" % number: bytes(value_bytes) for number in range(PAGE_KEYS)})
     scan = encode_operation(Scan(Bound(b""), Bound(b""), 0, PAGE_KEYS, 0))
     context, log = zmq.Context(), EventLog("node1", "error", "human")
-    audit = AuditLog(tmp_path, "node1", 4_096, log)
+    audit = AuditLog(tmp_path, "node1", 4_096, log, node.server.audit)
     try:
         with closing(
             KVServerActor(context, node.server, ("127.0.0.1", 0), lambda: KEY, 1, log, audit)
@@ -74,7 +74,7 @@ def test_medium_responses_are_dropped_until_their_client_reads_again(monkeypatch
 def test_a_batch_is_timed_by_the_messages_of_its_own_region(tmp_path):
     server = Node().server
     context, log = zmq.Context(), EventLog("node1", "error", "human")
-    audit = AuditLog(tmp_path, "node1", 4_096, log)
+    audit = AuditLog(tmp_path, "node1", 4_096, log, server.audit)
     try:
         with closing(
             KVServerActor(context, server, ("127.0.0.1", 0), lambda: KEY, 1, log, audit)

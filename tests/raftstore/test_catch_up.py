@@ -31,7 +31,6 @@ from kvorum.raft import core
 from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore.catch_up import BYTES_PER_S_MIN, CAUGHT_UP_BYTES, UPDATE_TICKS
 from kvorum.raftstore.peer import Peer
-from kvorum.raftstore.trace import RaftCounters
 from tests.raftstore.test_peer import settle
 
 MIB = 2**20
@@ -44,7 +43,7 @@ BASE = Snapshot(1, 1, Membership((1,), (), (2,)))
 def new_peer(region, server):
     """Start a peer for which `UPDATE_TICKS` take a second."""
     raft = core.create(region, server, RaftConfig(), Random(1), BASE)
-    return Peer(raft, RaftCounters(), 1_000 // UPDATE_TICKS)
+    return Peer(raft, 1_000 // UPDATE_TICKS)
 
 
 class Move:

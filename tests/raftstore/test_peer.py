@@ -56,7 +56,6 @@ from kvorum.raft.state.progress import Progress, ProgressState
 from kvorum.raft.state.record import PersistentState, RaftConfig, Role
 from kvorum.raftstore.peer import REMOVE_TICKS, Peer
 from kvorum.raftstore.store import idle_ticks
-from kvorum.raftstore.trace import RaftCounters
 
 CONFIG = RaftConfig(log_trailing_entries=0)
 HAS_SPACE = DiskSpace(has_space=True)
@@ -67,7 +66,7 @@ def new_peer(voters=(1,), entries=(), applied=0):
     """Start server 1 from a disk that contains these entries."""
     base = Snapshot(0, 0, Membership(voters))
     saved = PersistentState(HardState(1 if entries else 0, 0, applied), base, entries, applied)
-    return Peer(start(0, 1, CONFIG, Random(1), saved), RaftCounters(), 10)
+    return Peer(start(0, 1, CONFIG, Random(1), saved), 10)
 
 
 def settle(peer):

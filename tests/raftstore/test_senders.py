@@ -18,7 +18,6 @@ from kvorum.raft.core import start
 from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.peer import Peer
 from kvorum.raftstore.senders import SILENT_TIMEOUTS
-from kvorum.raftstore.trace import RaftCounters
 from tests.raftstore.test_peer import settle
 
 CONFIG = RaftConfig(check_quorum=False, pre_vote=False)
@@ -30,7 +29,7 @@ MEMBERS = Membership((1, 2, 3), learners=(LEARNER,), removed=(REMOVED,))
 def new_peer(membership: Membership) -> Peer:
     """Start server 1 with this membership."""
     saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, membership), (), 0)
-    return Peer(start(0, 1, CONFIG, Random(1), saved), RaftCounters(), 10)
+    return Peer(start(0, 1, CONFIG, Random(1), saved), 10)
 
 
 def follows(peer: Peer, server: int) -> bool:

@@ -87,11 +87,18 @@ def test_a_node_keeps_serving_and_reports_its_bugs(node, internal_errors):
         assert "internal error" in node.run("status")
         assert "internal error" in node.run("doctor")
 
-    for bug in ("Controller.decide", "PeerMeter.report", "ServerMetrics.on_proposed"):
+    for bug in (
+        *("Controller.decide", "Placement._report", "PeerMeter.report", "PinnedKeys.find_ended"),
+        *("ServerMetrics.on_proposed", "RaftCounters.counters", "NodeMetrics.collect"),
+    ):
         BUGS.write_text(bug)
         before = until(node.internal_errors)
         node.clerk.space("sharded").put("k", "v")
         until(lambda before=before: node.internal_errors() > before, what=bug)  # type: ignore[misc]
+
+    BUGS.write_text("AuditLog._fields")
+    node.clerk.create_space("unrecorded")
+    assert "kvorum_audit_records_lost_total 1.0" in node.fetch("web", "/metrics")
 
     for bug in ("Get.apply", "Reads._execute"):
         BUGS.write_text(bug)
@@ -101,6 +108,14 @@ def test_a_node_keeps_serving_and_reports_its_bugs(node, internal_errors):
 
     BUGS.write_text("")
     assert node.clerk.get("k") == b"v"
+    lease = node.clerk.grant(600)
+    node.clerk.space("sharded").put("leased", "v", lease=lease)
+    BUGS.write_text("PinnedKeys.find_ended")
+    before = node.internal_errors()
+    node.clerk.revoke(lease)
+    until(lambda: node.internal_errors() > before)
+    BUGS.write_text("")
+    until(lambda: not node.clerk.space("sharded").exists("leased"), what="the search resumes")
     assert "ZeroDivisionError" in Path("log").read_text()
     internal_errors.unlink()
 

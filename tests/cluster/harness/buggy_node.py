@@ -12,14 +12,19 @@ from kvorum.launcher import main
 FILE = Path("bugs")
 
 TARGETS = (
+    "kvorum.gateways.metrics:NodeMetrics.collect",
+    "kvorum.host.audit:AuditLog._fields",
     "kvorum.kv.commands.get:Get.apply",
     "kvorum.kv.commands.increment:Increment.apply",
     "kvorum.kv.placement.controller:Controller.decide",
+    "kvorum.kv.placement.placement:Placement._report",
     "kvorum.kv.placement.reports:PeerMeter.report",
     "kvorum.kv.server.admin:AdminService._counters",
     "kvorum.kv.server.admin:AdminService._status",
     "kvorum.kv.server.metrics:ServerMetrics.on_proposed",
     "kvorum.kv.region.reads:Reads._execute",
+    "kvorum.kv.state.sharded.leased_keys:PinnedKeys.find_ended",
+    "kvorum.raftstore.trace:RaftCounters.counters",
 )
 
 UNENCODABLE = "Get.apply"

@@ -125,6 +125,16 @@ def test_queueing_applying_and_damage_are_not_contained(cluster, target, error, 
         cluster.call(call)
 
 
+@pytest.mark.parametrize("target", ["audit.trail.describe_executed", "audit.trail.actor_of"])
+def test_a_change_is_applied_although_its_audit_record_is_lost(cluster, target):
+    server = cluster.node.server
+    with planted(target):
+        assert cluster.call(op.create_space("new"))
+
+    assert server.audit.lost == server.containment.count == 1
+    assert not cluster.call(op.create_space("new"))
+
+
 def test_the_servers_of_tests_and_simulations_contain_nothing():
     with planted("commands.get.Get.apply"), pytest.raises(ZeroDivisionError):
         DirectCluster().call(op.get("k"))
