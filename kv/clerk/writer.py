@@ -17,7 +17,9 @@ from ...messages.errors import ErrorCode
 from ..commands.when_full import fits_full_disk
 from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
-from .write_queue import Bounds, WriteQueue
+from .reactions import Reaction, rule_for
+from .waits import Wait
+from .write_queue import Bounds, RefusalOutcome, WriteQueue
 
 CALLS_MAX = 65_536
 """A session's limit on pending calls. It applies separately to writes and reads."""
@@ -43,33 +45,7 @@ ACKNOWLEDGE_S, ACKNOWLEDGE_S_MAX = 1.0, 64.0
 Acknowledging results lets servers discard them. A busy client does so with its next write.
 """
 
-PERMANENT = {
-    ErrorCode.TOO_LARGE,
-    ErrorCode.UNSUPPORTED,
-    ErrorCode.PERMISSION_DENIED,
-    ErrorCode.QUOTA_EXCEEDED,
-    ErrorCode.SPACE_QUOTA_EXCEEDED,
-    ErrorCode.WRONG_REGION,
-    ErrorCode.CROSS_SHARD,
-    ErrorCode.LEASE_NOT_PINNED,
-    ErrorCode.INTERNAL,
-}
-"""Errors that a retry would only repeat. All but INTERNAL are about a single write."""
-
-NOT_EXECUTED = {
-    *PERMANENT,
-    ErrorCode.REGION_GONE,
-    ErrorCode.NOT_LEADER,
-    ErrorCode.REGION_NOT_FOUND,
-    ErrorCode.OVERLOADED,
-    ErrorCode.DISK_FULL,
-    ErrorCode.LOCKED,
-    ErrorCode.SESSION_EXPIRED,
-    ErrorCode.UNACKNOWLEDGED,
-    ErrorCode.UNAUTHENTICATED,
-}
-"""Errors that prove a request had no effect. LEADERSHIP_LOST does not: the next leader may still
-commit what the old one proposed."""
+_FAILING = Reaction.FAIL_WRITE, Reaction.FAIL_OR_SPLIT, Reaction.FAIL_REQUEST
 
 
 class Writer:
@@ -85,16 +61,26 @@ class Writer:
         self._open_before_ms: int | None = None  # from the latest Welcome
         self._new_session_id = 0
         self._resent_from = 0  # the sequence number of the latest OUT_OF_ORDER
+        self._wait: Wait | None = None  # None until the next turn starts a new one
+        self._resends = 0
         self._used_at = now
         self.acknowledge_at = NEVER  # applies only while no write is pending
         self._acknowledge_s = ACKNOWLEDGE_S
 
     @property
-    def is_opening(self) -> bool:
-        """Whether writes wait for a session, or for the Welcome before it."""
-        # OpenSession must carry a deadline, which the client learns from the Welcome.
-        needs_welcome = not self.queue.session and self._open_before_ms is None
-        return bool(self._open_request_id or needs_welcome)
+    def needs_welcome(self) -> bool:
+        """Whether OpenSession lacks its deadline, which the client learns from a Welcome."""
+        return not self.queue.session and self._open_before_ms is None
+
+    @property
+    def wait(self) -> Wait | None:
+        """The timer of the oldest write in flight, or of the session that it waits for.
+
+        One is enough, because no write is executed before the earlier ones.
+        """
+        if self._wait and (self.queue.in_flight or self._open_request_id or self.needs_welcome):
+            return self._wait
+        return None
 
     def take_completed(self) -> list[Completion]:
         completed, self.completed = self.completed, []
@@ -111,13 +97,15 @@ class Writer:
         """Return write requests that are ready to send, or OpenSession if no session exists."""
         if self._open_request_id is not None or now < self.flow_control.not_before:
             return ()
+        if self.wait is None:
+            self._wait = Wait(now, now, self._resends)
         if not self.queue.in_flight and now - self._used_at > SESSION_IDLE_S:
             self._restart(0)
             if not self.queue.pending:
                 return ()  # every write had an unknown outcome and ended with the old session
         if self.queue.session:
             self._used_at = now
-            return self.queue.requests(endpoint, self.flow_control.window)
+            return self.queue.requests(endpoint, self.flow_control.window, now)
         if self._open_before_ms is None:
             return ()
         request_id = self._open_request_id = next_id()
@@ -127,7 +115,19 @@ class Writer:
     def resend_all(self) -> None:
         self._open_request_id = None
         self._resent_from = 0
+        self._wait = None
         self.queue.resend_all()
+
+    def resend_overdue(self, endpoint: str) -> None:
+        """Send all writes again, and treat the earlier requests to `endpoint` as lost."""
+        self._resends += 1
+        self.queue.write_off(endpoint)
+        self.resend_all()
+
+    def on_busy(self, now: float) -> None:
+        self.queue.extend(now)
+        if self._wait:
+            self._wait.on_progress(now)
 
     def fail_all(self, code: ErrorCode) -> None:
         self.completed += self.queue.abandon_all(code)
@@ -151,6 +151,8 @@ class Writer:
         if reply.session != self.queue.session:
             return False
         self._resent_from = 0
+        self._wait = None
+        self._resends = 0
         self._acknowledge_s = ACKNOWLEDGE_S
         self.completed += self.queue.on_executed(reply.through, reply.batches)
         self.acknowledge_at = now + ACKNOWLEDGE_S if self.queue.has_unacknowledged else NEVER
@@ -191,29 +193,32 @@ class Writer:
         Returns:
             True if the caller must also act on the error, by following a redirect or backing off.
         """
+        reaction = rule_for(reply.code).reaction
         if not reply.session:
             self._open_request_id = None
-            if reply.code == ErrorCode.SESSION_EXPIRED:
+            if reaction is Reaction.REOPEN_SESSION:
                 self._open_before_ms = None  # the deadline from the last Welcome has passed
                 return False
-            if reply.code == ErrorCode.INTERNAL:
-                self.fail_all(ErrorCode.INTERNAL)
+            if reaction is Reaction.FAIL_REQUEST:
+                self.fail_all(ErrorCode(reply.code))
                 return False
             return True
         if reply.session != self.queue.session:
             return False
-        if reply.code == ErrorCode.OUT_OF_ORDER:
+        if reaction is Reaction.RESEND_MISSING:
             if is_current:
                 self._on_out_of_order(endpoint, reply.number)
             return False
-        is_latest = self._on_transmission_refused(endpoint, reply)
-        if is_current and reply.code in PERMANENT:
-            self.queue.resend()  # the refused write has become a no-op
+        refusal = self._on_transmission_refused(endpoint, reply)
+        if is_current and reaction in (*_FAILING, Reaction.FAIL_IF_GROWING):
+            self.queue.hold_after(endpoint, reply.number)
+        if is_current and reaction in _FAILING:
+            self.queue.resend(refusal.first_sequence)  # the refused write has become a no-op
             return False
-        if is_current and reply.code == ErrorCode.SESSION_EXPIRED:
+        if is_current and reaction is Reaction.REOPEN_SESSION:
             self._restart(0)
             return False
-        return is_current and is_latest
+        return is_current and refusal.is_latest
 
     def back_off(self, reply: ErrorResponse, now: float) -> None:
         is_full = reply.code == ErrorCode.DISK_FULL
@@ -228,22 +233,22 @@ class Writer:
             has_results = reply.code == ErrorCode.UNACKNOWLEDGED
             self.queue.resend(0 if has_results else reply.number)
 
-    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> bool:
-        is_certain = reply.code in NOT_EXECUTED
+    def _on_transmission_refused(self, endpoint: str, reply: ErrorResponse) -> RefusalOutcome:
+        reaction, is_certain = rule_for(reply.code)
         refusal = self.queue.on_refused(endpoint, reply.number, is_certain=is_certain)
-        if reply.code == ErrorCode.DISK_FULL:
+        if reaction is Reaction.FAIL_IF_GROWING:
             # The others were refused only because they shared a request with these.
             refused = [call for call in refusal.cleared if not fits_full_disk(call.operation)]
             not_executed = [
                 call for call in refused or refusal.cleared if not call.unresolved_sends
             ]
             self.completed += self.queue.abandon(not_executed, ErrorCode.DISK_FULL)
-        elif reply.code == ErrorCode.INTERNAL:
-            self.completed += self.queue.abandon(refusal.calls, ErrorCode.INTERNAL)
-        elif reply.code in PERMANENT:
+        elif reaction is Reaction.FAIL_REQUEST:
+            self.completed += self.queue.abandon(refusal.calls, ErrorCode(reply.code))
+        elif reaction in _FAILING:
             call = self.queue.find(reply.number)
             self.completed += self.queue.abandon([call] if call else [], ErrorCode(reply.code))
-        return refusal.is_latest
+        return refusal
 
     def _on_out_of_order(self, endpoint: str, sequence: int) -> None:
         # Every request after the lost one reports the same gap; resend only once.
@@ -253,6 +258,7 @@ class Writer:
             self.queue.resend(sequence)
 
     def _restart(self, session: int) -> None:
+        self._resends = 0
         self._open_request_id = None
         self._new_session_id, self.acknowledge_at = 0, NEVER
         self.completed += self.queue.restart(session, ErrorCode.SESSION_EXPIRED)
