@@ -130,14 +130,6 @@ class GroupInvariants:
         assert is_same, f"state machine safety: S{node} applied a different entry at {index}"
         return False
 
-    def is_prefix(self, backup: LogDisk, log: LogDisk) -> bool:
-        """Return whether a backup's log is a prefix of the node's current log."""
-        last, base = backup.last_index, log.base.last_included_index
-        if last > log.last_index:
-            return False
-        last_entry = log.entries[last - base - 1] if last > base else self._entries[last]
-        return last_entry is None or last_entry.term == backup.last_term
-
     def check_snapshot(self, snapshot: Snapshot) -> None:
         """Check that a snapshot ends at an applied entry, and has that entry's term."""
         index, term, _ = snapshot

@@ -106,7 +106,6 @@ class NodeHealing:
         self._timeline.run(self._settling_units)
         self.wait("end of the bootstrap", self._roster.is_bootstrapped)
         self.wait("completion of all calls", self._are_calls_complete)
-        self._reset_stale_disks()
         self.wait("return of every node", self._roster.is_complete)
         if change_members:
             self._remove_and_wipe()
@@ -199,26 +198,6 @@ class NodeHealing:
                 self._workload.renew_sessions()
                 action(self._cluster.pick().number)
                 self.wait("return of a replaced node", self._roster.is_complete)
-
-    def _reset_stale_disks(self) -> None:
-        """Wait for nodes whose disks were rolled back to catch up, and wipe those still stale.
-
-        A node stays stale if it lost a term or log entries that no other node ever saw. The cluster
-        cannot detect that, so an operator would have to wipe the node.
-        """
-        disks, servers = self._cluster.disks, self._cluster.servers
-
-        def stale() -> set[int]:
-            return {number for number, disk in disks.items() if disk.is_stale}
-
-        def is_settled() -> bool:
-            return not stale() or (stale() <= servers.keys() and self.has_converged())
-
-        self.wait("catch-up of restored nodes", is_settled)
-        # These nodes have caught up with the leader, but lost a term or entries that no other
-        # node ever saw. The cluster cannot detect that, so an operator has to wipe them.
-        for number in sorted(stale()):
-            servers[number].reset_undetected_stale_disk()
 
     def _finish_watches(self) -> None:
         for watcher in self._watchers:

@@ -1,12 +1,10 @@
 """Extends the core simulation's fault injector with faults of whole nodes and clerks."""
 
 from collections.abc import Sequence
-from copy import deepcopy
 from typing import cast
 
 from ...messages.client import StatusRequest
 from ...messages.client_codec import encode
-from ...messages.peer import SYSTEM_REGION
 from ..core.cluster import SimulatedCluster
 from ..core.nemesis import Nemesis
 from ..core.server import SimulatedServer
@@ -30,12 +28,10 @@ class NodeNemesis(Nemesis):
         self._nodes = cluster
         self._clerks = clerks
         self._operator = operator
-        self._backups: dict[int, NodeDisk] = {}
         self._faults |= {
             "stall_disk": self._stall_node_disk,
             "disk_full": self._disk_full,
             "lose_disk": self._lose_disk,
-            "restore_backup": self._restore_backup,
             "remove_node": self._remove_node,
             "shrink": lambda: operator.shrink(cluster.pick().number),
             "delay_commits": self._delay_commits,
@@ -73,26 +69,6 @@ class NodeNemesis(Nemesis):
 
     def _lose_disk(self) -> None:
         self._operator.wipe(self._nodes.pick(leader=self._random.random() < 0.4).number)
-
-    def _restore_backup(self) -> None:
-        """Simulate an operator who restores a node from an outdated backup.
-
-        A random node is chosen. If it has no backup yet, one is taken. Otherwise the node is
-        crashed and its disk is rolled back to the backup.
-        """
-        victim = self._nodes.pick()
-        number, disk = victim.number, victim.disk
-        backup = self._backups.pop(number, None)
-        if backup is None or backup.member_state != disk.member_state:
-            self._backups[number] = deepcopy(disk)
-        elif self._nodes.roster.may_lose(number) and not disk.is_stale:
-            victim.crash()
-            # Skip a backup whose last entries have since been overwritten. A leader could not
-            # tell from the length of that log that the node has lost data.
-            logs = backup.logs[SYSTEM_REGION], disk.logs[SYSTEM_REGION]
-            if self._nodes.env.invariants.is_prefix(*logs):
-                disk.restore(backup)
-                self._timeline.stats["backups restored"] += 1
 
     def _remove_node(self) -> None:
         self._operator.remove(self._nodes.pick(leader=self._random.random() < 0.4).number)

@@ -29,10 +29,6 @@ from ...messages.payload import NO_QUOTAS
 from ...messages.peer import (
     SYSTEM_REGION,
     PeerMessage,
-    PreVote,
-    PreVoteReply,
-    RequestVote,
-    RequestVoteReply,
 )
 from ...raft import core
 from ...raft.replication import LogRegressionError
@@ -58,7 +54,6 @@ FREE_BYTES = 1 << 30  # what a disk that is not full reports
 KEY_BYTES_MAX, VALUE_BYTES_MAX, USER_BYTES_MAX = 100, 100_000, 4
 FLUSH_BYTES = HISTORY_BYTES = 1 << 30  # never reached; key counts and ages trigger instead
 UNITS_PER_MS = UNITS_PER_S // 1000
-VOTE_MESSAGES = (PreVote, PreVoteReply, RequestVote, RequestVoteReply)
 
 
 class Environment(NamedTuple):
@@ -211,15 +206,6 @@ class SimulatedNode(Process):
         """Change the length of a tick, from the next one on."""
         self.tick_units = tick_units
 
-    def reset_undetected_stale_disk(self) -> None:
-        """Simulate an operator who wipes a node that is running on an outdated backup.
-
-        This is needed when the cluster has not detected the data loss by itself.
-        """
-        # It is unsafe for such a node to vote before a leader has detected the loss.
-        self.timeline.stats["stale disks reset by the operator"] += 1
-        self._reset_disk()
-
     def _reset_disk(self) -> None:
         self.disk.mark_for_reset()
         self.crash()
@@ -371,8 +357,6 @@ class SimulatedNode(Process):
         if env.plan.envelopes:
             messages = self._through_envelopes(messages)
         for message in messages:
-            if isinstance(message, VOTE_MESSAGES) and self.disk.is_stale:
-                self.reset_undetected_stale_disk()
             if self.crashes_now():
                 return
             is_system, node = message.group == SYSTEM_REGION, node_of(message.target)

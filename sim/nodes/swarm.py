@@ -12,7 +12,6 @@ from ..swarm import FAULTS, Swarm, choose_kinds, draw
 NODE_FAULTS = {
     "disk_full": (40, 120),
     "lose_disk": (60, 250),
-    "restore_backup": (20, 80),
     "remove_node": (60, 250),
     "transfer": (15, 50),
     "alarm": (60, 150),

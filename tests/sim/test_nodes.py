@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+from copy import deepcopy
 from typing import Any
 
 import pytest
@@ -254,16 +255,21 @@ def test_detects_a_reader_that_sees_an_uncommitted_revision(monkeypatch):
 # Directed scenarios
 
 
-def test_heals_when_a_restored_node_loses_a_term_that_only_it_had(monkeypatch):
-    """No leader can detect this data loss, so the operator must reset the node."""
+def test_a_follower_that_is_restored_from_an_old_copy_rejoins_as_a_new_member(monkeypatch):
+    """Only the leader that has seen the lost entries can detect this, so no seed injects it."""
     simulation = healthy_cluster(monkeypatch)
-    disk = simulation.cluster.disks[3]
-    disk._before_restore = (1_000, 0)
+    cluster, healing = simulation.cluster, simulation.healing
+    follower = next(node for node in cluster.servers.values() if not node.is_leader)
+    copy = deepcopy(follower.disk)
+    put = simulation.workload.pick().call(Put(Key(b"key0"), Value(b"later")))
+    healing.wait("the put's replication", lambda: put.outcome and healing.has_converged())
 
-    simulation.healing.run()
+    follower.crash()
+    follower.disk.restore(copy)
+    healing.wait("detection", lambda: simulation.timeline.stats["stale disks detected"])
+    healing.run(change_members=False)
 
-    assert simulation.timeline.stats["stale disks reset by the operator"] == 1
-    assert simulation.cluster.disks[3].member_state.stage is MemberStage.NEW
+    assert cluster.disks[follower.number].member_state.stage is MemberStage.NEW
 
 
 def test_writes_resume_when_the_last_flush_before_healing_failed(monkeypatch):
