@@ -18,6 +18,12 @@ from .watchers import ShardWatcher
 TICKS_MAX = 1_500
 """How long to wait for each recovery condition."""
 
+PROGRESS_TICKS = 200
+"""After that, a lagging replica must advance within each such period."""
+
+LAG_ENTRIES_MIN = 3
+"""A replica that lacks fewer entries is only waiting for the next message."""
+
 QUIET_TIMEOUTS = 4
 """Balancing has ended once the catalog has not changed for this many election timeouts."""
 
@@ -125,11 +131,20 @@ class RegionHealing:
         self._timeline.stats["clusters at rest"] += 1
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
-        """Run the simulation until `condition` holds, or fail with "liveness: no <what>"."""
-        for _ in range(TICKS_MAX):
-            if condition():
+        """Run the simulation until `condition` holds, or fail with "liveness: no <what>".
+
+        The wait does not end while a replica is steadily catching up, however slowly. If that
+        never finishes, the timeline's limit on events ends the run.
+        """
+        if self._run_until(condition, TICKS_MAX):
+            return
+        while True:
+            lagging = self._lagging_replicas()
+            if self._run_until(condition, PROGRESS_TICKS):
                 return
-            self._timeline.run(TICK)
+            still_lagging = self._lagging_replicas()
+            if not any(still_lagging.get(peer, 0) > index for peer, index in lagging.items()):
+                break
         pending = sorted(self._invariants.calls.pending, key=lambda call: call.number)
         reasons = [*self._problems(), *(f"{call} is pending" for call in pending)]
         raise AssertionError(f"liveness: no {what} within {TICKS_MAX} ticks: {reasons[:3]}")
@@ -144,6 +159,23 @@ class RegionHealing:
         for call in calls:
             is_ok = isinstance(call.outcome, Ok)
             assert is_ok, f"liveness: {call} ended as {call.outcome} without a fault"
+
+    def _run_until(self, condition: Callable[[], object], ticks: int) -> bool:
+        for _ in range(ticks):
+            if condition():
+                return True
+            self._timeline.run(TICK)
+        return False
+
+    def _lagging_replicas(self) -> dict[int, int]:
+        """Return the applied index of each replica that lacks committed entries, by its peer ID."""
+        lagging = {}
+        for node in self._cluster.servers.values():
+            for region in node.server.regions.values():
+                applied = region.machine.applied_index
+                if applied + LAG_ENTRIES_MIN <= self._invariants.group(region.id).last_index:
+                    lagging[region.replica.server_id] = applied
+        return lagging
 
     def _is_drained(self) -> bool:
         nodes = self._cluster.servers.values()
