@@ -6,7 +6,8 @@ python -m kvorum.sim --seed N [--trace]
 
 By default it simulates bare Raft cores; `--nodes` simulates whole nodes and their clerks, and
 `--regions` a sharded space on such nodes. With `--liveness`, those two end with lasting faults
-instead of healing. A failure prints the command that replays it.
+instead of healing. A failure prints the command that replays it, and ends the run unless it has
+`--keep-going`.
 """
 
 import argparse
@@ -22,6 +23,7 @@ from itertools import count
 from typing import NamedTuple
 
 from .core.simulation import Simulation
+from .nodes.liveness import STALLS
 from .nodes.simulation import NodeSimulation
 from .regions.simulation import RegionSimulation
 from .transcript import Transcript
@@ -33,10 +35,14 @@ FLAGS = {Simulation: "", NodeSimulation: "--nodes ", RegionSimulation: "--region
 BATCH = 64
 """The number of seeds per worker process in each batch of a `--minutes` run."""
 
+VERDICT_LINES = 3
+"""A failure's report ends with the violation, its location and the replay command."""
+
 
 class Outcome(NamedTuple):
     """The result of one seed. `failure` is empty if every invariant held."""
 
+    seed: int
     stats: Counter[str]
     failure: str
 
@@ -47,8 +53,8 @@ def run_seed(seed: int, transcript: Transcript, kind: Kind = Simulation) -> Outc
     try:
         simulation.run()
     except Exception as error:  # noqa: BLE001 - any exception is a failure to report
-        return Outcome(simulation.timeline.stats, _failure(simulation, error, transcript))
-    return Outcome(simulation.timeline.stats, "")
+        return Outcome(seed, simulation.timeline.stats, _failure(simulation, error, transcript))
+    return Outcome(seed, simulation.timeline.stats, "")
 
 
 def run_seeds(seeds: Iterable[int], jobs: int, kind: Kind = Simulation) -> Iterator[Outcome]:
@@ -79,9 +85,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.seed is not None:
         return _replay(options.seed, kind, trace=options.trace)
     if options.minutes is not None:
-        return _report(run_minutes(options.minutes, options.first, options.jobs, kind))
-    seeds = range(options.first, options.first + options.seeds)
-    return _report(run_seeds(seeds, max(1, min(options.jobs, options.seeds)), kind))
+        outcomes = run_minutes(options.minutes, options.first, options.jobs, kind)
+    else:
+        seeds = range(options.first, options.first + options.seeds)
+        outcomes = run_seeds(seeds, max(1, min(options.jobs, options.seeds)), kind)
+    return _report(outcomes, keeps_going=options.keep_going)
 
 
 def _replay(seed: int, kind: Kind, *, trace: bool) -> int:
@@ -107,20 +115,33 @@ def _run_one_of_many(kind: Kind, seed: int) -> Outcome:
     return outcome
 
 
-def _report(outcomes: Iterable[Outcome]) -> int:
-    """Print the first failure and return 1, or print the summed event counts and return 0."""
+def _report(outcomes: Iterable[Outcome], *, keeps_going: bool = False) -> int:
+    """Print each failure, then the summed event counts and a summary. Return the exit code."""
     started = time.monotonic()
     stats: Counter[str] = Counter()
     seeds = 0
+    failures = []
+    stalled_seeds = []
     for outcome in outcomes:
         if outcome.failure:
-            print(outcome.failure)
-            return 1
+            print(outcome.failure, flush=True)
+            if not keeps_going:
+                return 1
+            failures.append(outcome.failure)
+        if outcome.stats[STALLS]:
+            stalled_seeds.append(str(outcome.seed))
         seeds += 1
         stats.update(outcome.stats)
     seconds = time.monotonic() - started
     for name in sorted(stats):
         print(f"{stats[name]:>14,} {name}")
+    if stalled_seeds:
+        print(f"{STALLS}, which no guarantee covers: seed {', '.join(stalled_seeds)}")
+    if failures:
+        print(f"{len(failures)} of {seeds} seeds failed:")
+        for failure in failures:
+            print(*failure.splitlines()[-VERDICT_LINES:], sep="\n")
+        return 1
     rate = stats["messages"] / seconds
     print(f"{seeds} seeds passed: {seconds:.1f} s, {rate:,.0f} messages a second")
     return 0
@@ -159,6 +180,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--minutes", type=float, help="run for this long instead")
     parser.add_argument("--from", type=int, default=0, dest="first", help="the first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="parallel processes")
+    parser.add_argument("--keep-going", action="store_true", help="go on after a failing seed")
     parser.add_argument("--seed", type=int, help="replay a single seed")
     parser.set_defaults(kind=Simulation)
     kinds = partial(parser.add_mutually_exclusive_group().add_argument, action="store_const")

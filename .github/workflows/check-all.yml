@@ -33,3 +33,27 @@ jobs:
       - name: Run make check-all
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check-all PYTHON="$(command -v python)"
+
+  # `make check-all` runs the same seeds every time. These have never been run.
+  new-seeds:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        mode: ["", "--nodes", "--regions", "--nodes --liveness", "--regions --liveness"]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - name: Install Kvorum
+        run: python -m pip install --editable .
+      - name: Simulate for half an hour
+        # The summary ends with the command that replays each failure.
+        run: |
+          echo "To replay a failure, check out $GITHUB_SHA"
+          python -m kvorum.sim ${{ matrix.mode }} --minutes 30 --keep-going \
+            --from "$(date +%s)000"

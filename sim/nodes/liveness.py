@@ -2,6 +2,9 @@
 
 That majority is the *core*. Its nodes run and reach each other, but their disks and links may be
 slow. Anything can be wrong with the other nodes.
+
+The guarantees cover one lasting problem, so a stall fails only a seed that has at most one. In the
+other seeds, it is counted and reported, and safety is checked as always.
 """
 
 from collections.abc import Callable, Sequence
@@ -27,8 +30,19 @@ from .impatient import ImpatientClerk
 from .node import SimulatedNode
 from .swarm import NodePlan
 
+ONE_PROBLEM_CHANCE = 0.7
+
+SINGLE_PROBLEMS = (
+    *("slow disks", "slow links", "full store"),
+    *("crash", "stalled disk", "full disk", "broken link", "one-way link"),
+)
+
 SLOW_DISK_CHANCE = 0.4
 SLOW_LINK_CHANCE = 0.3
+"""The chances of these faults in a seed with several."""
+
+STALLS = "stalls under several lasting faults"
+"""The name under which the stalls that break no guarantee are counted."""
 
 SYNC_TICKS = 20, 20, 35, 60, 115
 """How long each sync of a slow disk takes, from 200 ms to over 1 s.
@@ -92,12 +106,15 @@ class LastingFaults:
         core: The nodes of the chosen majority.
         stalled: The nodes whose disks never finish a write.
         is_core_full: Whether the core's disks are full, apart from their reserves.
+        has_stalled: Whether several problems together have prevented progress.
     """
 
     def __init__(self, cluster: NodeCluster) -> None:
         self.core: list[int] = []
         self.stalled: list[int] = []
         self.is_core_full = False
+        self.has_stalled = False
+        self._problems = 0
         self._cluster = cluster
         self._timeline = cluster.timeline
         self._random = cluster.timeline.random
@@ -109,6 +126,11 @@ class LastingFaults:
         """The duration of the slowest sync and the slowest round trip, apart from stalls."""
         return self._sync_ticks + self._round_trip_ticks
 
+    @property
+    def has_one_problem(self) -> bool:
+        """Whether one more fault would excuse a stall that is now a failure."""
+        return self._problems == 1
+
     def running_core(self) -> list[SimulatedNode]:
         """Return the core's nodes, without any that the operator is reinstalling.
 
@@ -118,7 +140,7 @@ class LastingFaults:
         return [servers[number] for number in self.core if number in servers]
 
     def start(self, calm_chance: float) -> None:
-        """End the faults inside a new core, keep those outside it, and add more.
+        """Choose a core, and replace the random faults with one lasting problem or with several.
 
         With `calm_chance`, the other nodes are as healthy as the core.
         """
@@ -133,22 +155,29 @@ class LastingFaults:
         )
         self._choose_core()
         others = [number for number in cluster.disks if number not in self.core]
-        if cluster.env.plan.placement.report_ms == PlacementSettings().report_ms:
-            self._slow_down()  # shorter intervals assume a fast cluster
+        # Shorter intervals between reports assume a fast cluster.
+        may_be_slow = cluster.env.plan.placement.report_ms == PlacementSettings().report_ms
+        is_calm = random.random() < calm_chance
+        if random.random() < ONE_PROBLEM_CHANCE:
+            self._start_one_problem([] if is_calm else others, may_be_slow=may_be_slow)
+            return
+        if may_be_slow and random.random() < SLOW_DISK_CHANCE:
+            self._slow_down_disks()
+        if may_be_slow and random.random() < SLOW_LINK_CHANCE:
+            self._slow_down_links()
         if random.random() < 0.1:
-            self.is_core_full = True
-            self._fill(list(cluster.disks), including_reserve=False)
-        if random.random() < calm_chance:
+            self._fill_store()
+        if is_calm:
             return
         self._partition([link for link in sorted(partitioned) if not set(link) <= set(self.core)])
         for number in others:
             self._break(number)
         if down := [each for each in others if each in crashed or random.random() < 0.15]:
-            self.note("crashed nodes", down)
-            cluster.keep_down(*down)
+            self._keep_down(down)
 
-    def note(self, kind: str, detail: object) -> None:
+    def note(self, kind: str, detail: object, problems: int = 1) -> None:
         """Count a lasting fault, and add it to the report of a violation."""
+        self._problems += problems
         self._faults.append(f"{kind} {detail}")
         self._timeline.note(0, "from now on:", self._faults[-1])
         self._timeline.stats[f"lasting faults: {kind}"] += 1
@@ -160,6 +189,7 @@ class LastingFaults:
         *,
         is_excused: Callable[[C], bool] = lambda _: False,
         unfinished: Callable[[], str] = str,
+        steps: Callable[[], int] = int,
         is_brief: bool = False,
         recovery_delays: int = RECOVERY_DELAYS,
     ) -> None:
@@ -170,6 +200,7 @@ class LastingFaults:
             regions: Returns the regions that must keep their leaders.
             is_excused: Returns whether a call was allowed to fail.
             unfinished: Describes what else must end first, or returns "".
+            steps: Counts the steps that changes have taken. Each one restarts the deadline.
             is_brief: Whether one round without a problem is enough.
             recovery_delays: How many syncs and round trips the recovery may take.
         """
@@ -179,7 +210,8 @@ class LastingFaults:
         # One run in 20 lasts much longer, to cover the time when the nodes shorten their timeouts.
         steady_ticks *= self._random.choice((*[1] * 19, 8))
         recovery_ticks = RECOVERY_TICKS + recovery_delays * delay_ticks
-        started = steady_since = timeline.now
+        started = steady_since = stepped_at = timeline.now
+        steps_taken = steps()
         terms: dict[int, int] = {}
         while timeline.now < steady_since + steady_ticks * TICK:
             calls = submit()
@@ -201,11 +233,22 @@ class LastingFaults:
                     break
                 continue
             steady_since = timeline.now
-            assert steady_since < started + recovery_ticks * TICK, (
-                f"liveness: no steady progress within {recovery_ticks} ticks: {problem}; "
-                f"the core is {self.core}, with {', '.join(self._faults) or 'no faults'}"
-            )
+            if steps() > steps_taken:
+                steps_taken = steps()
+                stepped_at = timeline.now
+            if timeline.now >= stepped_at + recovery_ticks * TICK:
+                self._on_stall(f"no steady progress within {recovery_ticks} ticks: {problem}")
+                return
         timeline.stats["ticks until steady progress"] += (steady_since - started) // TICK
+
+    def _on_stall(self, description: str) -> None:
+        faults = ", ".join(self._faults) or "no faults"
+        assert self._problems > 1, (
+            f"liveness: {description}; the core is {self.core}, with {faults}"
+        )
+        self.has_stalled = True
+        self._timeline.note(0, "stalled under several faults:", description)
+        self._timeline.stats[STALLS] += 1
 
     def _terms(self, regions: Sequence[int]) -> dict[int, int]:
         stores = [node.raft_store for node in self.running_core()]
@@ -237,45 +280,79 @@ class LastingFaults:
         count = self._random.choice((1, self._random.randint(1, len(nodes)), len(nodes)))
         return sorted(self._random.sample(nodes, count))
 
-    def _slow_down(self) -> None:
-        cluster = self._cluster
+    def _start_one_problem(self, victims: list[int], *, may_be_slow: bool) -> None:
+        """Start a random problem. None starts if it needs a victim, and there is none."""
         random = self._random
-        if random.random() < SLOW_DISK_CHANCE:
-            self._sync_ticks = random.choice(SYNC_TICKS)
-            nodes = self._some_nodes()
-            self.note("slow disks", f"{nodes}: {self._sync_ticks} ticks")
-            for number in nodes:
-                cluster.disks[number].slow_down(self._sync_ticks * TICK)
-        if random.random() < SLOW_LINK_CHANCE:
-            self._round_trip_ticks = random.choice(ROUND_TRIP_TICKS)
-            nodes = self._some_nodes()
-            self.note("slow links", f"{nodes}: {self._round_trip_ticks} ticks")
-            units = self._round_trip_ticks * TICK // 2
-            for one, other in product(nodes, cluster.disks):
-                cluster.network.degrade([(one, other), (other, one)], units)
-            if random.random() < 0.5:
-                cluster.client_network.slow_down(nodes, units)
+        problem = random.choice(SINGLE_PROBLEMS)
+        if problem == "slow disks" and may_be_slow:
+            self._slow_down_disks()
+        elif problem == "slow links" and may_be_slow:
+            self._slow_down_links()
+        elif problem == "full store":
+            self._fill_store()
+        elif victims:
+            self._break_one_thing(random.choice(victims), problem)
+
+    def _break_one_thing(self, victim: int, problem: str) -> None:
+        random = self._random
+        other = random.choice([each for each in self._cluster.disks if each != victim])
+        link = [(victim, other), (other, victim)]
+        if problem == "crash":
+            self._keep_down([victim])
+        elif problem == "stalled disk":
+            self._stall(victim)
+        elif problem == "full disk":
+            self._fill([victim], including_reserve=random.random() < 0.5)
+        elif problem == "one-way link":
+            self._partition([random.choice(link)])
+        else:
+            self._partition(link)
+
+    def _slow_down_disks(self) -> None:
+        self._sync_ticks = self._random.choice(SYNC_TICKS)
+        nodes = self._some_nodes()
+        self.note("slow disks", f"{nodes}: {self._sync_ticks} ticks")
+        for number in nodes:
+            self._cluster.disks[number].slow_down(self._sync_ticks * TICK)
+
+    def _slow_down_links(self) -> None:
+        cluster = self._cluster
+        self._round_trip_ticks = self._random.choice(ROUND_TRIP_TICKS)
+        nodes = self._some_nodes()
+        self.note("slow links", f"{nodes}: {self._round_trip_ticks} ticks")
+        units = self._round_trip_ticks * TICK // 2
+        for one, other in product(nodes, cluster.disks):
+            cluster.network.degrade([(one, other), (other, one)], units)
+        if self._random.random() < 0.5:
+            cluster.client_network.slow_down(nodes, units)
 
     def _break(self, number: int) -> None:
         """Give a node outside the core a bad disk, bad links, both or neither."""
         random = self._random
         disk_fault = random.choice(("", "", "stalled", "full"))
         if disk_fault == "stalled":
-            self.note("stalled disks", [number])
-            self.stalled.append(number)
-            self._cluster.disks[number].slow_down(STALLED_TICKS * TICK)
+            self._stall(number)
         elif disk_fault == "full":
-            # All disks outside the core fill up together. A leader that has space, but that a
-            # partition leaves with only full followers, would keep refusing writes. Availability
-            # is not promised for that combination of faults.
-            others = [each for each in self._cluster.disks if each not in self.core]
-            self._fill(others, including_reserve=random.random() < 0.5)
+            self._fill([number], including_reserve=random.random() < 0.5)
         sends = [(number, other) for other in self._cluster.disks if other != number]
         receives = [(other, one) for one, other in sends]
         some = [link for link in sends if random.random() < 0.5]
         partial = some + [(other, one) for one, other in some]
         scattered = [link for link in sends + receives if random.random() < 0.3]
         self._partition(random.choice(([], [], sends, receives, partial, partial, scattered)))
+
+    def _keep_down(self, nodes: list[int]) -> None:
+        self.note("crashed nodes", nodes, problems=len(nodes))
+        self._cluster.keep_down(*nodes)
+
+    def _stall(self, number: int) -> None:
+        self.note("stalled disks", [number])
+        self.stalled.append(number)
+        self._cluster.disks[number].slow_down(STALLED_TICKS * TICK)
+
+    def _fill_store(self) -> None:
+        self.is_core_full = True
+        self._fill(list(self._cluster.disks), including_reserve=False)
 
     def _fill(self, nodes: list[int], *, including_reserve: bool) -> None:
         self.note("exhausted disks" if including_reserve else "full disks", nodes)
@@ -285,7 +362,8 @@ class LastingFaults:
     def _partition(self, links: list[Link]) -> None:
         if links:
             is_two_way = all(link[::-1] in links for link in links)
-            self.note("partitions" if is_two_way else "one-way partitions", links)
+            pairs = {frozenset(link) for link in links}
+            self.note("partitions" if is_two_way else "one-way partitions", links, len(pairs))
             self._cluster.network.degrade(links, None)
 
 

@@ -29,7 +29,7 @@ CALM_CHANCE = 0.4
 LOSS_CHANCE = 0.7
 
 RECOVERY_DELAYS = 120
-"""How many syncs and round trips it may take until the regions have merged and come to rest."""
+"""How many syncs and round trips a split or a merge may take for one step, or to come to rest."""
 
 TRANSACTION_DELAYS = 12
 """How many syncs and round trips a transaction across regions may take, beyond the timeout."""
@@ -53,6 +53,7 @@ class RegionLiveness:
         self._operator = operator
         self._faults = LastingFaults(cluster)
         self._lost = 0  # the region whose messages are all dropped
+        self._steps: set[tuple[int, RegionState]] = set()
         self._keys_of: dict[ShardCall, list[bytes]] = {}
         # A clerk's writes wait for its earlier ones, so these clerks never touch a stuck lock.
         self._user = ShardClerk(cluster.env, invariants, USER_CLERK, USER_LOGIN)
@@ -64,8 +65,11 @@ class RegionLiveness:
         faults.start(CALM_CHANCE)
         self._admin.extra_timeout_units = TRANSACTION_DELAYS * faults.delay_ticks * TICK
         self._require_progress(is_brief=True)
+        if faults.has_stalled:
+            return
         if len(self._working()) > 1 and not faults.is_core_full:
-            survivor = self._lose_region() if self._random.random() < LOSS_CHANCE else None
+            loses_region = not faults.has_one_problem and self._random.random() < LOSS_CHANCE
+            survivor = self._lose_region() if loses_region else None
             if survivor or self._working():  # the lost region may have shared its stores with all
                 self._change(survivor or self._random.choice(self._working()))
         self._require_progress(is_brief=False)
@@ -76,9 +80,16 @@ class RegionLiveness:
             lambda: [SYSTEM_REGION, *(record.id for record in self._working())],
             is_excused=self._is_excused,
             unfinished=lambda: next(self._unfinished(), ""),
+            steps=self._count_steps,
             is_brief=is_brief,
             recovery_delays=RECOVERY_DELAYS,
         )
+
+    def _count_steps(self) -> int:
+        """Count the states that parents have reached. Starting a change over adds none."""
+        records = self._invariants.records.values()
+        self._steps |= {(record.id, record.state) for record in records if record.children}
+        return len(self._steps)
 
     def _submit(self) -> list[ShardCall]:
         clerk = self._user if self._invariants.denied_since is None else self._admin

@@ -25,10 +25,14 @@ def assert_progress(simulation, seeds):
             pytest.fail(outcome.failure, pytrace=False)
 
 
+def allow_only(monkeypatch, problem):
+    monkeypatch.setattr(nodes, "ONE_PROBLEM_CHANCE", 1)
+    monkeypatch.setattr(nodes, "SINGLE_PROBLEMS", (problem,))
+
+
 @pytest.mark.parametrize("cause", ["disks", "links"])
 def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
-    monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", cause == "disks")
-    monkeypatch.setattr(nodes, "SLOW_LINK_CHANCE", cause == "links")
+    allow_only(monkeypatch, f"slow {cause}")
 
     assert_progress(NodeSimulation, seeds=range(8))
 
@@ -39,8 +43,7 @@ def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
         return swarm._replace(voters=3, faults={}, requests={}, fault_ticks=0), *plans
 
     monkeypatch.setattr("kvorum.sim.regions.simulation.draw_for_liveness", draw)
-    for name in ("SLOW_DISK_CHANCE", "SLOW_LINK_CHANCE"):
-        monkeypatch.setattr(nodes, name, 0)
+    allow_only(monkeypatch, "crash")  # which a calm run leaves out
     for name in ("CALM_CHANCE", "LOSS_CHANCE"):
         monkeypatch.setattr(regions, name, 1)
 
@@ -48,24 +51,8 @@ def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
     assert_progress(RegionSimulation, seeds=[0, 1, 2, 17, 22])
 
 
-def test_a_delayed_removal_may_take_a_node_out_of_the_core():
-    assert_progress(NodeSimulation, seeds=[7_400_090])
-
-
-def test_the_decider_of_an_interrupted_transaction_may_have_been_dropped():
-    assert_progress(RegionSimulation, seeds=[7_400_035])
-
-
-def test_the_model_of_a_full_store_considers_both_branches_of_a_part():
-    assert_progress(RegionSimulation, seeds=[7_600_264])
-
-
-def test_a_region_serves_while_its_split_waits_for_a_peer_without_data():
-    assert_progress(RegionSimulation, seeds=[7_600_314])
-
-
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
-    monkeypatch.setattr(nodes, "SLOW_DISK_CHANCE", 1)
+    allow_only(monkeypatch, "slow disks")
     monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
 
     assert runner.main(["--nodes", "--liveness", "--seed=0"]) == 1
@@ -73,3 +60,24 @@ def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkey
     report = capsys.readouterr().out
     assert "liveness: no steady progress" in report and "with slow disks" in report
     assert "python -m kvorum.sim --nodes --liveness --seed 0" in report
+
+
+def test_a_stall_under_several_faults_is_reported_but_does_not_fail(monkeypatch, capsys):
+    monkeypatch.setattr(nodes, "ONE_PROBLEM_CHANCE", 0)
+    for name in ("SLOW_DISK_CHANCE", "SLOW_LINK_CHANCE"):
+        monkeypatch.setattr(nodes, name, 1)
+    monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
+
+    assert runner.main(["--nodes", "--liveness", "--seed=0"]) == 0
+
+    assert f"{nodes.STALLS}, which no guarantee covers: seed 0" in capsys.readouterr().out
+
+
+def test_a_long_run_can_go_on_after_failures_and_lists_their_replays(monkeypatch, capsys):
+    allow_only(monkeypatch, "slow links")
+    monkeypatch.setattr(nodes, "TIMEOUT_S", 0.0001)
+
+    assert runner.main(["--nodes", "--liveness", "--seeds=2", "--jobs=1", "--keep-going"]) == 1
+
+    summary = capsys.readouterr().out.partition("2 of 2 seeds failed")[2]
+    assert summary.count("replay: python -m kvorum.sim --nodes --liveness --seed") == 2
