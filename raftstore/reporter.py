@@ -1,42 +1,22 @@
 """Everything on the Raft thread that only reports: the counters and the message traces.
 
 Raft depends on none of it, so a bug here must not stop the node. `Reporter` is the thread's only
-boundary at which exceptions are contained (docs/internals/architecture.md#bugs).
+boundary at which exceptions are contained (docs/internals/architecture.md#bugs). Each method has a
+`try` of its own, because a decorator would add two calls to every turn.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import wraps
-from typing import Concatenate, ParamSpec, TypeVar
 
-from ..messages.client import RECEIVED, SENT, CounterList, RaftView, RaftViewRequest
+from ..messages.client import CounterList, RaftView, RaftViewRequest
 from ..messages.local import LogWritten, RoleChanged, StageChunk, ToServer, WriteLog
 from ..messages.peer import SYSTEM_REGION, PeerMessage
 from ..raft.state.record import LEADER
 from .pace import Pace
 from .peer import Peer
-from .trace import RARE, MessageTrace, RaftCounters
+from .trace import MessageTrace, RaftCounters
 
 BugReporter = Callable[[str, Exception], None]
 """Takes the name of a boundary, and the exception that it has caught."""
-
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-def _contained(
-    method: Callable[Concatenate["Reporter", P], T],
-) -> Callable[Concatenate["Reporter", P], T | None]:
-    """Make a method return None if it hits a bug, which is then counted and reported."""
-
-    @wraps(method)
-    def contained(reporter: "Reporter", /, *args: P.args, **kwargs: P.kwargs) -> T | None:
-        try:
-            return method(reporter, *args, **kwargs)
-        except Exception as error:  # noqa: BLE001
-            reporter.on_bug(error)
-            return None
-
-    return contained
 
 
 class Reporter:
@@ -49,98 +29,114 @@ class Reporter:
 
     Attributes:
         bugs: The number of exceptions that have been contained.
+        is_watched: Whether a page has recently asked for a trace. Only then is `on_tick` needed.
     """
 
     def __init__(
         self, peers: Mapping[int, Peer], clock_ns: Callable[[], int], report_bug: BugReporter | None
     ) -> None:
         self.bugs = 0
+        self.is_watched = False
         self._peers = peers
         self._clock_ns = clock_ns
         self._report_bug = report_bug
         self._counters = RaftCounters()
         self._traces = {SYSTEM_REGION: MessageTrace(self._clock_us)}
 
-    def on_bug(self, error: Exception) -> None:
+    def on_stopped(self, region: int) -> None:
+        self._traces.pop(region, None)
+
+    def counters(self, pace: Pace, tick_ms: int) -> CounterList:
+        try:
+            return (*self._counters.counters(), *pace.counters(tick_ms))
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+            return ()
+
+    def view(self, request: RaftViewRequest) -> RaftView:
+        """Describe a peer for the web page, and keep tracing it for a while."""
+        self.is_watched = True
+        try:
+            if peer := self._peers.get(request.region):
+                if peer.region not in self._traces:
+                    self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
+                return self._traces[peer.region].view(request, peer.raft)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+        return RaftView(request.request_id, self._clock_us(), (), (), (), ())
+
+    def on_tick(self) -> list[Peer]:
+        """Sample the election timers of the peers that a page is showing, and return those."""
+        watched = []
+        try:
+            for region, trace in list(self._traces.items()):
+                if trace.is_watched:
+                    trace.on_tick(self._peers[region].raft)
+                    watched.append(self._peers[region])
+                elif region != SYSTEM_REGION:
+                    del self._traces[region]
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+        self.is_watched = bool(watched)
+        return watched
+
+    def after_ticks(self) -> None:
+        """Note which members have changed or fallen silent."""
+        try:
+            for region, trace in self._traces.items():
+                peer = self._peers[region]
+                trace.members.on_tick(peer.raft, peer.senders.silent_ticks)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def on_messages(self, direction: int, messages: Sequence[PeerMessage]) -> None:
+        """Trace messages. Only those in `RARE` are of interest unless `is_watched` is set."""
+        try:
+            for trace in self._traces.values():
+                trace.on_messages(direction, messages)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def on_progress(self, to_server: Sequence[ToServer]) -> None:
+        """Record what a turn tells the KVServer."""
+        try:
+            system = self._peers[SYSTEM_REGION].raft
+            for message in to_server:
+                if type(message) is StageChunk:
+                    self._counters.on_chunk(len(message.chunk.data))
+                elif type(message) is RoleChanged and message.region in self._traces:
+                    self._traces[message.region].on_role_changed(self._peers[message.region].raft)
+                    self._counters.on_role_changed(system)
+            last_index = system.log.last_index if system.role is LEADER else 0
+            self._counters.on_progress(self._clock_ns(), last_index, system.applying_index)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def on_writes(self, writes: Iterable[WriteLog]) -> None:
+        try:
+            now_ns = self._clock_ns()
+            for write in writes:
+                self._counters.on_write(now_ns, write.region, len(write.entries))
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def on_written(self, message: LogWritten) -> None:
+        try:
+            self._counters.on_written(self._clock_ns(), message.region, message.duration_ns)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def on_turn_end(self, duration_ns: int) -> None:
+        try:
+            self._counters.on_turn(duration_ns)
+        except Exception as error:  # noqa: BLE001
+            self._contain(error)
+
+    def _contain(self, error: Exception) -> None:
         if self._report_bug is None:
             raise error
         self.bugs += 1
         self._report_bug("metrics", error)
-
-    def on_stopped(self, region: int) -> None:
-        self._traces.pop(region, None)
-
-    @_contained
-    def counters(self, pace: Pace, tick_ms: int) -> CounterList:
-        return (*self._counters.counters(), *pace.counters(tick_ms))
-
-    @_contained
-    def view(self, request: RaftViewRequest) -> RaftView | None:
-        """Describe a peer for the web page, and keep tracing it. Return None if there is none."""
-        peer = self._peers.get(request.region)
-        if peer is None:
-            return None
-        if peer.region not in self._traces:
-            self._traces[peer.region] = MessageTrace(self._clock_us, peer.region)
-        return self._traces[peer.region].view(request, peer.raft)
-
-    @_contained
-    def on_tick(self) -> list[Peer]:
-        """Sample the election timers of the peers that a page is showing, and return those."""
-        watched = []
-        for region, trace in list(self._traces.items()):
-            if trace.is_watched:
-                trace.on_tick(self._peers[region].raft)
-                watched.append(self._peers[region])
-            elif region != SYSTEM_REGION:
-                del self._traces[region]
-        return watched
-
-    @_contained
-    def on_received(self, messages: Sequence[PeerMessage]) -> None:
-        for trace in self._traces.values():
-            if trace.is_watched or not RARE.isdisjoint(map(type, messages)):
-                trace.on_messages(RECEIVED, messages)
-
-    @_contained
-    def on_written(self, message: LogWritten) -> None:
-        self._counters.on_written(self._clock_ns(), message.region, message.duration_ns)
-
-    @_contained
-    def on_output(
-        self,
-        to_peers: Sequence[PeerMessage],
-        to_server: Sequence[ToServer],
-        to_writer: Iterable[WriteLog],
-        *,
-        has_ticked: bool,
-    ) -> None:
-        """Record what a turn has produced."""
-        if to_server:
-            self._on_progress(to_server)
-        for region, trace in self._traces.items():
-            if has_ticked:
-                peer = self._peers[region]
-                trace.members.on_tick(peer.raft, peer.senders.silent_ticks)
-            if trace.is_watched or not RARE.isdisjoint(map(type, to_peers)):
-                trace.on_messages(SENT, to_peers)
-        for write in to_writer:
-            self._counters.on_write(self._clock_ns(), write.region, len(write.entries))
-
-    @_contained
-    def on_turn_end(self, duration_ns: int) -> None:
-        self._counters.on_turn(duration_ns)
-
-    def _on_progress(self, to_server: Sequence[ToServer]) -> None:
-        system = self._peers[SYSTEM_REGION].raft
-        for message in to_server:
-            if type(message) is StageChunk:
-                self._counters.on_chunk(len(message.chunk.data))
-            elif type(message) is RoleChanged and message.region in self._traces:
-                self._traces[message.region].on_role_changed(self._peers[message.region].raft)
-                self._counters.on_role_changed(system)
-        last_index = system.log.last_index if system.role is LEADER else 0
-        self._counters.on_progress(self._clock_ns(), last_index, system.applying_index)
 
     def _clock_us(self) -> int:
         return self._clock_ns() // 1000

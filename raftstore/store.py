@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from ..messages.client import RaftView, RaftViewRequest
+from ..messages.client import RECEIVED, SENT, RaftViewRequest
 from ..messages.codec import MEMBERS_MAX
 from ..messages.hello import node_of
 from ..messages.local import (
@@ -55,6 +55,7 @@ from .outdated import check_notice, commit_notices
 from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
 from .reporter import BugReporter, Reporter
+from .trace import RARE
 
 JOIN_TICKS = 20
 """The interval between join requests from a node that is not a voter yet, and has free space."""
@@ -111,7 +112,6 @@ class Store:
         clock_ns: Callable[[], int],
         report_bug: BugReporter | None = None,
     ) -> None:
-        self._clock_ns = clock_ns
         self._tick_ms = tick_ms
         self.peers = {raft.group: Peer(raft, tick_ms) for raft in rafts}
         self.reporter = Reporter(self.peers, clock_ns, report_bug)
@@ -212,7 +212,8 @@ class Store:
 
     def on_remote(self, messages: Sequence[PeerMessage]) -> None:
         """Handle messages from another node, or raise `OutdatedCopy`."""
-        self.reporter.on_received(messages)
+        if self.reporter.is_watched or not RARE.isdisjoint(map(type, messages)):
+            self.reporter.on_messages(RECEIVED, messages)
         system = self._active[SYSTEM_REGION] = self.system
         for message in messages:
             if message.group != SYSTEM_REGION or type(message) is FullDisk:
@@ -237,7 +238,7 @@ class Store:
             if type(message) is DiskSpace:
                 self._on_disk_space(message)
             elif type(message) is RaftViewRequest:
-                self._to_server.append(self._view(message))
+                self._to_server.append(self.reporter.view(message))
             # Every other message starts with its region. A StopPeer has 0 if that is unknown.
             elif message[0] == SYSTEM_REGION and type(message) is not StopPeer:
                 self._deliver(self.system, message)
@@ -277,7 +278,12 @@ class Store:
             to_peers += for_peers
             to_server += for_server
             to_writer += for_writer
-        self.reporter.on_output(to_peers, to_server, to_writer, has_ticked=self._turn_ticks > 0)
+        if to_server:
+            self.reporter.on_progress(to_server)
+        if to_peers and (self.reporter.is_watched or not RARE.isdisjoint(map(type, to_peers))):
+            self.reporter.on_messages(SENT, to_peers)
+        if to_writer:
+            self.reporter.on_writes(to_writer)
         if self._turn_ticks or self._elections_due:
             self._after_ticks()
         self._active.clear()
@@ -289,7 +295,7 @@ class Store:
         return tuple.__new__(StoreTurn, fields)  # calling the class would add a Python frame
 
     def _tick_traces(self) -> None:
-        for peer in self.reporter.on_tick() or ():
+        for peer in self.reporter.on_tick() if self.reporter.is_watched else ():
             self._idle.wake(peer)  # so that the page has heartbeats to show
 
     def _late_ticks_max(self) -> int:
@@ -325,15 +331,12 @@ class Store:
     def _after_ticks(self) -> None:
         self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
         self._turn_ticks = 0
+        self.reporter.after_ticks()
         for region, peer in self._active.items():
             if peer.would_campaign:
                 self._elections_due.add(region)
             else:
                 self._elections_due.discard(region)
-
-    def _view(self, request: RaftViewRequest) -> RaftView:
-        empty = RaftView(request.request_id, self._clock_ns() // 1000, (), (), (), ())
-        return self.reporter.view(request) or empty
 
     def _is_removed(self, server: int) -> bool:
         committed = membership_at(self.system.raft, self.system.raft.commit_index)
@@ -427,7 +430,7 @@ class Store:
             return
         if kind is LogStatusRequest:
             counters = self.reporter.counters(self._pace, self._tick_ms)
-            peer.report_status(counters or (), self.reporter.bugs)
+            peer.report_status(counters, self.reporter.bugs)
             return
         if kind is LogWritten:
             # Raft's count of ticks includes the wait for earlier writes, but only the writer's
