@@ -2,7 +2,8 @@
 
 Raft keeps a leader for as long as a majority answers its heartbeats. That leader may still be
 useless: its disk is full, the followers that it reaches cannot write, or it is cut off from the
-system region's leader, so that it learns of no permission and no split.
+system region's leader, so that it learns of no permission and no split. A leader that cannot reach
+one follower serves, but that follower misses what a merge or a move is waiting for.
 """
 
 from collections.abc import Collection, Iterable
@@ -21,8 +22,9 @@ REASONS = {
     "can_commit": "this node reaches too few working disks",
     "has_space": "this node's disk is full",
     "reaches_system": "this node is cut off from the leader",
+    "reached_servers": "another node reaches more of the replicas",
 }
-"""Why a node gives up its leadership, by the first field of its `Rank` that is false."""
+"""Why a node gives up its leadership, by the first field in which the successor ranks higher."""
 
 
 class Condition(NamedTuple):
@@ -39,6 +41,7 @@ class Rank(NamedTuple):
     can_commit: bool  # its own disk works, and it reaches a quorum whose disks work
     has_space: bool
     reaches_system: bool
+    reached_servers: int  # the voters and learners whose disks work, and that it reaches
 
 
 class Successor(NamedTuple):
@@ -108,7 +111,8 @@ class Fitness:
                 periods = earlier.get(raft.group, 0) + 1
                 self._periods[raft.group] = periods
                 if periods % PATIENCE_PERIODS == 0:
-                    due.append(TransferLeadership(raft.group, successor.node, self._reason(raft)))
+                    reason = _reason(self._own_rank(raft), successor.rank)
+                    due.append(TransferLeadership(raft.group, successor.node, reason))
         return due
 
     def must_step_down(self, raft: Raft) -> bool:
@@ -137,10 +141,10 @@ class Fitness:
         fitter = [each for each in candidates if each.rank > own]
         return max(fitter, default=None)
 
-    def _reason(self, raft: Raft) -> str:
-        abilities = self._own_rank(raft)._asdict()
-        lacking = [name for name, is_able in abilities.items() if not is_able]
-        return REASONS[lacking[0]]
+
+def _reason(own: Rank, successor: Rank) -> str:
+    fields = zip(Rank._fields, own, successor, strict=True)
+    return next(REASONS[name] for name, ours, theirs in fields if theirs > ours)
 
 
 def _rank(raft: Raft, node: int, condition: Condition) -> Rank:
@@ -148,6 +152,9 @@ def _rank(raft: Raft, node: int, condition: Condition) -> Rank:
         can_commit=node in condition.writers and _is_quorum(raft, condition.writers),
         has_space=node in condition.with_space,
         reaches_system=condition.reaches_system,
+        reached_servers=sum(
+            node_of(each) in condition.writers for each in raft.membership.servers()
+        ),
     )
 
 

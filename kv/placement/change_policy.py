@@ -1,5 +1,6 @@
 """Takes the next step of each move, split, merge or deletion that has begun. It starts no copy."""
 
+from ...messages.hello import node_of
 from ...messages.regions import DRAINED, SCANNED, SEALED, WATCHED, RegionState
 from ..commands.command import Command
 from ..commands.regions import AdvanceRegion, DropPeer, DropRegion
@@ -8,6 +9,14 @@ from .view import Copy, CopyPhase, ObservedRegion, View
 
 PREPARE_REPORTS = 60
 """How many report intervals a split waits for a copy that lacks room or makes no progress."""
+
+ONE_LEADER_REPORTS = 10
+"""How many report intervals a merge waits for one node to lead both parents.
+
+A store builds the child only once it has both seals. Two leaders that cannot reach each other would
+each miss the other's seal. The wait outlasts the handover after a broken link, so if two leaders
+are left, they are connected, and merely too slow or too old to hand over.
+"""
 
 SHORT_HISTORY_MS = 60_000
 """How long a sealed region is kept if it takes more disk space than its stores can spare."""
@@ -44,7 +53,7 @@ def _advance_copy(view: View, region: ObservedRegion, copy: Copy) -> list[Comman
             return [abandon]
         case CopyPhase.STRAGGLING if is_overdue and view.can_drain(region):
             return [close]
-        case CopyPhase.PREPARED if view.can_drain(region):
+        case CopyPhase.PREPARED if view.can_drain(region) and _has_fit_leaders(view, region, copy):
             return [close]
         # A seal cannot be undone, so nothing may be left to wait for.
         case CopyPhase.CLOSING if all(map(_is_drained, view.partners(region))):
@@ -56,6 +65,11 @@ def _advance_copy(view: View, region: ObservedRegion, copy: Copy) -> list[Comman
 
 def _advance_to(region: ObservedRegion, state: RegionState, *, is_closing: bool = False) -> Command:
     return AdvanceRegion(region.id, region.record.generation, state, int(is_closing))
+
+
+def _has_fit_leaders(view: View, region: ObservedRegion, copy: Copy) -> bool:
+    nodes = {node_of(each.leader.peer) for each in view.partners(region) if each.leader}
+    return len(nodes) == 1 or copy.phase_ms >= ONE_LEADER_REPORTS * view.settings.report_ms
 
 
 def _is_drained(region: ObservedRegion) -> bool:

@@ -279,14 +279,23 @@ class LocalPeers:
             if self._own_peer(record) not in (0, peer):
                 self.quarantine(record.id, "it was reported as damaged before a restart")
                 return
-            members = sorted(self._regions[record.id].machine.membership.servers())
-            dropped = [each for each in members if catalog.has_dropped(record.id, each)]
-            desired = _desired_peers(record, dropped if record.state is RegionState.SEALED else [])
-            if desired != local.desired:
-                local.desired = desired
-                self._host.outbox.to_raft.append(desired)
+            self._steer(catalog, record, local)
             if record.state >= RegionState.SPLITTING or local.split is not Split.NONE:
                 self._splitting[peer] = record
+
+    def _steer(self, catalog: RegionCatalog, record: RegionRecord, local: _LocalPeer) -> None:
+        """Tell Raft which voters and which leader a region should have, if that has changed."""
+        members = sorted(self._regions[record.id].machine.membership.servers())
+        dropped = [each for each in members if catalog.has_dropped(record.id, each)]
+        desired = _desired_peers(record, dropped if record.state is RegionState.SEALED else [])
+        first_parent = self._regions.get(catalog.partners(record)[0].id)
+        if first_parent and first_parent.id != record.id:
+            # The second parent of a merge follows the first one's leader: see ONE_LEADER_REPORTS.
+            leader = node_of(first_parent.replica.role.leader_id)
+            desired = desired._replace(preferred_leader=leader)
+        if desired != local.desired:
+            local.desired = desired
+            self._host.outbox.to_raft.append(desired)
 
     def _create_missing(self, catalog: RegionCatalog) -> None:
         busy = {local.region for local in self._peers.values() if local.phase is not Phase.DAMAGED}
@@ -313,6 +322,7 @@ class LocalPeers:
         flush it.
         """
         local, region = self._peers[peer], self._regions[record.id]
+        self._steer(catalog, record, local)
         shard = region.machine.shard
         sealed_index = shard.sealed_index if shard else 0
         # An older record may list the children of a split that was abandoned before the seal.

@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Mutant
 
 TESTS = "tests/sim/test_liveness.py::"
+CHANGES = "tests/sim/test_changes_under_faults.py::"
 SLOW_TEST = f"{TESTS}test_a_slow_majority_elects_and_keeps_a_leader"
 
 MUTANTS = (
@@ -32,5 +33,14 @@ MUTANTS = (
         "if True:",
         "A merge seals one parent, while the other waits for a region without a quorum.",
         f"{TESTS}test_regions_serve_and_merge_beside_one_without_a_quorum",
+    ),
+    Mutant(
+        "merge-sealed-under-two-leaders",
+        "liveness",
+        "kv/placement/change_policy.py",
+        "ONE_LEADER_REPORTS = 10",
+        "ONE_LEADER_REPORTS = 0",
+        "Each leader misses the other's seal, so only one store builds the child.",
+        f"{CHANGES}test_a_merge_keeps_serving_if_the_link_between_its_leaders_breaks[before]",
     ),
 )

@@ -358,6 +358,17 @@ def test_a_leader_that_is_cut_off_from_the_system_region_hands_over():
     assert_moved_for_good(cluster, preferred)
 
 
+def test_a_leader_that_cannot_reach_a_follower_hands_over_to_a_node_that_reaches_all():
+    cluster, preferred = with_region()
+    system_leader = cluster.leader()
+    (third,) = set(cluster.nodes) - {preferred, system_leader}
+
+    cluster.cut_links.append({preferred, third})
+
+    assert_moved_for_good(cluster, preferred)
+    assert cluster.leader(REGION) == system_leader
+
+
 def test_a_region_does_not_go_to_a_preferred_leader_behind_slow_links():
     cluster = Cluster(0)
     cluster.far = {1: 15}
@@ -426,7 +437,8 @@ def test_a_follower_waits_for_a_leader_whose_quorum_needs_a_slower_link_than_its
     cluster.serve(5 * SECOND)
     leader = cluster.leader()
     follower, far, near, down = set(cluster.nodes) - {leader}
-    cluster.cut, cluster.cut_links, cluster.far = {down}, [{leader, near}], {far: 5}
+    cluster.cut, cluster.far = {down}, {far: 5}
+    cluster.cut_links = [{leader, near}, {follower, far}]  # so that no node would lead better
     for delay in (10, 20):  # gradually, so that the leader stays
         cluster.serve(5 * SECOND)
         cluster.far[far] = delay

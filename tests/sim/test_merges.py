@@ -13,7 +13,7 @@ from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.nodes.watchers import WatchDriver
 from kvorum.sim.transcript import TICK
 from kvorum.storage.split import StateCopy
-from tests.sim.test_regions import Scenario
+from tests.sim.scenario import Scenario
 
 pytestmark = pytest.mark.exhaustive
 

@@ -13,10 +13,8 @@ from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
 from kvorum.kv.clerk.router import Router
 from kvorum.kv.clerk.sharded.routes import Routes
 from kvorum.kv.clerk.watch import WatchLoop
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.members import RemoveMember
-from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader, SplitRegion
+from kvorum.kv.commands.regions import AdvanceRegion, MovePeer, SetRegionLeader
 from kvorum.kv.server.flush import FlushPolicy
 from kvorum.messages import access
 from kvorum.messages.client import LoginResponse
@@ -24,96 +22,21 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DesiredPeers
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.messages.regions import CRAMPED_PREFIX, RegionCatalog, RegionState
-from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
 from kvorum.sim import runner
 from kvorum.sim.invariants.keys import SPACE, ShardCall
 from kvorum.sim.nodes.network import RegionFault
-from kvorum.sim.regions import simulation as simulation_module
 from kvorum.sim.regions.operator import ROLE
 from kvorum.sim.regions.simulation import RegionSimulation
-from kvorum.sim.regions.swarm import UNLIMITED, RegionPlan, draw_regions
-from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
 from kvorum.storage.log_writer import LogWriter
+from tests.sim.scenario import CONFIG, FIRST_REGION, TURN_UNITS, Scenario
 from tests.sim.test_nodes import transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 40
-TURN_UNITS = 10
-FIRST_REGION = 1
-CONFIG = RaftConfig(election_ticks_min=8, election_ticks_max=14, heartbeat_ticks=3)
-
-
-class Scenario:
-    """A simulation without faults or random calls, whose space has one settled region."""
-
-    def __init__(self, monkeypatch, nodes=3, replicas=3, *, has_auth=False, **fields: Any) -> None:  # noqa: ANN401
-        def draw(random):
-            swarm, plan, _ = draw_regions(random)
-            swarm = without_faults(swarm)._replace(
-                voters=nodes, config=CONFIG, turn_units=TURN_UNITS, in_order=True
-            )
-            placement = type(plan.placement)(UNLIMITED, 0, balance=False, report_ms=50)
-            defaults: dict[str, Any] = {
-                "history_ms": 600_000,
-                "flush_keys": 1_000,
-                "flush_ticks": 10_000,
-            }
-            plan = plan.without_faults()._replace(
-                placement=placement, clerks=2, **defaults | fields
-            )
-            return swarm, plan, RegionPlan(3, (replicas,), has_auth, watchers=0)
-
-        monkeypatch.setattr(simulation_module, "draw_regions", draw)
-        self.simulation = simulation = RegionSimulation(0, Transcript())
-        self.cluster, self.invariants = simulation.cluster, simulation.invariants
-        self.timeline, self.healing = simulation.timeline, simulation.healing
-        self.user, self.other = simulation.workload.clerks
-        simulation.set_up()
-        self.healing.settle()
-        self.succeed(self.user.write(op.put("a/log", "old")))
-
-    def succeed(self, *calls: ShardCall):
-        self.healing.expect_success(list(calls))
-
-    def outcome(self, call):
-        self.healing.wait("outcome", lambda: call.outcome)
-        return call.outcome
-
-    def start_split(self, key):
-        self.succeed(self.other.call(SplitRegion(Name(SPACE), Key(key))))
-
-    def split(self, key):
-        self.start_split(key)
-        self.healing.settle()
-
-    def propose(self, command):
-        """Propose a command as the controller does, and wait until it has been applied."""
-        system = self.leader(SYSTEM_REGION).server.system
-        self.healing.wait("idle controller", lambda: not system.writes.has_internal_operations)
-        system.propose_internal([encode(command)])
-        self.healing.wait("the command's entry", lambda: not system.writes.has_internal_operations)
-
-    def leader(self, region):
-        nodes = self.cluster.servers.values()
-        return next(node for node in nodes if node.server.regions[region].replica.is_leader)
-
-    def follower(self):
-        """Return a node that does not lead the system region."""
-        return next(
-            n for n in self.cluster.servers.values() if not n.server.system.replica.is_leader
-        )
-
-    def disconnect(self, clerk):
-        for node in self.cluster.disks:
-            self.cluster.client_network.partition((clerk.number, node))
-
-    def reconnect(self):
-        self.cluster.client_network.heal_all()
-
 
 # Directed scenarios
 

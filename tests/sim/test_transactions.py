@@ -20,7 +20,7 @@ from kvorum.messages.regions import RegionState
 from kvorum.sim.invariants.keys import ShardCall
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.transcript import TICK
-from tests.sim.test_regions import Scenario
+from tests.sim.scenario import Scenario
 
 pytestmark = pytest.mark.exhaustive
 

@@ -105,7 +105,8 @@ class Stores:
 
     def _report(self, record, peer):
         up = [each for each in record.peers if each.store in set(self.servers) - self.down]
-        leader = max(up, key=lambda each: (each.node == record.preferred_leader, -each.id))
+        preferred = self.catalog.partners(record)[0].preferred_leader  # a merge has one leader
+        leader = max(up, key=lambda each: (each.node == preferred, -each.id))
         flags = LEADS * (peer == leader and 2 * len(up) > len(record.desired_peers))
         flags |= VOTES * (not self.is_frozen or peer.id in record.initial_peers)
         flags |= PREPARED * (record.state is RegionState.SPLITTING)
