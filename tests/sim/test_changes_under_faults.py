@@ -20,7 +20,7 @@ from kvorum.messages.hello import node_of
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
 from kvorum.raft.state.record import RaftConfig
-from kvorum.sim.invariants.keys import SPACE
+from kvorum.sim.invariants.keys import SPACE, ShardCall
 from kvorum.sim.nodes.liveness import STALLED_TICKS
 from kvorum.sim.transcript import TICK
 from tests.sim.scenario import FIRST_REGION, Scenario
@@ -85,7 +85,7 @@ class Site(Scenario):
         timeline, clerks = self.timeline, dict(zip(KEYS, (self.user, self.other), strict=True))
         started = timeline.now
         written_at = dict.fromkeys(KEYS, started)
-        calls = {}
+        calls: dict[str, tuple[ShardCall, int]] = {}  # each with the time at which it was sent
         longest = 0
         done_at = None
         while longest <= FULL_DISK_OUTAGE_TICKS_MAX:
@@ -276,9 +276,7 @@ def test_the_keys_stay_available(monkeypatch, name, phase, problem):
         assert site.longest_outage(lambda: False, LEAD_TICKS) <= outage_max
         next(phases, None)
 
-    outage = site.longest_outage(is_done)
-    print("OUT", name, phase, problem, outage, is_done(), site.timeline.now // TICK)
-    assert outage <= outage_max
+    assert site.longest_outage(is_done) <= outage_max
 
 
 @pytest.mark.slow

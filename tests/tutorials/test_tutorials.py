@@ -38,7 +38,7 @@ def follow(page: Path, directory: Path, preparation: str = "true") -> None:
     if not shutil.which("unshare") or subprocess.run([*ISOLATED, "true"], check=False).returncode:
         pytest.skip("needs Linux's namespaces, and the programs unshare and ip")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    reader = [sys.executable, Path(__file__).with_name("follow.py"), page]
+    reader = [sys.executable, str(Path(__file__).with_name("follow.py")), str(page)]
 
     subprocess.run(
         [*ISOLATED, "sh", "-c", f'{preparation} && "$@"', "sh", *reader],

@@ -22,7 +22,7 @@ def test_the_program_needs_nothing_of_kvorum_and_its_duplicate_is_executed_once(
     without_kvorum = "import runpy, sys; sys.modules['kvorum'] = None; sys.argv.pop(0)"
     program = f"{without_kvorum}; runpy.run_path(sys.argv[0], run_name='__main__')"
     with Cluster(nodes=1) as cluster:
-        command = [sys.executable, "-c", program, EXAMPLE, *cluster.endpoints]
+        command = [sys.executable, "-c", program, str(EXAMPLE), *cluster.endpoints]
         assert subprocess.check_output(command, timeout=DEADLINE_S) == b"ab\n"
 
 
