@@ -265,10 +265,11 @@ def test_the_keys_stay_available(monkeypatch, name, phase, problem):
     change = CHANGES[name]
     site = Site(monkeypatch, change.nodes, change.replicas)
     phases = change.start(site)
-    is_done = next(phases)
     site.longest_outage(lambda: True)  # the clerks open their sessions
+    is_done = next(phases)
     for _ in range(change.phases.index(phase)):
         next(phases)
+    assert phase == change.phases[-1] or not is_done()
 
     problems(change.nodes)[problem](site.cluster)
     outage_max = FULL_DISK_OUTAGE_TICKS_MAX if "full" in problem else OUTAGE_TICKS_MAX
