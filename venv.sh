@@ -73,7 +73,17 @@ choose_python() {
     fi
 }
 
+# After an upgrade of the system, .venv may link to a new Python that does not see its packages.
+is_outdated() {
+    .venv/bin/python -c '
+import os, sys, sysconfig
+sys.exit(os.path.isdir(sysconfig.get_path("purelib")))' 2>/dev/null
+}
+
 create() {
+    if is_outdated; then
+        rm .venv/bin/python*
+    fi
     choose_python
     if [ "$(describe .venv/bin/python)" != "$(describe "$python")" ]; then
         echo "make: creating .venv with $("$python" --version) from $python"

@@ -11,7 +11,8 @@ import pytest
 from tests import ROOT
 
 FAKE_PYTHON = """#!/usr/bin/env real
-import os, pathlib, shutil, sys
+import os, pathlib, shutil, sys, sysconfig
+sysconfig.get_path = lambda _: ".venv"
 sys.version_info, sys.version, sys.abiflags = (3, {minor}, 0), "3.{minor}.0", ""
 match sys.argv[1:]:
     case ["--version"]:
@@ -112,6 +113,20 @@ def test_a_working_environment_is_kept_until_another_python_is_named(machine):
     assert machine.run("create", PYTHON="python3").returncode == 1
     assert installed.exists()
     assert machine.create(PYTHON="python3.12") == "Python 3.12.0"
+
+
+@pytest.mark.slow
+def test_an_environment_is_replaced_after_an_upgrade_of_its_python(tmp_path):
+    """The upgraded Python looks for its packages in a directory that does not exist."""
+    command = ["sh", str(ROOT / "venv.sh"), "create"]
+    environment = os.environ | {"PYTHON": sys.executable}
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / ".venv"], check=True)
+    (library,) = tmp_path.glob(".venv/lib/python*")
+    library.rename(outdated := library.with_name("python3.0"))
+
+    subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+
+    assert library.exists() and not outdated.exists()
 
 
 @pytest.mark.slow
