@@ -3,7 +3,12 @@
 import threading
 
 from ..config import ConfigError
-from ..platforms import descriptor_limit, file_size_limit, raise_descriptor_limit
+from ..platforms import (
+    address_space_bytes,
+    descriptor_limit,
+    file_size_limit,
+    raise_descriptor_limit,
+)
 from .resources import DESCRIPTORS_RESERVED
 
 DESCRIPTORS_MIN = 2 * DESCRIPTORS_RESERVED
@@ -13,6 +18,8 @@ FILE_BYTES_MIN = 67_108_864
 """The size of the default disk reserve, which a node creates when it first starts."""
 
 THREADS_PER_NODE = 12
+
+AMPLE_ADDRESS_SPACE_BYTES = 2**36
 
 
 def check_process_limits() -> None:
@@ -39,6 +46,8 @@ def check_threads(nodes: int) -> None:
 
     This starts them, because the limits also count the threads of other programs.
     """
+    if address_space_bytes() < AMPLE_ADDRESS_SPACE_BYTES:
+        nodes = 1  # the stacks and heaps of all threads would have to fit into this one process
     needed = nodes * THREADS_PER_NODE
     finished = threading.Event()
     started: list[threading.Thread] = []

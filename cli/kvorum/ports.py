@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from ...cluster.local.data_directory import has_running_node
 from ...cluster.local.handle import ClusterHandle
 from ...config import ConfigError, NodeAddress, is_loopback
 from ...net.addresses import is_in_use
@@ -41,6 +42,12 @@ def check_ports(cluster: ClusterHandle) -> Addresses:
     taken = _taken_ports(cluster)
     blocked = {port.node for port in taken if port.purpose in {"client", "peer"}}
     if blocked.issuperset(local_nodes):
+        running = [node.name for node in local_nodes if has_running_node(cluster.data, node.name)]
+        if running:
+            raise ConfigError(
+                f"these nodes are already running without `kvorum up`: {', '.join(running)}; see"
+                " `kvorum status`"
+            )
         raise ConfigError(_describe(cluster, taken))
     if taken:
         warn(_describe(cluster, taken))
