@@ -15,7 +15,7 @@ ONE_LEADER_REPORTS = 10
 
 A store builds the child only once it has both seals. Two leaders that cannot reach each other would
 each miss the other's seal. The wait outlasts the handover after a broken link, so if two leaders
-are left, they are connected, and merely too slow or too old to hand over.
+are left, they are connected. A slow link or an older version has kept them from handing over.
 """
 
 SHORT_HISTORY_MS = 60_000
@@ -53,7 +53,7 @@ def _advance_copy(view: View, region: ObservedRegion, copy: Copy) -> list[Comman
             return [abandon]
         case CopyPhase.STRAGGLING if is_overdue and view.can_drain(region):
             return [close]
-        case CopyPhase.PREPARED if view.can_drain(region) and _has_fit_leaders(view, region, copy):
+        case CopyPhase.PREPARED if view.can_drain(region) and not _awaits_one_leader(view, region):
             return [close]
         # A seal cannot be undone, so nothing may be left to wait for.
         case CopyPhase.CLOSING if all(map(_is_drained, view.partners(region))):
@@ -67,9 +67,10 @@ def _advance_to(region: ObservedRegion, state: RegionState, *, is_closing: bool 
     return AdvanceRegion(region.id, region.record.generation, state, int(is_closing))
 
 
-def _has_fit_leaders(view: View, region: ObservedRegion, copy: Copy) -> bool:
+def _awaits_one_leader(view: View, region: ObservedRegion) -> bool:
     nodes = {node_of(each.leader.peer) for each in view.partners(region) if each.leader}
-    return len(nodes) == 1 or copy.phase_ms >= ONE_LEADER_REPORTS * view.settings.report_ms
+    waited_ms = view.copies[region.id].phase_ms
+    return len(nodes) > 1 and waited_ms < ONE_LEADER_REPORTS * view.settings.report_ms
 
 
 def _is_drained(region: ObservedRegion) -> bool:

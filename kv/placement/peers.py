@@ -299,7 +299,7 @@ class LocalPeers:
         dropped = [each for each in members if catalog.has_dropped(record.id, each)]
         desired = _desired_peers(record, dropped if record.state is RegionState.SEALED else [])
         first_parent = self._regions.get(catalog.partners(record)[0].id)
-        if first_parent and first_parent.id != record.id:
+        if first_parent and first_parent.id != record.id and record.state < RegionState.SEALED:
             # The second parent of a merge follows the first one's leader: see ONE_LEADER_REPORTS.
             leader = node_of(first_parent.replica.role.leader_id)
             desired = desired._replace(preferred_leader=leader)
