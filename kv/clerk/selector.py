@@ -1,38 +1,38 @@
 """Decides where a session's requests go, and when they are sent again.
 
 The session reports events, and applies the decisions (decisions.py). To explain a logged retry,
-look up its reason below. A server's health follows from timestamps, which keep running after a call
-has timed out: it is *overdue* after 0.3 s without a result, and *silent* after 0.6 s without any
-message. A *probe* is a Hello, whose Welcome names the leader.
+look up its reason below. A server's timers are not reset when a call times out. The current server
+is *overdue* after 0.3 s without a result, and *silent* after 0.6 s without any message. A *probe*
+is a Hello, whose Welcome names the leader.
 
 Event                                     Decision                    Reason in the log
 ----------------------------------------  --------------------------  ------------------------------
 The connection fails                      Switch to the next server   unreachable
-The server is overdue                     Probe it and one other      -
+The server is overdue                     Probe it and one more       -
   and anyone names another leader         Switch to that leader       not the leader
 The server is silent, and another one
-  names it as the leader                  Stay, and probe again soon  -
+  names the silent one as the leader      Stay, and probe again soon  -
   names another leader                    Switch to that leader       not responding
-  knows no leader                         Switch to that server       not responding
-Its Welcome names another leader          Switch to that leader       not the leader
+  knows no leader                         Switch to the other one     not responding
+The server's Welcome names a new leader   Switch to that leader       not the leader
 It redirects a request (reactions.py)     Switch to that leader       not the leader
 It does not host the region               Switch to the named server  the region is not on this node
 A read's revision goes backwards          Switch to the next server   stale response
 It demands a login                        Start over at this server   login required
 It refuses to check the login             Switch to the next server   logins are rate limited
 Its handshake fails with INTERNAL         Switch to the next server   its handshake hit a bug
-  again within 2 s, or no other is known  Fail all calls              -
+  there again within 2 s, or it is alone  Fail all calls              -
 A request makes no progress for 2 s, and  Resend that request, and    no result yet
-  the server is not silent                a write's successors
+  the server is not silent                any later writes
 It refuses a write for now                Back off, and resend        it cannot accept writes now
 It refuses a read or a watch for now      Back off, and resend        overloaded
 
-A switch resends all pending calls. It goes to the next server instead if none is named, or if the
-named one has just been unreachable or silent.
+A switch resends all pending calls. It goes to the *next* server, in the list of known ones, if none
+is named, or if the named one has just been unreachable or silent. Busy counts as progress.
 
 Stale reads need no leader. While only those are pending, a session follows a Welcome only after ten
-seconds without a result, and leaves a silent server for any that responds. The first other call
-repeats the handshake, to find the leader.
+seconds without a result, and leaves a silent server for any that responds. The first call that
+needs a leader repeats the handshake, to find it.
 """
 
 from collections.abc import Iterable
