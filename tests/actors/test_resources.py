@@ -7,6 +7,7 @@ import pytest
 
 from kvorum.host import resources
 from kvorum.host.resources import measure
+from tests.needs import HAS_PROC
 
 
 @pytest.fixture
@@ -41,7 +42,8 @@ def test_disk_usage_includes_the_peers_of_sharded_spaces(data):
 
 
 def test_memory_is_reported_in_bytes(data):
-    before = dict(measure(data, 0))["memory_bytes"]
+    # The last fallback reports the peak so far, which need not grow.
+    before = dict(measure(data, 0))["memory_bytes"] if HAS_PROC else 0
     held = b"x" * 50_000_000
 
     assert dict(measure(data, 0))["memory_bytes"] - before > 0.9 * len(held)
