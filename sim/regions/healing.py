@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ...kv.clerk import op
 from ...kv.clerk.outcomes import Ok
+from ...kv.region.region import Region
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import Boundary, RegionRecord, RegionState
 from ...raft.state.record import LEADER
@@ -19,7 +20,7 @@ TICKS_MAX = 1_500
 """How long to wait for each recovery condition."""
 
 PROGRESS_TICKS = 200
-"""After that, a lagging replica must advance within each such period."""
+"""A lagging replica is catching up if it advances in this last part of a wait."""
 
 LAG_ENTRIES_MIN = 3
 """A replica that lacks fewer entries is only waiting for the next message."""
@@ -133,17 +134,16 @@ class RegionHealing:
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>".
 
-        The wait does not end while a replica is steadily catching up, however slowly. If that
-        never finishes, the timeline's limit on events ends the run.
+        The deadline restarts if a replica is still catching up when it passes, however slowly. If
+        that never finishes, the timeline's limit on events ends the run.
         """
-        if self._run_until(condition, TICKS_MAX):
-            return
         while True:
+            if self._run_until(condition, TICKS_MAX - PROGRESS_TICKS):
+                return
             lagging = self._lagging_replicas()
             if self._run_until(condition, PROGRESS_TICKS):
                 return
-            still_lagging = self._lagging_replicas()
-            if not any(still_lagging.get(peer, 0) > index for peer, index in lagging.items()):
+            if not any(region.machine.applied_index > index for region, index in lagging):
                 break
         pending = sorted(self._invariants.calls.pending, key=lambda call: call.number)
         reasons = [*self._problems(), *(f"{call} is pending" for call in pending)]
@@ -167,14 +167,14 @@ class RegionHealing:
             self._timeline.run(TICK)
         return False
 
-    def _lagging_replicas(self) -> dict[int, int]:
-        """Return the applied index of each replica that lacks committed entries, by its peer ID."""
-        lagging = {}
+    def _lagging_replicas(self) -> list[tuple[Region, int]]:
+        """Return each replica that lacks committed entries, with its applied index."""
+        lagging = []
         for node in self._cluster.servers.values():
             for region in node.server.regions.values():
                 applied = region.machine.applied_index
                 if applied + LAG_ENTRIES_MIN <= self._invariants.group(region.id).last_index:
-                    lagging[region.replica.server_id] = applied
+                    lagging.append((region, applied))
         return lagging
 
     def _is_drained(self) -> bool:
