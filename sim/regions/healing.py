@@ -196,7 +196,7 @@ class RegionHealing:
         )
 
     def _has_leader(self, record: RegionRecord) -> bool:
-        """Return whether a region has a leader with a quorum. CheckQuorum may be disabled."""
+        """Return whether a region has a leader with a quorum."""
         peers = (node.raft_store.peers.get(record.id) for node in self._cluster.servers.values())
         for peer in peers:
             if peer and peer.raft.role is LEADER:

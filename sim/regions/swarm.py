@@ -116,6 +116,9 @@ def _draw_swarm(random: Random) -> Swarm:
         # As on real nodes. Without it, a voter that has missed a move keeps voting for itself in
         # new terms, and can block the election of the new voter, which it does not know.
         pre_vote=True,
+        # As on real nodes. Without it, a leader that has lost its quorum for good keeps reporting,
+        # and the controller waits for a repair that cannot finish.
+        check_quorum=True,
     )
     return swarm._replace(
         config=config,
