@@ -34,7 +34,7 @@ def allow_only(monkeypatch, problem):
 def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
     allow_only(monkeypatch, f"slow {cause}")
 
-    assert_progress(NodeSimulation, seeds=range(8))
+    assert_progress(NodeSimulation, seeds=range(12))
 
 
 def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
