@@ -607,7 +607,10 @@ def _waits_for_followers(raft: Raft) -> bool:
         return True
     if raft.transferee or raft.membership.outgoing:
         return True
-    return any(progress.install for progress in raft.progress.values())
+    for progress in raft.progress.values():  # noqa: SIM110 - a generator slows down every turn
+        if progress.install:
+            return True
+    return False
 
 
 def _ticks_until_heartbeat(raft: Raft) -> int:
