@@ -66,8 +66,10 @@ def transcript(connection: EtcdConnection) -> list[str]:
     for step in REQUESTS:
         call(connection, request(*(put(key, b"old") for key in KEYS)), root)
         fields = normalize(call(connection, step, ann), base)
-        if isinstance(fields, dict) and "canceled" in fields:
-            del fields["header"]  # a denied caller is not told the current revision
+        if isinstance(fields, dict) and isinstance(step, pb.WatchRequest):
+            # A new watch's revision may trail another user's write, and a denied caller is not
+            # told the current one.
+            del fields["header"]
         keys = normalize(call(connection, EVERYTHING, root), base)
         responses.append(f"{step} -> {fields}, leaving {keys}")
     return responses
