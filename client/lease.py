@@ -246,7 +246,8 @@ class RenewalSchedule:
     def _plan(self, lease: RenewalState, now: float, delay: float) -> None:
         last = lease.last_renewal_at
         if now < last:
-            self._renew_at[lease] = min(now + delay, last)
+            # After a slow response, a time in the past would look as if this process was blocked.
+            self._renew_at[lease] = max(min(now + delay, last), time.monotonic())
         else:
             self._renew_at.pop(lease, None)
 

@@ -43,6 +43,16 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
     assert (lease.is_lost, bool(schedule)) == (True, False)
 
 
+def test_a_slow_grant_is_not_blamed_on_a_blocked_process(caplog):
+    requested_at = time.monotonic() - 2 * TTL_S
+    lease, schedule = BaseLease(1, Terms(TTL_S, requested_at, math.inf)), RenewalSchedule()
+    schedule.add(state_of(lease), requested_at)
+
+    leases, _request = schedule.due(time.monotonic())
+
+    assert (leases, caplog.messages) == ([state_of(lease)], [])
+
+
 def test_a_late_renewal_does_not_extend_the_time_limit():
     granted_at = time.monotonic() - 1.5 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, granted_at + 1)), RenewalSchedule()
