@@ -1,4 +1,4 @@
-"""The API behind the web page's Jobs tab. docs/guides/operations/web.md describes the responses."""
+"""The API behind the web page's Jobs tab."""
 
 import asyncio
 from datetime import datetime

@@ -48,10 +48,7 @@ KeyRange = tuple[bytes, bytes]
 
 
 class KeyBrowser:
-    """Serves the page's requests for keys and leases.
-
-    docs/guides/operations/web.md describes the responses.
-    """
+    """Serves the page's requests for keys and leases."""
 
     def __init__(self, target: Target) -> None:
         self._clerk = AsyncClerk(target, timeout=TIMEOUT_S)

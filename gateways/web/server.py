@@ -1,6 +1,7 @@
 """The web gateway's routes: static files and the JSON API.
 
-docs/guides/operations/web.md lists them.
+In the API, keys and values are base64, and times are Unix milliseconds on this node's clock. An
+error has the body `{"text": "message"}`.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
 """Runs the commands of a transcript and records the cluster's output after each block.
 
-Each command is a `do_*` method of `Runner`, and is documented in
-docs/internals/testing/scenarios.md.
+Each command is a `do_*` method of `Runner`. See docs/internals/testing/scenarios.md.
 """
 
 from collections.abc import Callable

@@ -346,9 +346,10 @@ class ClusterModel:
         return "starting" if is_starting else "unreachable"
 
     def _node_json(self, node: NodeStatus, now: int) -> dict[str, Any]:
-        """Return one node's state as JSON for the web page.
+        """Return one node's state as JSON for the web page. Unknown values are null.
 
-        docs/guides/operations/web.md describes the fields.
+        `timeout` is the lowest remaining fraction of the election timeout since the previous frame.
+        `lag_ms` is how long ago the leader committed the first entry that the node has not applied.
         """
         state = self._states[node.id]
         status = self._group_status(node.id)

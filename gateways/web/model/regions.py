@@ -1,7 +1,7 @@
 """Builds the data for the web page's map of regions (shards).
 
 It combines the cluster's list of regions with the nodes' status reports.
-docs/guides/operations/web.md lists the map's fields. Times are Unix times in milliseconds.
+Times are Unix times in milliseconds.
 """
 
 from base64 import b64encode

@@ -1,4 +1,4 @@
-/* Frames are the cluster snapshots that the server streams; docs/guides/operations/web.md describes their fields. */
+/* Frames are the cluster snapshots that the server streams; gateways/web/model/cluster.py builds them. */
 
 const NODE_DEFAULTS = {
   member: "voter",

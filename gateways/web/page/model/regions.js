@@ -1,4 +1,4 @@
-/* What the page derives from the region map; docs/guides/operations/web.md describes the map's fields. */
+/* What the page derives from the region map, which gateways/web/model/regions.py builds. */
 
 import { joinNames } from "./format.js";
 
