@@ -1,6 +1,6 @@
 """Every setting with its type and default, and the rules that involve several settings.
 
-config.yaml documents each setting; a test keeps its values equal to the defaults here.
+config.yaml documents those that are not in `INTERNAL`, and a test compares its values with these.
 """
 
 import os
