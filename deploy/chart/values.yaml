@@ -1,6 +1,9 @@
 # See docs/guides/operations/kubernetes.md.
 
-image: ""  # required: an image of deploy/Dockerfile, such as registry.example.com/kvorum:0.1.1600
+# Required: an image of deploy/Dockerfile. Give a string, or a repository with a tag or a digest:
+#   image: registry.example.com/kvorum:0.1.1600
+#   image: {repository: registry.example.com/kvorum, tag: 0.1.1600}
+image: null
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []  # as in a pod: [{name: registry}]
 
@@ -13,6 +16,10 @@ bootstrap: false
 # The number of nodes. Run `kvorum member add` after raising it, and `kvorum member remove` before
 # lowering it.
 replicas: 3
+
+enabled: true  # for the `condition` of a parent chart; this chart ignores it, and `global` too
+fullnameOverride: ""  # the prefix of all names; a new one would mean new, empty volumes
+commonLabels: {}  # for all objects and pods; they cannot replace the labels that selectors use
 
 # Kvorum's own settings, as in config.yaml. The chart sets the nodes, their ports and the directory.
 config:
@@ -35,10 +42,24 @@ resources:  # of each node
 jobResources:  # of the backups and the bootstrap
   requests: {cpu: 100m, memory: 128Mi}
 
-# These three apply to the jobs as well as the nodes.
+# These apply to the jobs as well as the nodes.
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+podLabels: {}
+extraEnv: []  # as in a container: [{name: TZ, value: UTC}]; Kvorum's settings belong in `config`
+serviceAccount:  # Kvorum itself needs no access to the Kubernetes API
+  create: false
+  name: ""  # empty: the StatefulSet's name with `create`, and otherwise the default account
+  annotations: {}
+  automount: false
+podSecurityContext:  # any IDs work; on OpenShift, which assigns them, set all three to null
+  runAsUser: 7101
+  runAsGroup: 7101
+  fsGroup: 7101  # gives access to the volumes and the key; change it whenever runAsUser changes
+  fsGroupChangePolicy: OnRootMismatch
+  runAsNonRoot: true
+  seccompProfile: {type: RuntimeDefault}
 
 affinity: {}  # a podAntiAffinity replaces the default one, which prefers separate machines
 zoneSpread: ScheduleAnyway  # DoNotSchedule enforces it, and needs a zone label on the machines
@@ -46,10 +67,22 @@ zones: []  # the zone of each pod, in order; only needed before Kubernetes 1.35
 podAnnotations: {}
 
 clusterDomain: cluster.local
+service:  # the one that clients use
+  annotations: {}
 
 # A restarted pod has a new address, and not everyone can reach it until the DNS caches have expired.
 # It stays unready for this long, so that rollouts and drains wait. CoreDNS usually caches for 30 s.
 readyDelaySeconds: 35
+
+# Only the timing of the probes can be set.
+livenessProbe:  # five minutes, because a restart does not help a node that is merely slow
+  periodSeconds: 10
+  timeoutSeconds: 10
+  failureThreshold: 30
+readinessProbe:  # an initialDelaySeconds replaces readyDelaySeconds
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 3
 
 maintenance: false  # run the pods without their nodes, for `kvorum recover`
 
@@ -61,6 +94,9 @@ backups:
   storage:
     size: 50Gi
     className: null
+  after:  # runs after each backup, and reads /var/backups/kvorum; if it fails, the job fails
+    container: {}  # as in a pod, without a name: image, args, env, volumeMounts and so on
+    volumes: []  # as in a pod
 
 networkPolicy:  # each list has the form of a NetworkPolicy's `from`; an empty one admits nobody
   enabled: false

@@ -5,7 +5,9 @@ a letter, contain no dot, and leave room for suffixes.
 {{- define "kvorum.name" -}}
 {{- $release := .Release.Name -}}
 {{- $name := contains "kvorum" $release | ternary $release (printf "%s-kvorum" $release) -}}
-{{- if regexMatch "^[a-z][a-z0-9-]{0,44}$" $name -}}
+{{- if .Values.fullnameOverride -}}
+{{ .Values.fullnameOverride }}
+{{- else if regexMatch "^[a-z][a-z0-9-]{0,44}$" $name -}}
 {{ $name }}
 {{- else -}}
 kvorum-{{ $release | replace "." "-" | trunc 29 }}-{{ sha256sum $release | trunc 8 }}
@@ -17,58 +19,66 @@ kvorum-{{ $release | replace "." "-" | trunc 29 }}-{{ sha256sum $release | trunc
 {{ .Release.Namespace }}/{{ include "kvorum.name" . }}
 {{- end }}
 
-{{- define "kvorum.labels" -}}
+{{/* Selects the nodes and their jobs. */}}
+{{- define "kvorum.selector" -}}
 app.kubernetes.io/name: kvorum
 app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- end }}
 
 {{- define "kvorum.nodeLabels" -}}
-{{ include "kvorum.labels" . }}
+{{ include "kvorum.selector" . }}
 app.kubernetes.io/component: node
 {{- end }}
 
-{{/* An object's namespace and labels. Further labels may follow. */}}
+{{/* Takes the context and further labels. No value can change a label that a selector uses. */}}
+{{- define "kvorum.labels" -}}
+{{- $ := first . -}}
+{{- $labels := mergeOverwrite dict ($.Values.commonLabels | default dict) (last . | default dict) -}}
+{{- $reserved := include "kvorum.nodeLabels" $ | fromYaml -}}
+{{ include "kvorum.selector" $ }}
+{{- range $name, $value := $labels }}
+{{- if not (hasKey $reserved $name) }}
+{{ quote $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* An object's namespace and labels. */}}
 {{- define "kvorum.metadata" -}}
 namespace: {{ quote .Release.Namespace }}
 labels:
-  {{- include "kvorum.labels" . | nindent 2 }}
+  {{- include "kvorum.labels" (list . dict) | nindent 2 }}
 {{- end }}
 
-{{/* config.yaml without the nodes. */}}
-{{- define "kvorum.settings" -}}
-{{- mergeOverwrite (include "kvorum.chartSettings" . | fromYaml) .Values.config | toYaml }}
+{{- define "kvorum.podLabels" -}}
+{{ include "kvorum.labels" (list . .Values.podLabels) }}
 {{- end }}
 
-{{- define "kvorum.chartSettings" -}}
-host: {listen_address: "::"} # a pod starts before its name resolves
-{{- if .Values.auth.enabled }}
-# No key has this digest, so only cluster.key gives access until the operator adds users.
-security: {initial_admin: {{ repeat 64 "f" }}}
+{{- define "kvorum.image" -}}
+{{- $image := required "set image to an image of deploy/Dockerfile" .Values.image -}}
+{{- if kindIs "string" $image -}}
+{{ $image }}
+{{- else -}}
+{{- if not (or $image.tag $image.digest) }}{{ fail "set image.tag or image.digest" }}{{ end -}}
+{{ required "set image.repository" $image.repository }}
+{{- with $image.tag }}:{{ kindIs "string" . | ternary . (int64 .) }}{{ end }}
+{{- with $image.digest }}@{{ . }}{{ end }}
+{{- end -}}
 {{- end }}
-{{- if .Values.etcd.enabled }}
-etcd:
-  port: 2379
-  {{- if .Values.etcd.tlsSecret }}
-  cert: /etc/kvorum-tls/tls.crt
-  key: /etc/kvorum-tls/tls.key
-  {{- end }}
-  {{- if .Values.etcd.clientCertificates }}
-  client_ca: /etc/kvorum-tls/ca.crt
-  {{- end }}
-{{- end }}
+
+{{- define "kvorum.serviceAccount" -}}
+{{- $account := .Values.serviceAccount -}}
+{{ $account.name | default ($account.create | ternary (include "kvorum.name" .) "") }}
 {{- end }}
 
 {{/* What all pods have in common. Further volumes may follow. */}}
 {{- define "kvorum.pod" -}}
-automountServiceAccountToken: false
+{{- with include "kvorum.serviceAccount" . -}}
+serviceAccountName: {{ quote . }}
+{{ end -}}
+automountServiceAccountToken: {{ .Values.serviceAccount.automount }}
 enableServiceLinks: false # a service named kvorum would add variables such as KVORUM_PORT
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 7101
-  runAsGroup: 7101
-  fsGroup: 7101
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+securityContext: {{ toJson .Values.podSecurityContext }}
 {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $field }}
 {{ $field }}: {{ toJson . }}
@@ -76,22 +86,30 @@ securityContext:
 {{- end }}
 {{- $secret := required "set keySecret to the name of a secret with cluster.key" .Values.keySecret }}
 volumes:
-  - {name: config, configMap: {name: {{ include "kvorum.name" . }}}}
+  - name: config
+    configMap:
+      name: {{ include "kvorum.name" . }}
+      items: [{key: nodes.yaml, path: config.yaml}]
   - {name: key, secret: {secretName: {{ quote $secret }}, defaultMode: 0440}}
   - {name: tmp, emptyDir: {}}
 {{- end }}
 
-{{/* What all containers have in common. Further variables may follow. */}}
+{{- define "kvorum.securityContext" -}}
+readOnlyRootFilesystem: true
+allowPrivilegeEscalation: false
+capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* What Kvorum's containers have in common. Further variables may follow. */}}
 {{- define "kvorum.container" -}}
-image: {{ required "set image to an image of deploy/Dockerfile" .Values.image | quote }}
+image: {{ include "kvorum.image" . | quote }}
 imagePullPolicy: {{ .Values.imagePullPolicy }}
 securityContext:
-  readOnlyRootFilesystem: true
-  allowPrivilegeEscalation: false
-  capabilities: {drop: [ALL]}
+  {{- include "kvorum.securityContext" . | nindent 2 }}
 env: # unlike arguments, these also apply to the commands of `kubectl exec`
   - {name: KVORUM_CONFIG, value: /etc/kvorum/config.yaml}
   - {name: KVORUM_DATA, value: /var/lib/kvorum}
+  {{- include "kvorum.settingVariables" . | trim | nindent 2 }}
 {{- end }}
 
 {{/* The mounts with which a job finds the nodes, and logs in as the operator. */}}

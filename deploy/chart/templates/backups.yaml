@@ -1,24 +1,47 @@
-{{- /* The template of a pod that mounts the backups. The container's arguments must follow. */ -}}
+{{- /* The template of a pod that mounts the backups. Further volumes may follow. */ -}}
 {{- define "kvorum.backupPod" -}}
 metadata:
   labels:
-    {{- include "kvorum.labels" . | nindent 4 }}
+    {{- include "kvorum.podLabels" . | nindent 4 }}
 spec:
   restartPolicy: Never
   {{- include "kvorum.pod" . | nindent 2 }}
     - {name: backups, persistentVolumeClaim: {claimName: {{ include "kvorum.name" . }}-backups}}
-  containers:
-    - name: backup
-      {{- include "kvorum.container" . | nindent 6 }}
-      resources: {{ toJson .Values.jobResources }}
-      volumeMounts:
-        - {name: backups, mountPath: /var/backups/kvorum}
-        {{- include "kvorum.jobMounts" . | nindent 8 }}
+{{- end }}
+
+{{- /* The container's arguments must follow. */ -}}
+{{- define "kvorum.backupContainer" -}}
+- name: backup
+  {{- include "kvorum.container" . | nindent 2 }}
+  resources: {{ .Values.jobResources | default dict | toJson }}
+  volumeMounts:
+    - {name: backups, mountPath: /var/backups/kvorum}
+    {{- include "kvorum.jobMounts" . | nindent 4 }}
+{{- end }}
+
+{{- /* The operator's container. It can read the backups, but not the cluster's key. */ -}}
+{{- define "kvorum.afterContainer" -}}
+{{- $container := .Values.backups.after.container -}}
+- name: after
+  {{- omit $container "name" "securityContext" "volumeMounts" | toYaml | nindent 2 }}
+  {{- if not (hasKey $container "resources") }}
+  resources: {{ .Values.jobResources | default dict | toJson }}
+  {{- end }}
+  {{- $hardened := include "kvorum.securityContext" . | fromYaml }}
+  securityContext: {{ mergeOverwrite $hardened ($container.securityContext | default dict) | toJson }}
+  volumeMounts:
+    - {name: backups, mountPath: /var/backups/kvorum, readOnly: true}
+    - {name: tmp, mountPath: /tmp}
+    {{- range $container.volumeMounts }}
+    - {{ toJson . }}
+    {{- end }}
 {{- end }}
 
 {{- if .Values.backups.enabled }}
 {{- $name := include "kvorum.name" . }}
 {{- $pod := include "kvorum.backupPod" . }}
+{{- $container := include "kvorum.backupContainer" . }}
+{{- $after := .Values.backups.after | default dict }}
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -42,8 +65,24 @@ spec:
     spec:
       backoffLimit: 3
       activeDeadlineSeconds: {{ int .Values.backups.deadlineSeconds }}
+      {{- if $after.container }}
+      podFailurePolicy: # a retry would take another backup, and so delete an older one
+        rules:
+          - {action: FailJob, onExitCodes: {containerName: after, operator: NotIn, values: [0]}}
+      {{- end }}
       template:
         {{- $pod | nindent 8 }}
+            {{- range $after.volumes }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- if $after.container }}
+          containers:
+            {{- include "kvorum.afterContainer" . | nindent 12 }}
+          initContainers:
+          {{- else }}
+          containers:
+          {{- end }}
+            {{- $container | nindent 12 }}
               args: [backup, run, /var/backups/kvorum, --keep, "{{ int .Values.backups.keep }}"]
 ---
 # Most storage classes bind a claim only once a pod uses it, so without this job, `helm install --wait`
@@ -51,10 +90,12 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-bind-{{ sha256sum $pod | trunc 8 }}
+  name: {{ $name }}-bind-{{ print $pod $container | sha256sum | trunc 8 }}
   {{- include "kvorum.metadata" . | nindent 2 }}
 spec:
   template:
     {{- $pod | nindent 4 }}
+      containers:
+        {{- $container | nindent 8 }}
           command: [test, -w, /var/backups/kvorum]
 {{- end }}

@@ -16,7 +16,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kvorum.labels" . | nindent 8 }}
+        {{- include "kvorum.podLabels" . | nindent 8 }}
     spec:
       restartPolicy: Never
       {{- include "kvorum.pod" . | nindent 6 }}
@@ -35,7 +35,7 @@ spec:
               fi
               # Code 2 is final. It usually means that the volumes already hold a cluster.
               kvorum bootstrap --timeout 600 || [ $? = 2 ]
-          resources: {{ toJson .Values.jobResources }}
+          resources: {{ .Values.jobResources | default dict | toJson }}
           volumeMounts:
             {{- include "kvorum.jobMounts" . | nindent 12 }}
       terminationGracePeriodSeconds: 1 # the shell ignores SIGTERM, and must not outlive its permit

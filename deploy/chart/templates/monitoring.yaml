@@ -5,10 +5,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}
-  {{- include "kvorum.metadata" . | nindent 2 }}
-    {{- with .Values.monitoring.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "kvorum.labels" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -27,10 +26,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ $name }}
-  {{- include "kvorum.metadata" . | nindent 2 }}
-    {{- with .Values.monitoring.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "kvorum.labels" (list . .Values.monitoring.labels) | nindent 4 }}
 spec:
   groups:
     {{- (.Files.Get "files/alerts.yaml" | fromYaml).groups | toYaml | nindent 4 }}
@@ -49,8 +47,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-dashboard
-  {{- include "kvorum.metadata" . | nindent 2 }}
-    grafana_dashboard: "1"
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "kvorum.labels" (list . (dict "grafana_dashboard" "1")) | nindent 4 }}
 data:
   kvorum.json: {{ .Files.Get "files/grafana.json" | toJson }}
 {{- end }}

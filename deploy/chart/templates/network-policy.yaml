@@ -13,7 +13,7 @@ spec:
     - from: # the nodes and their jobs
         - podSelector:
             matchLabels:
-              {{- include "kvorum.labels" . | nindent 14 }}
+              {{- include "kvorum.selector" . | nindent 14 }}
     {{- with .Values.networkPolicy.clients }}
     - from: {{ toJson . }}
       ports:

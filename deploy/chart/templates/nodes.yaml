@@ -13,10 +13,11 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "kvorum.nodeLabels" . | nindent 8 }}
+        {{- include "kvorum.podLabels" . | nindent 8 }}
+        app.kubernetes.io/component: node
       annotations:
-        # A new setting or zone restarts the pods, but a new number of nodes does not.
-        checksum/settings: {{ print (include "kvorum.settings" .) .Values.zones | sha256sum | quote }}
+        # A new domain or zone restarts the pods, but a new number of nodes does not.
+        checksum/nodes: {{ print .Values.clusterDomain (join "," .Values.zones) | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -43,7 +44,7 @@ spec:
         {{- with .Values.affinity }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-        {{- if not (hasKey .Values.affinity "podAntiAffinity") }}
+        {{- if not (hasKey (.Values.affinity | default dict) "podAntiAffinity") }}
         podAntiAffinity:
           {{- include "kvorum.antiAffinity" . | nindent 10 }}
         {{- end }}
@@ -61,16 +62,19 @@ spec:
           startupProbe: # a node with a lot of data takes a while to load it
             httpGet: {path: /livez, port: web}
             periodSeconds: 2
+            timeoutSeconds: {{ int .Values.livenessProbe.timeoutSeconds }}
             failureThreshold: 300
           livenessProbe:
             httpGet: {path: /livez, port: web}
-            timeoutSeconds: 3
+            {{- toYaml .Values.livenessProbe | nindent 12 }}
           readinessProbe:
             # A shared etcd certificate expires everywhere at once. Native clients must not notice.
             httpGet: {path: "/readyz?exclude=etcd", port: web}
-            periodSeconds: 2
+            {{- toYaml .Values.readinessProbe | nindent 12 }}
+            {{- if not (hasKey .Values.readinessProbe "initialDelaySeconds") }}
             # Unlike minReadySeconds, this also holds back drains and `helm upgrade --wait`.
-            initialDelaySeconds: {{ .Values.readyDelaySeconds }}
+            initialDelaySeconds: {{ int .Values.readyDelaySeconds }}
+            {{- end }}
           {{- end }}
           ports:
             - {name: client, containerPort: 7101}
@@ -79,7 +83,7 @@ spec:
             {{- if .Values.etcd.enabled }}
             - {name: etcd, containerPort: 2379}
             {{- end }}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ .Values.resources | default dict | toJson }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kvorum}
             - {name: key, mountPath: /var/lib/kvorum/cluster.key, subPath: cluster.key, readOnly: true}

@@ -19,6 +19,9 @@ kind: Service
 metadata:
   name: {{ include "kvorum.name" . }}-clients
   {{- include "kvorum.metadata" . | nindent 2 }}
+  {{- with .Values.service.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   selector:
     {{- include "kvorum.nodeLabels" . | nindent 4 }}

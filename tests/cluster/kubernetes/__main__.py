@@ -2,7 +2,7 @@
 
     python -m tests.cluster.kubernetes --context CONTEXT --image IMAGE
 
-It needs kubectl, helm and prometheus, and a cluster with IPv4 and the domain cluster.local.
+It needs git, kubectl, helm and prometheus, and a cluster with IPv4 and the domain cluster.local.
 """
 
 import argparse
@@ -30,6 +30,9 @@ TIMEOUT_S = 300
 UPGRADE = "helm upgrade kvorum deploy/chart --reset-then-reuse-values"
 NODES = "--selector app.kubernetes.io/component=node"
 AWAIT_ROLLOUT = "kubectl rollout status statefulset/kvorum"
+OLD_CHART_COMMIT = "c716c0a0"  # its pods share their settings
+RCLONE_IMAGE = "rclone/rclone:1.73"
+RCLONE_CONFIG = "[backups]\ntype = s3\nprovider = Rclone\nendpoint = http://s3:8080\n"
 SMALL_REQUESTS = "resources.requests.cpu=200m"  # so that five nodes fit on two cores
 
 
@@ -40,6 +43,11 @@ def guide(heading: str, language: str = "sh") -> str:
     blocks = re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
     assert blocks, heading
     return "".join(blocks)
+
+
+def back_up() -> str:
+    """Return the guide's commands that take a backup now."""
+    return guide("Copy a backup out").partition("kubectl create job backup-copy")[0]
 
 
 def say(text: str) -> None:
@@ -63,10 +71,55 @@ class Rehearsal:
         self._prometheus = prometheus
         self._dns: dict[str, Any] = {}  # the fields with which a pod uses the stale DNS server
 
-    def install(self) -> None:
-        self._run(guide("Install").replace("--set ", f"--set {SMALL_REQUESTS},"))
+    def repair_installation(self) -> None:
+        """The pods have IDs like those that OpenShift assigns."""
+        identity = {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}
+        values = {
+            "podSecurityContext": identity,
+            "serviceAccount": {"create": True},
+            "nodeSelector": {"no-such": "machine"},
+        }
+        (self._namespace.directory / "platform.yaml").write_text(json.dumps(values))
+        install = guide("Install").replace("--wait", "--wait --timeout 10s --values platform.yaml")
+        assert "INSTALLATION FAILED" in self._run(f"IMAGE=mistyped\n{install}", fails=True)
+        self._run(guide("Repair a failed installation"))
+        assert self._run("kubectl exec kvorum-0 -- id -u") == f"{identity['runAsUser']}\n"
+        self._run("kubectl exec kvorum-0 -- clerk put greeting hello")
+        say("repaired a failed installation")
+
+    def copy_to_object_storage(self, rclone_image: str) -> None:
+        values = guide("To object storage", "yaml").replace(RCLONE_IMAGE, rclone_image)
+        (self._namespace.directory / "copy.yaml").write_text(values)
+        (self._namespace.directory / "rclone.conf").write_text(RCLONE_CONFIG)
+        server = {
+            "name": "s3",
+            "image": rclone_image,
+            "args": ["serve", "s3", "/tmp", "--addr", ":8080"],
+            "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1},
+        }
+        spec = {"securityContext": {"runAsUser": 1000}, "containers": [server]}
+        self._namespace.start_pod("s3", spec)
+        self._run("kubectl expose pod s3 --port 8080")
+        self._run(guide("To object storage") + back_up())
+        self._run("kubectl exec s3 -- sh -c 'cat /tmp/my-bucket/kvorum/*' > copied.kvorum")
+        self._run("kvorum backup verify copied.kvorum")
+
+        self._run(f"{UPGRADE} --set backups.after.container.args={{no-such-command}}")
+        self._run(back_up().replace("condition=Complete", "condition=Failed"))
+        say("copied a backup to S3; a failed copy has failed its job")
+
+    def install_old_chart(self, old_image: str) -> None:
+        self._run(f"""
+            helm uninstall kvorum --wait --cascade foreground
+            kubectl delete pvc --selector app.kubernetes.io/instance=kvorum
+            kubectl delete pod/s3 secret/kvorum-key
+            rm -r new-key
+            git -C {shlex.quote(str(ROOT))} archive --prefix old/ {OLD_CHART_COMMIT} deploy | tar x
+        """)
+        install = guide("Install").replace("--set ", f"--set {SMALL_REQUESTS},")
+        self._run(f"IMAGE={old_image}\n{install.replace('deploy/chart', 'old/deploy/chart')}")
         self._run(guide("Connect an application"))
-        say("installed")
+        say(f"installed the chart of {OLD_CHART_COMMIT}")
 
     def open_page(self) -> None:
         commands = (
@@ -86,8 +139,8 @@ class Rehearsal:
         """)
         name = self._namespace.name
         self._run(f"kubectl create rolebinding dns --role dns --serviceaccount {name}:dns")
-        spec = {"serviceAccountName": "dns", "containers": [{"name": "dns"}]}
-        self._namespace.start_pod("dns", stale_dns, spec)
+        container = self._namespace.python_container("dns", stale_dns)
+        self._namespace.start_pod("dns", {"serviceAccountName": "dns", "containers": [container]})
         address = self._run(
             f"kubectl expose pod dns --protocol UDP --port 53 --target-port {stale_dns.PORT}"
             " --output jsonpath={.spec.clusterIP}"
@@ -98,19 +151,51 @@ class Rehearsal:
         self._run(f"kubectl patch statefulset kvorum --patch '{patch}'")
         self._run(f"kubectl delete pods {NODES}; {AWAIT_ROLLOUT}")
 
-    def change_under_load(self, new_image: str) -> None:
+    def change_under_load(self) -> None:
         upgrade = guide("Upgrade").replace("--set ", "--set config.storage.history_ms=60000,")
         with self._writing():
-            for number in (1, 2, 3):
+            self._measure("upgrade of the chart", guide("Upgrade"), new_pods=3)
+            for number in (1, 2):
                 restart = f"kubectl rollout restart statefulset/kvorum; {AWAIT_ROLLOUT}"
                 self._measure(f"rollout {number}", restart, new_pods=3)
+            self._set_bad_setting()
             self._measure("growing", guide("Grow"), new_pods=2, voters=5)
-            self._measure("upgrade", f"IMAGE={new_image}\n{upgrade}", new_pods=5, voters=5)
+            self._undo_stuck_upgrade()
+            self._measure("upgrade", upgrade, new_pods=5, voters=5)
             self._measure("shrinking", guide("Shrink"), new_pods=0)
             self._measure("growing again", guide("Grow"), new_pods=2, voters=5)
             self._measure("shrinking again", guide("Shrink"), new_pods=0)
             self._measure("lost volume", guide("Replace a volume"), new_pods=1)
         assert "member add" not in self._run("kubectl logs kvorum-1")
+
+    def _set_bad_setting(self) -> None:
+        refusal = self._run(f"{UPGRADE} --set config.raft.heartbeat_ms=5000", fails=True)
+        assert "at least heartbeat_ms" in refusal
+        script = f"""
+            kubectl delete pod kvorum-1
+            {AWAIT_ROLLOUT}
+            kubectl exec kvorum-1 -- kvorum status
+            {back_up()}
+        """
+        self._measure("deleting a pod after a bad setting", script, new_pods=1)
+
+    def _undo_stuck_upgrade(self) -> None:
+        """The chart cannot know that a node needs more memory, so the last pod crashes."""
+        memory = "resources.requests.memory=16Mi,resources.limits.memory=16Mi"
+        restarts = "jsonpath={.status.containerStatuses[0].restartCount}"
+        script = f"""
+            {UPGRADE} --set {memory},config.logging.level=debug
+            kubectl wait pod/kvorum-4 --for=condition=Ready=false --timeout=5m
+            until [ "$(kubectl get pod/kvorum-4 --output {restarts})" -gt 0 ]; do sleep 1; done
+            kubectl exec kvorum-0 -- sh -c 'kill 1'
+            kubectl wait pod/kvorum-0 --for={restarts}=1 --timeout=5m
+            kubectl wait pod/kvorum-0 --for=condition=Ready --timeout=5m
+            kubectl exec kvorum-0 -- sh -c 'test -z "$KVORUM_LOGGING_LEVEL"'
+            kubectl exec kvorum-0 -- sh -c '! grep debug "$KVORUM_CONFIG"'
+            {back_up()}
+            {guide("Undo an upgrade")}
+        """
+        self._measure("undoing a stuck upgrade", script, new_pods=1, voters=5)
 
     def rotate_key(self) -> None:
         for step in ("introduce", "switch", "retire --yes"):
@@ -161,8 +246,10 @@ class Rehearsal:
     def _writing(self) -> Iterator[None]:
         spec = yaml.safe_load(guide("Connect an application", "yaml"))
         public_key = self._run("kubectl exec kvorum-0 -- kvorum key show").strip()
-        spec["containers"][0]["env"].append({"name": "KVORUM_PUBLIC_KEY", "value": public_key})
-        self._namespace.start_pod("shop", writer, spec | self._dns)
+        (container,) = spec["containers"]
+        container["env"].append({"name": "KVORUM_PUBLIC_KEY", "value": public_key})
+        container.update(self._namespace.python_container("shop", writer))
+        self._namespace.start_pod("shop", spec | self._dns)
         wait_until(self._pauses, "the client writes")
         yield
         self._run("kubectl delete pod shop")
@@ -209,10 +296,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--context", required=True, help="the cluster's context in your kubeconfig")
     parser.add_argument("--image", required=True, help="an image of deploy/Dockerfile")
-    parser.add_argument("--new-image", help="the image to upgrade to; default: the same")
+    parser.add_argument("--old-image", help="the image to upgrade from; default: the same")
+    parser.add_argument("--rclone-image", default=RCLONE_IMAGE, help="default: %(default)s")
     parser.add_argument("--keep", action="store_true", help="do not delete the namespace")
     options = parser.parse_args()
-    for program in ("kubectl", "helm", "prometheus"):
+    for program in ("git", "kubectl", "helm", "prometheus"):
         if not shutil.which(program):
             parser.error(f"{program} is not installed")
     if not options.context:
@@ -223,10 +311,12 @@ def main() -> None:
     ):
         say(f"using the namespace {namespace.name}")
         rehearsal = Rehearsal(namespace, prometheus)
-        rehearsal.install()
+        rehearsal.repair_installation()
         rehearsal.open_page()
+        rehearsal.copy_to_object_storage(options.rclone_image)
+        rehearsal.install_old_chart(options.old_image or options.image)
         rehearsal.use_stale_dns()
-        rehearsal.change_under_load(options.new_image or options.image)
+        rehearsal.change_under_load()
         rehearsal.rotate_key()
         rehearsal.leave_all_pods_pending()
         rehearsal.survive_disasters()

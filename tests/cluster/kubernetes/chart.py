@@ -11,6 +11,7 @@ import yaml
 from tests import ROOT
 
 CHART = ROOT / "deploy/chart"
+SCHEMA = json.loads((CHART / "values.schema.json").read_text())
 REQUIRED = {"image": "kvorum", "keySecret": "kvorum-key"}
 
 needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
@@ -18,9 +19,9 @@ needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
 Objects = dict[tuple[str, str], Any]
 
 
-def helm(*arguments: str, **values: object) -> str:
+def helm(*arguments: str, chart: object = CHART, **values: object) -> str:
     """Run Helm on the chart, and return its output or raise `ValueError` with its complaint."""
-    command = ["helm", *arguments, str(CHART), "--values", "-"]
+    command = ["helm", *arguments, str(chart), "--values", "-"]
     text = json.dumps(REQUIRED | values)
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
     if done.returncode:

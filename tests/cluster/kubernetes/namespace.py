@@ -42,8 +42,8 @@ class Namespace:
             "IMAGE": image,
         }
 
-    def run(self, script: str, stdin: str = "") -> str:
-        """Run a shell script, which must succeed, and return its output."""
+    def run(self, script: str, stdin: str = "", *, fails: bool = False) -> str:
+        """Run a shell script and return its output, or its errors if it is expected to fail."""
         done = subprocess.run(
             ["bash", "-euxo", "pipefail", "-c", script],
             input=stdin,
@@ -54,8 +54,8 @@ class Namespace:
             timeout=COMMAND_TIMEOUT_S,
             check=False,
         )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        assert bool(done.returncode) == fails, done.stdout + done.stderr
+        return done.stderr if fails else done.stdout
 
     @contextmanager
     def running(self, *command: str) -> Iterator[str]:
@@ -72,12 +72,15 @@ class Namespace:
             process.terminate()
             process.wait()
 
-    def start_pod(self, name: str, module: ModuleType, spec: dict[str, Any]) -> None:
-        """Run a module in the image, in the only container of `spec`."""
+    def python_container(self, name: str, module: ModuleType) -> dict[str, Any]:
+        """Return a container that runs a module in Kvorum's image."""
+        command = ["python", "-c", inspect.getsource(module)]
+        return {"name": name, "image": self._image, "command": command}
+
+    def start_pod(self, name: str, spec: dict[str, Any]) -> None:
+        """Start a pod with one container, and wait until it is ready."""
         container = spec["containers"][0] | {
-            "image": self._image,
             "imagePullPolicy": "IfNotPresent",
-            "command": ["python", "-c", inspect.getsource(module)],
             "securityContext": RESTRICTED,
         }
         lifetime = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 1}

@@ -2,14 +2,24 @@
 
 import json
 import re
+import shutil
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 import yaml
 
-from kvorum.config import Config, load
+from kvorum.config import Config, ConfigError, load
 from tests import ROOT
-from tests.cluster.kubernetes.chart import Objects, helm, needs_helm, render
+from tests.cluster.kubernetes.chart import (
+    CHART,
+    REQUIRED,
+    SCHEMA,
+    Objects,
+    helm,
+    needs_helm,
+    render,
+)
 
 pytestmark = [pytest.mark.slow, needs_helm]
 
@@ -19,6 +29,8 @@ EVERYTHING: dict[str, Any] = {
     "etcd": {"enabled": True},
     "networkPolicy": {"enabled": True},
     "monitoring": {"podMonitor": True, "rules": True, "dashboard": True, "labels": {"a": "b"}},
+    "serviceAccount": {"create": True},
+    "backups": {"after": {"container": {"image": "rclone"}}},
 }
 
 
@@ -33,8 +45,24 @@ def of_kind(objects: Objects, kind: str) -> list[Any]:
 
 def config_of(objects: Objects, directory, name: str = "kvorum") -> Config:
     file = directory / "config.yaml"
-    file.write_text(objects["ConfigMap", name]["data"]["config.yaml"])
-    return load(file)
+    file.write_text(objects["ConfigMap", name]["data"]["nodes.yaml"])
+    (node,) = objects["StatefulSet", name]["spec"]["template"]["spec"]["containers"]
+    return load(file, environment={each["name"]: each.get("value") for each in node["env"]})
+
+
+def pods_of(objects: Objects) -> list[Any]:
+    """Return the pod templates: first the nodes', and then the jobs'."""
+    backups = [item["spec"]["jobTemplate"] for item in of_kind(objects, "CronJob")]
+    owners = [*of_kind(objects, "StatefulSet"), *of_kind(objects, "Job"), *backups]
+    return [owner["spec"]["template"] for owner in owners]
+
+
+def paths(values: dict[str, Any]) -> Iterator[str]:
+    """Yield the path of each key at any depth, as `--set` takes it."""
+    for key, value in values.items():
+        yield key
+        if isinstance(value, dict):
+            yield from (f"{key}.{path}" for path in paths(value))
 
 
 def node_pod(**values: object):
@@ -97,22 +125,82 @@ def test_pods_are_spread_by_the_label_that_tells_a_node_its_zone(objects):
 
 
 def test_every_pod_is_hardened_and_no_service_selects_a_job(objects):
-    jobs = [*of_kind(objects, "Job"), objects["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]]
-    for owner in (objects["StatefulSet", "kvorum"], *jobs):
-        pod = owner["spec"]["template"]["spec"]
-        (container,) = pod["containers"]
-        assert container["securityContext"] == {
-            "readOnlyRootFilesystem": True,
-            "allowPrivilegeEscalation": False,
-            "capabilities": {"drop": ["ALL"]},
-        }
+    nodes, *jobs = pods_of(objects)
+    for pod in (each["spec"] for each in (nodes, *jobs)):
+        for container in pod["containers"] + pod.get("initContainers", []):
+            assert container["securityContext"] == {
+                "readOnlyRootFilesystem": True,
+                "allowPrivilegeEscalation": False,
+                "capabilities": {"drop": ["ALL"]},
+            }
         assert pod["securityContext"]["runAsNonRoot"]
         assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
         assert pod["enableServiceLinks"] is pod["automountServiceAccountToken"] is False
     for job in jobs:
-        labels = job["spec"]["template"]["metadata"]["labels"]
         for service in of_kind(objects, "Service"):
-            assert service["spec"]["selector"].items() - labels.items()
+            assert service["spec"]["selector"].items() - job["metadata"]["labels"].items()
+
+
+def test_a_platforms_values_reach_every_pod_and_change_no_selector(objects):
+    variable = {"name": "TZ", "value": "UTC"}
+    changed = render(
+        **EVERYTHING,
+        commonLabels={"team": "a", "app.kubernetes.io/name": "other"},
+        podLabels={"tier": "1", "app.kubernetes.io/component": "node"},
+        podSecurityContext={"runAsUser": None, "fsGroup": 1000680000},
+        extraEnv=[variable],
+        service={"annotations": {"c": "d"}},
+        livenessProbe={"failureThreshold": 9},
+        readinessProbe={"initialDelaySeconds": 0},
+    )
+
+    assert {item["metadata"]["labels"]["team"] for item in changed.values()} == {"a"}
+    for before, after in zip(pods_of(objects), pods_of(changed), strict=True):
+        spec = after["spec"]
+        labels = before["metadata"]["labels"] | {"team": "a", "tier": "1"}
+        assert after["metadata"]["labels"] == labels
+        assert ("ServiceAccount", spec["serviceAccountName"]) in changed
+        assert "runAsUser" not in spec["securityContext"]
+        assert spec["securityContext"]["fsGroup"] == 1000680000
+        assert variable in spec.get("initContainers", spec["containers"])[0]["env"]
+    for key, item in objects.items():
+        for field in {"selector", "podSelector", "volumeClaimTemplates"} & {*item.get("spec", ())}:
+            assert changed[key]["spec"][field] == item["spec"][field]
+    assert changed["Service", "kvorum-clients"]["metadata"]["annotations"] == {"c": "d"}
+    (node,) = pods_of(changed)[0]["spec"]["containers"]
+    assert node["livenessProbe"]["failureThreshold"] == 9
+    assert node["readinessProbe"]["initialDelaySeconds"] == 0
+
+
+@pytest.mark.parametrize(
+    ("image", "reference"),
+    [
+        ("host:5000/kvorum:1", "host:5000/kvorum:1"),
+        ({"repository": "kvorum", "tag": 1234567}, "kvorum:1234567"),
+        ({"repository": "kvorum", "digest": f"sha256:{'a' * 64}"}, f"kvorum@sha256:{'a' * 64}"),
+    ],
+)
+def test_an_image_is_a_string_or_its_parts(image, reference):
+    assert node_pod(image=image)["spec"]["containers"][0]["image"] == reference
+
+
+def test_the_chart_works_as_a_subchart(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/kvorum")
+    dependency = {"name": "kvorum", "version": "*", "condition": "kvorum.enabled"}
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    values = REQUIRED | {"enabled": True, "fullnameOverride": "store"}
+
+    assert "store-0.store." in helm("template", chart=tmp_path, kvorum=values)
+    assert not helm("template", chart=tmp_path, kvorum={"enabled": False}).strip()
+
+
+def test_the_container_after_a_backup_can_read_the_backups_but_not_the_key(objects):
+    spec = pods_of(objects)[-1]["spec"]
+    (backup,), (after,) = spec["initContainers"], spec["containers"]
+
+    assert backup["args"][:2] == ["backup", "run"]
+    assert [mount["name"] for mount in after["volumeMounts"]] == ["backups", "tmp"]
 
 
 def test_only_an_installation_with_permission_bootstraps():
@@ -131,27 +219,69 @@ def test_a_new_setting_restarts_the_pods_but_a_new_size_does_not():
     assert node_pod() == node_pod(replicas=5, bootstrap=True)
 
 
-def test_every_setting_that_the_chart_does_not_own_can_be_set(tmp_path):
-    settings = yaml.safe_load((ROOT / "config.yaml").read_text())
-    for name in ("nodes", "data_directory", "host"):
-        del settings[name]
-    for name in ("port", "node_ports", "cert", "key", "client_ca", "client_crl"):
-        del settings["etcd"][name]
-    del settings["web"]["port_offset"]
-    settings["security"] = {"client_encryption": "always"}
+def test_every_setting_reaches_the_node(tmp_path):
+    documented = yaml.safe_load((ROOT / "config.yaml").read_text())
+    sections = SCHEMA["properties"]["config"]["properties"]
+    settings: dict[str, Any] = {
+        name: {key: documented[name].get(key) for key in section["properties"]}
+        for name, section in sections.items()
+        if name != "cluster"
+    }
+    settings["cluster"] = "123"
+    settings["etcd"]["cipher_suites"] = ["A", "B"]
     settings["storage"]["quota_bytes"] = 8 * 2**30  # Helm reads numbers as floats
 
     config = config_of(render(config=settings, zones=["1", "b"], **EVERYTHING), tmp_path)
 
+    assert (config.cluster, config.etcd.cipher_suites) == ("123", ("A", "B"))
     assert config.storage.quota_bytes == 8 * 2**30
     assert config.security.initial_admin and config.etcd.port
     assert [node.zone for node in config.nodes] == ["1", "b", ""]
 
 
 @pytest.mark.parametrize(
+    ("setting", "valid", "invalid"),
+    [
+        ("heartbeat_ms", 10, 9),
+        ("heartbeat_ms", 140, 141),
+        ("election_timeout_ms_min", 60, 59),
+        ("election_timeout_ms_min", 290, 291),
+        ("election_timeout_ms_max", 160, 159),
+    ],
+)
+def test_the_chart_refuses_the_timeouts_that_a_node_refuses(setting, valid, invalid, tmp_path):
+    config_of(render(config={"raft": {setting: valid}}), tmp_path)
+
+    with pytest.raises(ConfigError) as refusal:
+        load(None, environment={f"KVORUM_RAFT_{setting.upper()}": str(invalid)})
+    with pytest.raises(ValueError, match=re.escape(str(refusal.value).partition(": ")[2])):
+        render(config={"raft": {setting: invalid}})
+
+
+@pytest.mark.exhaustive
+def test_a_null_value_is_rejected_by_name_or_left_out():
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    features = EVERYTHING | {"monitoring": {"podMonitor": True}}  # the dashboard contains nulls
+    errors = {}
+    for path in (*paths(values), "config.raft.heartbeat_ms"):
+        try:
+            output = helm("template", "--set", f"{path}=null", **features)
+        except ValueError as error:
+            errors[path] = str(error)
+        else:
+            assert not re.search("null|<nil>", json.dumps([*yaml.safe_load_all(output)])), path
+    for path, message in errors.items():
+        assert re.search("specifications of the schema|: set ", message)
+        assert path.rpartition(".")[2] in message
+
+
+@pytest.mark.parametrize(
     ("values", "culprit"),
     [
         ({"image": ""}, "set image"),
+        ({"image": {"repository": "kvorum"}}, "image.tag or image.digest"),
+        ({"extraEnv": [{"name": "KVORUM_RAFT_HEARTBEAT_MS", "value": "5000"}]}, "extraEnv"),
+        ({"backups": {"after": {"container": {"args": ["copy"]}}}}, "image"),
         ({"keySecret": ""}, "set keySecret"),
         ({"replicas": 0}, "replicas"),
         ({"replicaCount": 5}, "replicaCount"),

@@ -242,9 +242,10 @@ class Pod:
             assert ("PersistentVolumeClaim", claim["claimName"]) in render()
         directory = network.volume(f"{pod}-{name}")
         if "configMap" in volume:
-            for file, text in render()["ConfigMap", volume["configMap"]["name"]]["data"].items():
-                (directory / file).write_text(text)
-                (directory / file).chmod(0o644)
+            data = render()["ConfigMap", volume["configMap"]["name"]]["data"]
+            for item in volume["configMap"]["items"]:
+                (directory / item["path"]).write_text(data[item["key"]])
+                (directory / item["path"]).chmod(0o644)
         return directory
 
 
