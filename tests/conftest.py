@@ -17,6 +17,9 @@ REQUIRED = ("hypothesis", "lmdb", "msgpack", "rich", "yaml", "zmq", "zstandard")
 if missing := [package for package in REQUIRED if find_spec(package) is None]:
     raise SystemExit(f"the tests need {', '.join(missing)}; run `make env` to install them")
 
+# pytest explains failed assertions only in test modules, unless it is told about the others.
+pytest.register_assert_rewrite(*(f"tests.{path.stem}" for path in Path(__file__).parent.iterdir()))
+
 import zmq  # noqa: E402 - checked above
 from hypothesis import settings  # noqa: E402
 

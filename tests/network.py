@@ -12,8 +12,10 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import astuple
 
+from kvorum.messages.codec import encode_membership
 from kvorum.messages.peer import (
     COMMAND,
+    MEMBERSHIP,
     NOBODY,
     AppendEntriesReply,
     Entry,
@@ -293,3 +295,7 @@ class Network:
 def trio(config: RaftConfig = PAPER) -> Network:
     """Return a network of three servers with empty logs."""
     return Network(*(Server(server_id, config=config) for server_id in (1, 2, 3)))
+
+
+def membership_entry(term: int, membership: Membership) -> Entry:
+    return Entry(term, MEMBERSHIP, encode_membership(membership))

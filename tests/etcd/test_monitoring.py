@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import Cluster
 from tests.cluster.harness.cluster import Ports, until
-from tests.etcd.gateway.test_gateway import call
+from tests.etcd.gateway.process import call
 
 pytestmark = [
     pytest.mark.exhaustive,

@@ -33,8 +33,15 @@ from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.transcript import Transcript
 from tests.formats import application, node
 from tests.formats.records import CODECS, describe
-from tests.kv.commands import test_command
-from tests.messages import test_client_codec, test_codec, test_hello, test_payload
+from tests.kv.commands.examples import GOLDEN
+from tests.messages.examples import (
+    HELLO_REQUEST,
+    HELLO_RESPONSE,
+    MESSAGES,
+    PAYLOADS,
+    REPLIES,
+    REQUESTS,
+)
 
 SEEDS = range(30)
 TIME = datetime(2027, 1, 2, 3, 4, 5, tzinfo=UTC)
@@ -43,20 +50,20 @@ TIME = datetime(2027, 1, 2, 3, 4, 5, tzinfo=UTC)
 def examples() -> dict[str, list[Any]]:
     """Return records of each kind. Neighbouring fields differ, so that a swap is noticed."""
     audited = AuditedWrite(7, 2, 1, ((3, b"k", None),), b"ann", 5, "10.0.0.1")
-    frame, *_ = envelope.pack_messages("cluster", 1, 2, (3, 4), test_codec.MESSAGES[:1])
+    frame, *_ = envelope.pack_messages("cluster", 1, 2, (3, 4), MESSAGES[:1])
     attempt = Attempt(1, TIME, 2, 3, is_manual=True, holder="host:4", started_at=TIME, error="no")
     claims, retries = {"claim": OpenAttempt(attempt, may_retry=True)}, [Firing(TIME, 2, 3)]
     return {
-        "peer message": test_codec.MESSAGES,
-        "hello": [test_hello.REQUEST, test_hello.RESPONSE],
+        "peer message": MESSAGES,
+        "hello": [HELLO_REQUEST, HELLO_RESPONSE],
         "envelope": [envelope.unpack_envelope(frame)],
         "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
         "store status": [StoreStatus(9, (PeerReport._make([*range(1, 11), (11,), b"k", 12, 13]),))],
-        "request": test_client_codec.REQUESTS,
-        "reply": test_client_codec.REPLIES,
+        "request": REQUESTS,
+        "reply": REPLIES,
         "error code": list(ErrorCode),
-        "command": [decode(operation) for _, operation in test_command.GOLDEN],
-        "log payload": [*(each for each, _ in test_payload.GOLDEN), Payload(1, 2, 3, (audited,))],
+        "command": [decode(operation) for _, operation in GOLDEN],
+        "log payload": [*(each for each, _ in PAYLOADS), Payload(1, 2, 3, (audited,))],
         "state": list(simulated_states()),
         "lease": [
             LeaseState(1, 2, None),

@@ -21,8 +21,8 @@ from kvorum.storage.state import StateStore
 from tests.cluster.harness.cluster import Cluster
 from tests.formats.contents import contents_of, opened_node
 from tests.formats.records import describe
+from tests.storage.chunks import read
 from tests.storage.fakes import pairs
-from tests.storage.test_snapshot import read
 
 NEVER_MS = 3_600_000
 

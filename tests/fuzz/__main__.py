@@ -1,4 +1,4 @@
-"""Fuzz the decoders of test_decoders.py with atheris, and keep the corpus that the suite replays.
+"""Fuzz the decoders of decoders.py with atheris, and keep the corpus that the suite replays.
 
     pip install atheris
     python -m tests.fuzz [--seconds 10] [NAME ...]
@@ -30,7 +30,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="NAME", help="default: all decoders")
     arguments = parser.parse_args()
     with import_module("atheris").instrument_imports(include=["kvorum"]):
-        table = import_module("tests.fuzz.test_decoders")
+        table = import_module("tests.fuzz.decoders")
     corpus, failed = table.corpus(), []
     for name in arguments.names or table.DECODERS:
         decoder = table.DECODERS[name]

@@ -24,8 +24,6 @@ pytestmark = [
 
 HOSTILE = "<img src=x onerror=document.title='stolen'>"
 
-expect.set_options(timeout=20_000)
-
 
 @contextmanager
 def jobs_tab(*options: str):

@@ -3,7 +3,6 @@
 import json
 import re
 import shutil
-import subprocess
 
 import pytest
 
@@ -13,14 +12,11 @@ from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.host.gateway_health import GatewayHealth, GatewayState
 from kvorum.host.resources import measure
-from kvorum.messages.client import CountersRequest, StatusRequest
-from kvorum.messages.client_codec import encode
-from kvorum.messages.local import LogStatus
-from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.raftstore.trace import RaftCounters
 from kvorum.storage.verification import Verification
 from tests import ROOT
-from tests.kv.conftest import Node
+from tests.gateways.prometheus import REGION_KINDS, REGION_NAMES, promtool
+from tests.kv.conftest import Node, status_and_counters
 
 DEPLOY = ROOT / "deploy"
 KINDS = {
@@ -28,8 +24,6 @@ KINDS = {
     "counter": metrics.COUNTERS,
     "histogram": metrics.HISTOGRAMS,
 }
-REGION_KINDS = {"gauge": metrics.REGION_GAUGES, "counter": metrics.REGION_COUNTERS}
-REGION_NAMES = {each.name for definitions in REGION_KINDS.values() for each in definitions}
 NAMES = {
     f"{definition.name}{suffix}"
     for kind, definitions in KINDS.items()
@@ -39,23 +33,6 @@ NAMES = {
 """The names of all time series that are exported without sharded spaces."""
 
 needs_promtool = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
-
-
-def promtool(*words: str, stdin=""):
-    """Run promtool and assert that it succeeds without warnings."""
-    result = subprocess.run(
-        ["promtool", *words], input=stdin, capture_output=True, text=True, check=False
-    )
-    assert (result.returncode, result.stderr) == (0, ""), result.stdout
-
-
-def status_and_counters(node, raft):
-    node.server.on_frame(b"a", encode(StatusRequest(1)))
-    node.server.on_frame(b"b", encode(CountersRequest(2)))
-    node.turn()
-    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counters()))
-    (_, status), (_, counters) = node.turn()
-    return status, dict(counters.counters)
 
 
 @pytest.fixture

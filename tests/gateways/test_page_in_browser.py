@@ -3,62 +3,25 @@
 import json
 import re
 import time
-from pathlib import Path
-from typing import Any
 
 import pytest
 
 pytest.importorskip("playwright")
 
-from playwright.sync_api import Browser, ConsoleMessage, Page, expect
+from playwright.sync_api import expect
 
-from kvorum import Clerk
-from kvorum.cli.kvorum import main as launcher
-from tests.gateways.browser import CHROMIUM, chromium
-from tests.ports import reserve_base_port
+from tests.gateways.browser import CHROMIUM, BrowserCluster, chromium
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
 ]
 
-WAIT_MS = 20_000
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
 PHONE = {"width": 390, "height": 844}
 FIRST_FRAME = """import("./api.js").then(
   (api) => new Promise((resolve) => api.subscribe("live", {}, resolve))
 )"""
-
-expect.set_options(timeout=WAIT_MS)
-
-
-class BrowserCluster:
-    """A supervised cluster and a browser that opens its pages."""
-
-    def __init__(self, data: Path, browser: Browser) -> None:
-        self.data, self.base_port = data, reserve_base_port()
-        self.browser = browser
-        self.errors: list[str] = []
-
-    def run(self, *arguments: str) -> None:
-        """Run a `kvorum` command on this cluster."""
-        assert launcher.main([*arguments, "--data", str(self.data)]) == 0
-
-    def clerk(self) -> Clerk:
-        """Return a new client."""
-        return Clerk([f"127.0.0.1:{self.base_port + number}" for number in (1, 2, 3)])
-
-    def open(self, node: str = "node1", **options: Any) -> Page:  # noqa: ANN401 - for new_page
-        """Open a node's page and collect its console errors."""
-        page = self.browser.new_page(**options)
-        page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("console", self._on_console)
-        page.goto(f"http://127.0.0.1:{self.base_port + 200 + int(node[4:])}/")
-        return page
-
-    def _on_console(self, message: ConsoleMessage) -> None:
-        if message.type == "error":
-            self.errors.append(message.text)
 
 
 @pytest.fixture(scope="module")

@@ -14,10 +14,9 @@ from kvorum import op
 from kvorum.kv.clerk.op.admin import set_zone
 from kvorum.kv.commands.regions import MovePeer
 from tests.cluster.harness.cluster import until
-from tests.gateways.browser import CHROMIUM, chromium
-from tests.gateways.test_metrics import REGION_NAMES
-from tests.gateways.test_page_in_browser import BrowserCluster
-from tests.gateways.web.test_real_cluster import Page
+from tests.gateways.browser import CHROMIUM, BrowserCluster, chromium
+from tests.gateways.prometheus import REGION_NAMES
+from tests.gateways.web.page import Page
 
 pytestmark = [
     pytest.mark.slow,

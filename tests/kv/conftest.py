@@ -4,9 +4,11 @@ from collections.abc import Mapping
 
 import pytest
 
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.commands.put import Put
 from kvorum.kv.region.host import LargeReply, Limits
 from kvorum.kv.region.replica import RegionSetup
@@ -16,22 +18,26 @@ from kvorum.kv.server.server import Server
 from kvorum.kv.state.keyspace import Keyspace
 from kvorum.messages.client import (
     ClientRequest,
+    CountersRequest,
     OpenSession,
     OpenWatch,
     ReadRequest,
     SessionOpened,
+    StatusRequest,
     WriteRequest,
 )
 from kvorum.messages.client_codec import encode
 from kvorum.messages.history import KeyRange, Row
 from kvorum.messages.local import (
     Committed,
+    LogStatus,
     Propose,
     Proposed,
     ReadIndexRequest,
     ReadIndexResponse,
     RoleChanged,
 )
+from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
@@ -228,3 +234,21 @@ def unwrapped(replies):
 def open_watch(request_id, request, credit=10**6):
     """Build the request that watches what a `read_changes` request reads."""
     return OpenWatch(request_id, credit, (encode_operation(request.command),))
+
+
+def status_and_counters(node, raft):
+    node.server.on_frame(b"a", encode(StatusRequest(1)))
+    node.server.on_frame(b"b", encode(CountersRequest(2)))
+    node.turn()
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counters()))
+    (_, status), (_, counters) = node.turn()
+    return status, dict(counters.counters)
+
+
+def apply(node, *requests: Request[bool], level=ZONES_LEVEL):
+    """Commit and apply the requests as an entry that belongs to no session."""
+    operations = tuple(encode_operation(request.command) for request in requests)
+    payload = encode_payload(Payload(level, 0, 0, (), operations=operations))
+    entry = Entry(node.term, COMMAND, payload)
+    node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, (entry,)))
+    node.turn()

@@ -41,3 +41,13 @@ def fill(model: Model, values: Mapping[str, str]) -> None:
 def values_of(model: Model) -> dict[bytes, bytes]:
     """Return all current keys and values."""
     return {key: record.value for key, record in model.state.items()}
+
+
+class ModelClerk:
+    """A fake client that answers the reads after a transaction from the reference model."""
+
+    def __init__(self, model: Model) -> None:
+        self._model = model
+
+    async def call(self, read):
+        return do(self._model, read)

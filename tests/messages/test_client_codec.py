@@ -5,54 +5,7 @@ from random import Random
 import msgpack
 import pytest
 
-from kvorum.messages.client import (
-    VALUE_BYTES_LIMIT,
-    BatchResult,
-    BootstrapRequest,
-    Busy,
-    CheckWatches,
-    ClientList,
-    ClientReply,
-    ClientRequest,
-    ClientsRequest,
-    CloseWatch,
-    ContinueWatch,
-    Counters,
-    CountersRequest,
-    DefragmentRequest,
-    DefragmentResponse,
-    ErrorResponse,
-    Forward,
-    Hello,
-    ListedMember,
-    Login,
-    LoginResponse,
-    MemberList,
-    MembersRequest,
-    OpenSession,
-    OpenWatch,
-    PeerList,
-    PeersRequest,
-    RaftView,
-    RaftViewRequest,
-    ReadRequest,
-    ReadResponse,
-    Result,
-    Samples,
-    SamplesRequest,
-    Sealed,
-    SessionOpened,
-    Status,
-    StatusRequest,
-    WatchedRange,
-    WatchEvents,
-    WatchUpdate,
-    Welcome,
-    WriteRequest,
-    WriteResponse,
-    ZoneList,
-    ZonesRequest,
-)
+from kvorum.messages.client import VALUE_BYTES_LIMIT, WriteRequest
 from kvorum.messages.client_codec import (
     OPERATIONS_MAX,
     REPLY_BYTES_MAX,
@@ -64,68 +17,8 @@ from kvorum.messages.client_codec import (
     request_bytes_max,
 )
 from kvorum.messages.codec import INTEGER_MAX, CodecError
-from kvorum.messages.errors import ErrorCode
+from tests.messages.examples import EVENTS, REPLIES, REQUESTS, UPDATE
 
-UPDATE = WatchUpdate((4, 5), 7, 0, 9, 0, 0, 0, 0)
-EVENTS = WatchEvents(0, 7, 9, (((b"k", 8, 8, 1, b"v", 0), None),), ((66, 0),), (UPDATE,))
-
-REQUESTS: list[ClientRequest] = [
-    Hello(1, 1),
-    OpenSession(2, INTEGER_MAX, 1_800_000),
-    WriteRequest(3, 4, 2, ((1, b"k", b"v"), (2, b"l", b""))),
-    WriteRequest(3, 6, 6, ()),
-    ReadRequest(5, 0, ((1, b"k"), (1, b"l"))),
-    StatusRequest(6),
-    CountersRequest(7),
-    MembersRequest(8),
-    RaftViewRequest(8, 5_000_000, 16),
-    Login(8, "ann", "00ff"),
-    Forward(8, "00ff", "10.0.0.1"),
-    SamplesRequest(9),
-    ClientsRequest(9),
-    PeersRequest(9),
-    ZonesRequest(9),
-    DefragmentRequest(9),
-    BootstrapRequest(9, "00ff"),
-    OpenWatch(5, 100, ((24, b"a", b"b", 1, 0, 0, None),), region=7),
-    ContinueWatch(5, 100, 9, region=7),
-    CheckWatches(6, region=7),
-    CloseWatch(5, region=7),
-]
-REPLIES: list[ClientReply] = [
-    Welcome(1, 1, "kvorum", 2, "127.0.0.1:7101", 500, 1_000, 1_800_000),
-    SessionOpened(2, 9),
-    WriteResponse(
-        3,
-        5,
-        77,
-        (
-            BatchResult(2, 60, ()),
-            BatchResult(
-                5,
-                61,
-                (Result(61, ErrorCode.OK.value, None), Result(61, ErrorCode.TOO_LARGE.value, 9)),
-            ),
-        ),
-    ),
-    ReadResponse(
-        5, 77, 0, (b"v", None, (ErrorCode.OK.value, 5, b"v"), (ErrorCode.COMPACTED.value, 9))
-    ),
-    Status(6, "kvorum", 1, "node1", "leader", 1, 3, 4, 4, 4, 0, 9, 4711),
-    ErrorResponse(3, 4, 1, ""),
-    Counters(7, (("frames", 5), ("batches", 0))),
-    MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2"),)),
-    RaftView(8, 9, (("role", 3),), ((2, 1), (3, 40)), (), ((7, 2, 0, 3, 1, 0, 4, 5),)),
-    LoginResponse(8, "ann", ""),
-    Samples(9, ((1_000, 3, 1),)),
-    ClientList(9, ((17, 1_000, 5),), (WatchedRange(b"", b"a", b"b", 2),)),
-    Sealed(3, 5, 77, (BatchResult(5, 77, ()),)),
-    PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
-    DefragmentResponse(9, "no room"),
-    EVENTS,
-    ZoneList(9, ((4, "eu-1a"),)),
-    Busy(5, 7),
-]
 GOLDEN = [
     (REQUESTS[1], "950202 cf7fffffffffffffff ce001b7740 00"),
     (REQUESTS[2], "9603030402 92 9301c4016bc40176 9302c4016cc400 00"),

@@ -32,85 +32,15 @@ from kvorum.messages.peer import (
     MEMBERSHIP,
     NOOP,
     AppendEntries,
-    AppendEntriesReply,
-    CommitNotice,
     Entry,
-    FullDisk,
-    Heartbeat,
-    HeartbeatReply,
     InstallSnapshot,
-    InstallSnapshotReply,
-    LimitWrites,
     Membership,
-    PeerAddress,
     PeerMessage,
-    Ping,
-    PreVote,
     PreVoteReply,
-    ReadIndex,
-    ReadIndexReply,
-    RegionNotices,
-    RequestVote,
     RequestVoteReply,
-    StateChunk,
-    StateHashReply,
-    StateHashRequest,
-    StateRequest,
-    StoreHeartbeat,
-    StoreRemoved,
-    StoreReport,
-    SupportedLevel,
     TimeoutNow,
-    TransferLeader,
-    ZoneReport,
 )
-
-JOINT = Membership((1, 2, 3), (1, 2, 4, 5), (6,), (5,), (4, 9))
-ENTRIES = (Entry(1, NOOP, b""), Entry(2, MEMBERSHIP, encode_membership(JOINT)), Entry(2, 0, b"xy"))
-
-GOLDEN: list[tuple[PeerMessage, str]] = [
-    (RequestVote(0, 1, 2, 3, 4, 2, True), "980100010203 0402c3"),
-    (RequestVoteReply(0, 1, 2, 3, False), "960200010203 c2"),
-    (PreVote(0, 1, 2, 3, 4, 2), "970300010203 0402"),
-    (PreVoteReply(0, 1, 2, 3, True), "960400010203 c3"),
-    (
-        AppendEntries(GROUP_MAX, 1, 2, 3, 7, 1, 5, ENTRIES),
-        """9905ceffffffff010203 070105 93 930101c400
-        930202c411 9593010203 9401020405 9106 9105 920409 930200c4027879""",
-    ),
-    (AppendEntriesReply(0, 1, 2, 3, False, 7, 9, 2), "990600010203 c2070902"),
-    (Heartbeat(0, 1, 2, 3, 5, 256), "970700010203 05cd0100"),
-    (HeartbeatReply(0, 1, 2, INTEGER_MAX, 8), "9608000102cf7fffffffffffffff 08"),
-    (ReadIndex(0, 1, 2, 3, 8), "960900010203 08"),
-    (ReadIndexReply(0, 1, 2, 3, 8, 9), "970a00010203 0809"),
-    (
-        InstallSnapshot(0, 1, 2, 3, 9, 2, JOINT, 70000, b"abc", False),
-        "9b0b00010203 0902 9593010203 9401020405 9106 9105 920409 ce00011170 c403616263 c2",
-    ),
-    (InstallSnapshotReply(0, 1, 2, 3, 9, 70003), "970c00010203 09ce00011173"),
-    (TransferLeader(0, 1, 2, 3, 2), "960d00010203 02"),
-    (TimeoutNow(0, 1, 2, 3), "950e00010203"),
-    (StateHashRequest(0, 1, 2, 9), "951000010209"),
-    (StateHashReply(0, 1, 2, 9, 256), "961100010209cd0100"),
-    (SupportedLevel(0, 1, 2, 3), "951200010203"),
-    (PeerAddress(0, 1, 2, 3, b"a:1"), "961300010203 c403613a31"),
-    (StateRequest(0, 1, 2, 3, 4), "96140001020304"),
-    (
-        StateChunk(0, 1, 2, 3, 4, Membership((1,)), 5, b"a", True),
-        "9a150001020304 95910190909090 05c40161c3",
-    ),
-    (StoreReport(0, 1, 2, b"a"), "9516000102 c40161"),
-    (StoreHeartbeat(0, 1, 2, b"a"), "9517000102 c40161"),
-    (StoreRemoved(0, 1, 2), "9418000102"),
-    (RegionNotices(0, 1, 2, b"a"), "9519000102 c40161"),
-    (Ping(0, 1, 2, True, 3, 4, 5, (1,), False, (1, 3)), "9b1a000102 c3 030405 9101 c2 920103"),
-    (CommitNotice(0, 1, 2, 3, 4, Membership((1,))), "971b0001020304 95910190909090"),
-    (FullDisk(0, 1, 2), "941c000102"),
-    (ZoneReport(0, 1, 2, b"a"), "951d000102 c40161"),
-    (LimitWrites(7, 1, 2, 9), "951e07010209"),
-]
-MESSAGES = [message for message, _ in GOLDEN]
-
+from tests.messages.examples import GOLDEN, JOINT, MESSAGES
 
 # Valid messages.
 

@@ -15,20 +15,17 @@ from kvorum.messages.hello import (
     INCARNATION_MAX,
     NODE_IDS,
     TAG,
-    MemberStage,
-    PeerHello,
     decode_hello,
     encode_hello,
     incarnation_of,
 )
 from kvorum.messages.peer import Heartbeat
+from tests.messages.examples import HELLO_REQUEST, HELLO_RESPONSE
 
-REQUEST = PeerHello(5, 1, 2, 77, False, 11, MemberStage.WAITING, ())
-RESPONSE = PeerHello(5, 2, 1, 77, True, 21, MemberStage.INITIAL, ((1, 11), (2, 21)))
 GOLDEN = "9a0f0502014dc315a7696e697469616c9292010b920215a0"
 
 
-@pytest.mark.parametrize("hello", [REQUEST, RESPONSE])
+@pytest.mark.parametrize("hello", [HELLO_REQUEST, HELLO_RESPONSE])
 def test_a_hello_round_trips(hello):
     envelope = unpack_envelope(pack_hello("5f3a91c2d07b", hello))
 
@@ -37,18 +34,18 @@ def test_a_hello_round_trips(hello):
 
 
 def test_the_encoding_matches_the_wire_specification():
-    assert encode_hello(RESPONSE) == bytes.fromhex(GOLDEN)
+    assert encode_hello(HELLO_RESPONSE) == bytes.fromhex(GOLDEN)
 
 
 def test_hellos_and_raft_messages_are_not_confused():
     (frame,) = pack_messages("5f3a91c2d07b", 1, 2, (3, 4), [Heartbeat(0, 1, 2, 3, 4, 5)])
     assert unpack_hello(unpack_envelope(frame)) is None
     with pytest.raises(CodecError):
-        unpack_messages(unpack_envelope(pack_hello("5f3a91c2d07b", REQUEST)))
+        unpack_messages(unpack_envelope(pack_hello("5f3a91c2d07b", HELLO_REQUEST)))
 
 
 def test_a_hello_must_match_its_envelope():
-    envelope = unpack_envelope(pack_hello("5f3a91c2d07b", REQUEST))._replace(source=3)
+    envelope = unpack_envelope(pack_hello("5f3a91c2d07b", HELLO_REQUEST))._replace(source=3)
     with pytest.raises(CodecError, match="differs from the envelope"):
         unpack_hello(envelope)
 
@@ -81,13 +78,14 @@ INVALID_VALUES: dict[str, list[object]] = {
 @pytest.mark.parametrize("field", INVALID_VALUES)
 def test_an_invalid_field_is_refused(field):
     for value in INVALID_VALUES[field]:
-        fields = RESPONSE._asdict() | {field: value}
+        fields = HELLO_RESPONSE._asdict() | {field: value}
         with pytest.raises(CodecError):
             decode_hello(msgpack.packb((TAG, *fields.values())))
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"\xc1", msgpack.packb(5), msgpack.packb((TAG, 1)), msgpack.packb((1, *RESPONSE))]
+    "data",
+    [b"", b"\xc1", msgpack.packb(5), msgpack.packb((TAG, 1)), msgpack.packb((1, *HELLO_RESPONSE))],
 )
 def test_malformed_bytes_are_refused(data):
     with pytest.raises(CodecError):

@@ -3,58 +3,12 @@
 import msgpack
 import pytest
 
-from kvorum.messages.codec import INTEGER_MAX, CodecError
-from kvorum.messages.payload import (
-    Payload,
-    Quotas,
-    SessionOpen,
-    SessionWrite,
-    UnsupportedFeatureLevel,
-    decode_payload,
-    encode_payload,
-)
-
-FEATURE_LEVEL = 3
-PUT = (1, b"k", b"v")
-
-GOLDEN = [
-    (
-        Payload(FEATURE_LEVEL, 0, 0, ()),
-        "dc0010030000 90 ce01000000 c2 c2 00 93000000 90909090 00 00 00",
-    ),
-    (
-        Payload(FEATURE_LEVEL, 60_000, 300, (SessionOpen(INTEGER_MAX, 9),)),
-        (
-            "dc001003cdea60cd012c919501cf7fffffffffffffff09c0c400 ce01000000 c2c200"
-            " 93000000909090900000 00"
-        ),
-    ),
-    (
-        Payload(
-            FEATURE_LEVEL,
-            5,
-            0,
-            (SessionWrite(7, 2, 1, (PUT, (0,)), b"u"),),
-            9,
-            is_over_quota=True,
-            lease_grace_ms=4,
-            quotas=Quotas(1, 2, 3),
-            renewed=(8,),
-            operations=((43,),),
-            voters=((1, True),),
-            peer_flags=((7, 1),),
-            full=3,
-            wall_ms=4,
-        ),
-        (
-            "dc0010030500919602070201929301c4016bc401769100c40175 09c3c204 93010203 9108 91912b"
-            " 919201c3 91920701 00 03 04"
-        ),
-    ),
-]
+from kvorum.messages.codec import CodecError
+from kvorum.messages.payload import Payload, UnsupportedFeatureLevel, decode_payload, encode_payload
+from tests.messages.examples import FEATURE_LEVEL, PAYLOADS, PUT
 
 
-@pytest.mark.parametrize(("payload", "data"), GOLDEN)
+@pytest.mark.parametrize(("payload", "data"), PAYLOADS)
 def test_the_log_format_is_stable(payload, data):
     assert encode_payload(payload) == bytes.fromhex(data)
     assert repr(decode_payload(bytes.fromhex(data), FEATURE_LEVEL)) == repr(payload)

@@ -6,7 +6,7 @@ import pytest
 
 from tests import ROOT
 from tests.mutants.mutant import Mutant, apply_mutant, mutate
-from tests.rules.test_layers import SHIPPED
+from tests.rules.packages import SHIPPED
 from tests.torture.command import torture
 
 SEEDS = 5

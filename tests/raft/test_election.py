@@ -15,8 +15,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import RaftConfig, Role
-from tests.network import PAPER, Network, Server
-from tests.raft.test_membership import entry
+from tests.network import PAPER, Network, Server, membership_entry
 
 DEFAULTS = RaftConfig()
 LEASES = RaftConfig(lease_reads=True)
@@ -64,7 +63,9 @@ def test_server_with_an_unapplied_membership_does_not_campaign():
     follower = Server(1, term=1)
     with_learner = Membership((1, 2, 3), learners=(4,))
     follower.disk_paused = True
-    follower.receive(AppendEntries, 2, entries=(entry(1, with_learner),), leader_commit=1)
+    follower.receive(
+        AppendEntries, 2, entries=(membership_entry(1, with_learner),), leader_commit=1
+    )
     assert (follower.raft.commit_index, follower.raft.last_applied) == (1, 0)
 
     follower.tick(PAPER.election_ticks_max)
@@ -258,7 +259,7 @@ def test_both_majorities_of_a_joint_membership_must_agree():
     """Thesis §4.3: a majority of the new servers alone elects nobody."""
     candidate = Server(1, voters=(1, 2, 3))
     candidate.receive(
-        AppendEntries, 2, term=1, entries=(entry(1, Membership((1, 4, 5), (1, 2, 3))),)
+        AppendEntries, 2, term=1, entries=(membership_entry(1, Membership((1, 4, 5), (1, 2, 3))),)
     )
     candidate.call(campaign)
     assert {request.target for request in candidate.sent(RequestVote)} == {2, 3, 4, 5}
@@ -274,7 +275,9 @@ def test_both_majorities_of_a_joint_membership_must_agree():
 def test_removed_server_can_campaign_until_removal_commits():
     """Thesis §4.2.2: it may hold the only copy of the entry that removes it."""
     server = Server(1, log=())
-    server.receive(AppendEntries, 2, term=1, entries=(entry(1, Membership((2, 3), removed=(1,))),))
+    server.receive(
+        AppendEntries, 2, term=1, entries=(membership_entry(1, Membership((2, 3), removed=(1,))),)
+    )
 
     server.call(campaign)
 

@@ -12,21 +12,13 @@ from kvorum.messages.codec import (
     encode_membership,
     membership_error,
 )
-from kvorum.messages.peer import (
-    MEMBERSHIP,
-    AppendEntries,
-    AppendEntriesReply,
-    Entry,
-    Heartbeat,
-    Membership,
-    Snapshot,
-)
+from kvorum.messages.peer import AppendEntries, AppendEntriesReply, Heartbeat, Membership, Snapshot
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.membership import after_joint, apply_changes, memberships_in
 from kvorum.raft.state.quorum import majority
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server, commands
+from tests.network import PAPER, Network, Server, commands, membership_entry
 
 TRIO = Membership((1, 2, 3))
 change_lists = st.lists(st.builds(Change, st.sampled_from(Action), st.integers(1, 6)), max_size=5)
@@ -261,7 +253,13 @@ def test_truncated_change_is_rolled_back():
     follower = Server(1, term=1)
     with_learner = Membership((1, 2, 3), learners=(4,))
     follower.receive(
-        AppendEntries, 2, entries=(entry(1, with_learner), entry(1, TRIO), entry(1, with_learner))
+        AppendEntries,
+        2,
+        entries=(
+            membership_entry(1, with_learner),
+            membership_entry(1, TRIO),
+            membership_entry(1, with_learner),
+        ),
     )
     assert follower.raft.membership == with_learner
 
@@ -307,7 +305,7 @@ def test_memberships_are_recovered_from_the_log():
     with_learner = Membership((1, 2, 3), learners=(4,))
 
     assert memberships_in(base, []) == [(4, TRIO)]
-    entries = [*commands(1), entry(1, with_learner)]
+    entries = [*commands(1), membership_entry(1, with_learner)]
     assert memberships_in(base, entries) == [(4, TRIO), (6, with_learner)]
 
 
@@ -350,7 +348,7 @@ def test_new_leader_completes_an_inherited_joint_change():
     """Thesis §4.3: the leader that proposed it may be gone."""
     joint = Membership((1, 2), (1, 3, 4))
     successor = Server(1, voters=(1, 3, 4))
-    successor.receive(AppendEntries, 3, term=1, entries=(entry(1, joint),))
+    successor.receive(AppendEntries, 3, term=1, entries=(membership_entry(1, joint),))
     successor.lead()
 
     successor.acked_by(2, 3)
@@ -425,10 +423,6 @@ def propose(leader: Server, *changes: tuple[Action, int]) -> None:
     """Propose a membership change and assert that it is accepted."""
     result = leader.call(core.propose_membership, [Change(*change) for change in changes])
     assert isinstance(result, ProposedAt)
-
-
-def entry(term: int, membership: Membership) -> Entry:
-    return Entry(term, MEMBERSHIP, encode_membership(membership))
 
 
 def finish_writes(server: Server) -> None:

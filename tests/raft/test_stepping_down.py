@@ -15,8 +15,7 @@ from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Delays, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server
-from tests.raft.test_membership import entry
+from tests.network import PAPER, Network, Server, membership_entry
 
 DEFAULTS = RaftConfig()
 LEASES = RaftConfig(lease_reads=True)
@@ -230,7 +229,7 @@ def test_uncommitted_change_does_not_prevent_a_campaign():
     """Thesis §4.1: only a committed but unapplied membership change prevents a campaign."""
     follower = Server(1)
     with_learner = Membership((1, 2, 3), learners=(4,))
-    follower.receive(AppendEntries, 2, term=1, entries=(entry(1, with_learner),))
+    follower.receive(AppendEntries, 2, term=1, entries=(membership_entry(1, with_learner),))
 
     follower.call(campaign)
 

@@ -31,7 +31,7 @@ from kvorum.raft import core
 from kvorum.raft.state.record import RaftConfig
 from kvorum.raftstore.catch_up import BYTES_PER_S_MIN, CAUGHT_UP_BYTES, UPDATE_TICKS
 from kvorum.raftstore.peer import Peer
-from tests.raftstore.test_peer import settle
+from tests.raftstore.log_writer import settle
 
 MIB = 2**20
 PAYLOAD = bytes(MIB // 2)

@@ -56,6 +56,7 @@ from kvorum.raft.state.progress import Progress, ProgressState
 from kvorum.raft.state.record import PersistentState, RaftConfig, Role
 from kvorum.raftstore.peer import REMOVE_TICKS, Peer
 from kvorum.raftstore.store import idle_ticks
+from tests.raftstore.log_writer import settle
 
 CONFIG = RaftConfig(log_trailing_entries=0)
 HAS_SPACE = DiskSpace(has_space=True)
@@ -67,19 +68,6 @@ def new_peer(voters=(1,), entries=(), applied=0):
     base = Snapshot(0, 0, Membership(voters))
     saved = PersistentState(HardState(1 if entries else 0, 0, applied), base, entries, applied)
     return Peer(start(0, 1, CONFIG, Random(1), saved), 10)
-
-
-def settle(peer):
-    """Complete all log writes, and return everything sent in the meantime."""
-    output = peer.turn()
-    while True:
-        for write in output.to_writer:
-            peer.on_local(LogWritten(SYSTEM_REGION, write.number))
-        more = peer.turn()
-        output = type(output)(*(old + new for old, new in zip(output, more, strict=True)))
-        if not more.to_writer:
-            return output
-        output.to_writer[:] = more.to_writer
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from kvorum.raft.core import start
 from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.peer import Peer
 from kvorum.raftstore.senders import SILENT_TIMEOUTS
-from tests.raftstore.test_peer import settle
+from tests.raftstore.log_writer import settle
 
 CONFIG = RaftConfig(check_quorum=False, pre_vote=False)
 LONG_TICKS = SILENT_TIMEOUTS * CONFIG.election_ticks_max

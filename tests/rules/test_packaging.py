@@ -11,7 +11,7 @@ import pytest
 from packaging.version import Version
 
 from tests import ROOT
-from tests.rules.test_layers import SHIPPED, files
+from tests.rules.packages import SHIPPED, files
 
 pytestmark = pytest.mark.slow
 

@@ -1,5 +1,7 @@
 """A region simulation without random faults or calls, which a test directs."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kvorum.kv.clerk import op
@@ -9,6 +11,7 @@ from kvorum.kv.commands.regions import SplitRegion
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.raft.state.record import RaftConfig
 from kvorum.sim.invariants.keys import SPACE, ShardCall
+from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.regions import simulation as simulation_module
 from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.regions.swarm import UNLIMITED, RegionPlan, draw_regions
@@ -18,6 +21,9 @@ from kvorum.sim.transcript import Transcript
 TURN_UNITS = 10
 FIRST_REGION = 1
 CONFIG = RaftConfig(election_ticks_min=8, election_ticks_max=14, heartbeat_ticks=3)
+
+DECIDER, PARTICIPANT = 2, 3
+TRANSFER = op.txn(then=[op.increment("a/n", -1), op.increment("c/n")])
 
 
 class Scenario:
@@ -96,3 +102,48 @@ class Scenario:
 
     def reconnect(self):
         self.cluster.client_network.heal_all()
+
+
+class TwoRegions(Scenario):
+    """A space that is split at b/, with a clerk that can be stopped in mid-transaction."""
+
+    def __init__(self, monkeypatch) -> None:
+        super().__init__(monkeypatch, timeouts_s=(5.0,), slice_steps=5_000)
+        self.split(b"b/")
+        self.succeed(self.user.count((b"", b"")), self.other.count((b"", b"")))
+        self._monkeypatch = monkeypatch
+        self._coordinator = self.user._router.shards.coordinator
+        self._withheld: list[Callable[[], None]] = []
+
+    def stop_before(self, kind, request=TRANSFER, *, start=None):
+        """Start a transaction, and withhold its first command of this kind."""
+
+        def send_step(token, step):
+            if type(step.command) is kind:
+                self._withheld.append(partial(original, token, step))
+            else:
+                original(token, step)
+
+        original = self._coordinator._send
+        with self._monkeypatch.context() as patch:
+            patch.setattr(self._coordinator, "_send", send_step)
+            call = start() if start else self.user.write(request)
+            self.healing.wait(f"a {kind.__name__}", lambda: self._withheld)
+        return call
+
+    def proceed(self):
+        for send in self._withheld:
+            send()
+        self.user.resume()
+
+    def wait_until_unlocked(self):
+        self.healing.wait("unlocking", lambda: not self.invariants.transactions.prepared)
+
+    def cut_off(self, region):
+        fault = RegionFault(region, None)
+        self.cluster.network.start_region_fault(fault)
+        return lambda: self.cluster.network.end_region_fault(fault)
+
+    def balances(self):
+        _, values = self.outcome(self.other.get_many([b"a/n", b"c/n"])).value
+        return values

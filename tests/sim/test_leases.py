@@ -11,7 +11,7 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.transcript import TICK
-from tests.sim.test_transactions import DECIDER, PARTICIPANT, TwoRegions
+from tests.sim.scenario import DECIDER, PARTICIPANT, TwoRegions
 
 LEASE = 7
 GRANT, REVOKE = op.grant(600, lease=LEASE), op.revoke(LEASE)

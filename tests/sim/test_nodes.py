@@ -1,9 +1,6 @@
 """The node simulation detects injected bugs, survives known hard cases, and is reproducible."""
 
-import os
 import re
-import subprocess
-import sys
 from copy import deepcopy
 from typing import Any
 
@@ -34,20 +31,11 @@ from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
+from tests.sim.seeds import override, transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 100
-
-
-def override(monkeypatch, swarm_fields=(), **plan_fields: Any):  # noqa: ANN401
-    """Fix some settings for every seed."""
-
-    def draw(random):
-        swarm, plan = draw_nodes(random)
-        return swarm._replace(**dict(swarm_fields)), plan._replace(**plan_fields)
-
-    monkeypatch.setattr(simulation_module, "draw_nodes", draw)
 
 
 def assert_detected(pattern):
@@ -353,10 +341,3 @@ def test_command_reports_passing_seeds(capsys):
 
 def test_transcript_does_not_depend_on_the_hash_seed():
     assert len({transcript_digest(0, hash_seed) for hash_seed in "017"}) == 1
-
-
-def transcript_digest(seed, hash_seed, flag="--nodes"):
-    command = [sys.executable, "-m", "kvorum.sim", flag, f"--seed={seed}"]
-    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-    return process.stdout.split()[-1]

@@ -13,8 +13,8 @@ from kvorum.sim.nodes.swarm import RESIZE_FAULTS, RESIZE_TICKS
 from kvorum.sim.regions import simulation as region_simulation
 from kvorum.sim.regions.swarm import draw_regions
 from kvorum.sim.transcript import TICK, Transcript
-from tests.sim.test_member_changes import Changes, disable_faults
-from tests.sim.test_nodes import override
+from tests.sim.member_changes import Changes, disable_faults
+from tests.sim.seeds import override
 
 pytestmark = pytest.mark.exhaustive
 

@@ -32,7 +32,7 @@ from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.transcript import TICK, Transcript
 from kvorum.storage.log_writer import LogWriter
 from tests.sim.scenario import CONFIG, FIRST_REGION, TURN_UNITS, Scenario
-from tests.sim.test_nodes import transcript_digest
+from tests.sim.seeds import transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 

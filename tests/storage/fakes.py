@@ -7,14 +7,18 @@ from typing import Any
 from kvorum.kv.state.keyspace import Keyspace
 from kvorum.messages.history import LATEST, Position, Row, position_of
 from kvorum.messages.peer import COMMAND, Entry, HardState, Membership, Snapshot
+from kvorum.storage.errors import OutOfSpace
 from kvorum.storage.identity import Identity
 from kvorum.storage.log import LoadedLog, LogWrite
+from kvorum.storage.mvcc.database import PART_BYTES
 from kvorum.storage.state import StateStore
 
 IDENTITY = Identity("test", 1)
 DISK_BYTES = 8 << 20
 MEMBERS = Membership((1, 2, 3))
 EMPTY_LOG = LoadedLog(HardState(0, 0, 0), Snapshot(0, 0, Membership()), ())
+NO_RESERVE = 0
+HARD_STATE = HardState(1, 2, 0)
 
 
 class MemoryLog:
@@ -126,3 +130,14 @@ def scan(
         chunk = keyspace.scan(*chunk.rest, before, **options)
         rows += chunk.rows
     return rows
+
+
+def long_key(random: Random) -> bytes:
+    """Return a key with a common prefix and a length near a multiple of PART_BYTES."""
+    length = max(0, random.randrange(4) * PART_BYTES - random.randrange(5))
+    return b"a" * length + bytes(random.choices(b"\0a\xff", k=random.randrange(4)))
+
+
+def disk_full(*_: object) -> None:
+    """Fail like a write to a full disk."""
+    raise OutOfSpace

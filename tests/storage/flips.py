@@ -28,9 +28,9 @@ from kvorum.storage.log import LogStore
 from kvorum.storage.page_cache import PageCache
 from kvorum.storage.state import StateStore
 from kvorum.storage.state_writer import DAMAGE_ERRORS
+from tests.storage.chunks import read
 from tests.storage.fakes import IDENTITY, commands, fill, position, scan
 from tests.storage.pages import ENGINE, PAGE_BYTES
-from tests.storage.test_snapshot import read
 
 HARMLESS, DAMAGE, CRASH = "harmless", "damage", "crash inside LMDB"
 

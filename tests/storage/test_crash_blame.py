@@ -9,9 +9,9 @@ import pytest
 from kvorum.storage.damage import CRASH_REPORT, MARKER, crash_reports
 from kvorum.storage.errors import STATE
 from kvorum.storage.peers import PeerDirectory, check_state
+from tests.storage.damage import VALUES, write_node
 from tests.storage.fakes import IDENTITY, fill
 from tests.storage.pages import hide_rows, needs_known_layout
-from tests.storage.test_damage import VALUES, write_node
 
 FIRST, SECOND = "regions/1-65537", "regions/2-131073"
 

@@ -6,7 +6,6 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
-from pathlib import Path
 from struct import pack, unpack_from
 
 import pytest
@@ -19,24 +18,10 @@ from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 from tests import ROOT
-from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
+from tests.storage.chunks import read
+from tests.storage.damage import VALUES, alter, write_node
+from tests.storage.fakes import IDENTITY, fill, pairs, put
 from tests.storage.pages import BRANCH, PAGE_BYTES, hide_rows, needs_known_layout, pages_with
-from tests.storage.test_log import HARD_STATE
-from tests.storage.test_snapshot import read
-
-VALUES = {b"key%04d" % number: b"%d" % number * 5 for number in range(600 * PAGE_BYTES // 4_096)}
-
-
-def alter(state: StateStore, prefix: bytes, change: Callable[[bytes], bytes | None]) -> None:
-    """Change or delete the first stored row with this prefix, and drop all caches."""
-    with state.disk.environment.begin(write=True, db=state.slots[0][0]) as txn:
-        cursor = txn.cursor()
-        assert cursor.set_range(prefix)
-        key, value = cursor.item()
-        assert key.startswith(prefix)
-        changed = change(value)
-        assert txn.delete(key) if changed is None else txn.put(key, changed)
-    state.adopt()
 
 
 def flip(offset: int) -> Callable[[bytes], bytes]:
@@ -233,14 +218,6 @@ def test_keys_without_a_header_are_refused(environment, state):
         StateStore(environment)
     with pytest.raises(Damaged, match="header record is missing"):
         state.verify(state.new_verifier(), 1)
-
-
-def write_node(path: Path) -> None:
-    with closing(open_node(path, IDENTITY)) as node:
-        log = LogStore(node.log)
-        log.write(0, HARD_STATE, position(0, 0), 1, commands(1, *[b"entry"] * 7))
-        with closing(StateStore(node.state)) as state:
-            fill(state, 1, VALUES)
 
 
 @needs_known_layout

@@ -34,7 +34,7 @@ from kvorum.storage.lmdb_env import COPY, Usage, open_environment, open_log
 from kvorum.storage.log import LogStore
 from tests.needs import needs_heap_size
 from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
-from tests.storage.test_state_writer import Node
+from tests.storage.writer_node import Node
 
 MB = 1_000_000
 DELAY_S = 60

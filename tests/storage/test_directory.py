@@ -22,8 +22,7 @@ from kvorum.storage.identity import FORMAT, Identity
 from kvorum.storage.lmdb_env import Disk, open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, commands, fill
-from tests.storage.test_log import HARD_STATE
+from tests.storage.fakes import HARD_STATE, IDENTITY, commands, fill
 
 
 def test_a_directory_is_created_and_reopened(directory):

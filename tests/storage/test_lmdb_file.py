@@ -17,9 +17,8 @@ from kvorum.storage.lmdb_env import IDENTITY_KEY, open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.page_cache import PageCache
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import IDENTITY, commands, fill, pairs
+from tests.storage.fakes import HARD_STATE, IDENTITY, commands, fill, pairs
 from tests.storage.pages import PAGE_BYTES, needs_both_engines, needs_known_layout
-from tests.storage.test_log import HARD_STATE
 
 CREATE = """
 import sys

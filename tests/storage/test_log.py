@@ -16,6 +16,7 @@ from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LoadedLog, LogStore, LogWrite
 from tests.storage.fakes import (
     EMPTY_LOG,
+    HARD_STATE,
     IDENTITY,
     MEMBERS,
     MemoryLog,
@@ -23,8 +24,6 @@ from tests.storage.fakes import (
     next_write,
     position,
 )
-
-HARD_STATE = HardState(1, 2, 0)
 
 
 @pytest.fixture

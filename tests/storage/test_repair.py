@@ -10,9 +10,9 @@ from kvorum.messages.peer import StateChunk, StateRequest
 from kvorum.storage.repair import RETRY_S, StateDownload
 from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
 from kvorum.storage.state_writer import READER_IDLE_S_MAX
-from tests.storage.fakes import fill, pairs
-from tests.storage.test_damage import alter
-from tests.storage.test_state_writer import Node, disk_full
+from tests.storage.damage import alter
+from tests.storage.fakes import disk_full, fill, pairs
+from tests.storage.writer_node import Node
 
 VALUES = {b"%03d" % number: b"value" for number in range(30)}
 

@@ -8,9 +8,8 @@ from kvorum.storage import reserve as reserve_module
 from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
 from kvorum.storage.reserve import Reserve
-from tests.storage.crashes.test_disk_full import NO_RESERVE, fill_disk
-from tests.storage.fakes import commands
-from tests.storage.test_log import HARD_STATE
+from tests.smalldisk import fill_disk
+from tests.storage.fakes import HARD_STATE, NO_RESERVE, commands
 
 SIZE = 4 << 20
 

@@ -23,14 +23,13 @@ from kvorum.storage.snapshot import (
     _encode_chunk,
 )
 from kvorum.storage.state import StateStore
+from tests.storage.chunks import Chunks, read, stage
 from tests.storage.fakes import IDENTITY, fill, pairs, position
 
 pytestmark = pytest.mark.slow
 
 SMALL = 100
 """A block size that turns a few records into many chunks, and splits some records."""
-
-Chunks = list[tuple[int, bytes, bool]]
 
 
 @pytest.fixture
@@ -387,21 +386,3 @@ def test_open_readers_survive_an_install(source, target):
 
     assert [(offset, *reader.chunk(offset)) for offset, *_ in expected] == expected
     reader.close()
-
-
-def read(state: StateStore, block_bytes: int = snapshot_module.BLOCK_BYTES) -> Chunks:
-    """Read all chunks of a state."""
-    reader = SnapshotReader(state, block_bytes)
-    chunks: Chunks = []
-    offset, done = 0, False
-    while not done:
-        data, done = reader.chunk(offset)
-        chunks.append((offset, data, done))
-        offset += len(data)
-    reader.close()
-    return chunks
-
-
-def stage(writer: SnapshotWriter, chunks: Chunks) -> None:
-    for offset, data, done in chunks:
-        writer.stage(offset, data, done)

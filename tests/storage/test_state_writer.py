@@ -11,7 +11,6 @@ from kvorum.messages.local import (
     FlushReason,
     FlushState,
     InstallState,
-    ReadChunk,
     SnapshotEnded,
     SnapshotUnavailable,
     StageChunk,
@@ -20,53 +19,13 @@ from kvorum.messages.local import (
     StateFlushed,
     StateInstalled,
 )
-from kvorum.messages.peer import InstallSnapshot, StateRequest
+from kvorum.messages.peer import StateRequest
 from kvorum.storage import lmdb_env, snapshot
 from kvorum.storage.address_space import MapSizes
-from kvorum.storage.errors import OutOfSpace
-from kvorum.storage.lmdb_env import open_environment
-from kvorum.storage.peers import PeerDirectory
-from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
-from kvorum.storage.state import StateStore
-from kvorum.storage.state_writer import INVALID_CHUNK, READER_IDLE_S_MAX, StateWriter
-from tests.storage.fakes import IDENTITY, fill, pairs, position, put
-
-REGIONS = (0, 7)
-VERIFY_INTERVAL_S = 100.0
-
-
-class Node:
-    """A StateWriter over two real state stores, with a manual clock."""
-
-    def __init__(self, directory) -> None:
-        directory.mkdir()
-        self.now = 0.0
-        self.events: list[tuple[str, object]] = []
-        self.states = {
-            region: StateStore(open_environment(directory / str(region), IDENTITY))
-            for region in REGIONS
-        }
-        self.writer = StateWriter(
-            self.states,
-            SnapshotReader,
-            SnapshotWriter,
-            lambda: self.now,
-            lambda name, *_, reason=None, **__: self.events.append((name, reason)),
-            VERIFY_INTERVAL_S,
-            PeerDirectory(directory, IDENTITY, 0),
-        )
-
-    def read(self, region, offset=0):
-        """Request a chunk of the snapshot at index 9 for follower 2."""
-        chunk = InstallSnapshot(region, 1, 2, 1, *position(9), offset, b"", done=False)
-        (response,) = self.writer.handle(ReadChunk(region, chunk))
-        return response
-
-    def close(self):
-        """Close the snapshots and environments."""
-        self.writer.close_readers()
-        for state in self.states.values():
-            state.disk.environment.close()
+from kvorum.storage.snapshot import SnapshotReader
+from kvorum.storage.state_writer import INVALID_CHUNK, READER_IDLE_S_MAX
+from tests.storage.fakes import disk_full, fill, pairs, position, put
+from tests.storage.writer_node import REGIONS, VERIFY_INTERVAL_S, Node
 
 
 @pytest.fixture
@@ -98,11 +57,6 @@ def stage_both_regions(leader, follower):
             assert responses == [ChunkStaged(region, 1, 9, offsets[region])]
             if chunk.done:
                 del offsets[region]
-
-
-def disk_full(*_: object) -> None:
-    """Fail like a write to a full disk."""
-    raise OutOfSpace
 
 
 def test_a_flush_affects_only_its_region(leader, monkeypatch):

@@ -15,7 +15,7 @@ from kvorum.cli.clerk.main import main, root
 from kvorum.cli.commands import Command
 from kvorum.cli.output import ExitCode
 from kvorum.messages.access import USERS
-from tests.cli.kvorum.test_interface import leaf_commands
+from tests.cli.command_tree import leaf_commands
 
 
 @pytest.fixture

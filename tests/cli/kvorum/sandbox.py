@@ -1,6 +1,7 @@
 """A data directory and ports for a cluster of fake nodes."""
 
 import fcntl
+import json
 import subprocess
 import sys
 import threading
@@ -9,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from kvorum.cli.kvorum import main as launcher
+from kvorum.messages.client import ListedMember
 from tests.ports import reserve_base_port
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
@@ -69,3 +71,16 @@ def _is_locked(file: Path) -> bool:
         except BlockingIOError:
             return True
     return False
+
+
+def status(sandbox, capsys):
+    """Return the output of `status --json`."""
+    capsys.readouterr()
+    sandbox.run("status", "--json")
+    return json.loads(capsys.readouterr().out)
+
+
+def set_members(sandbox: Sandbox, *members: ListedMember) -> None:
+    """Make all fake nodes list these members."""
+    (sandbox.data / "new.json").write_text(json.dumps(members))
+    (sandbox.data / "new.json").replace(sandbox.data / "listed.json")

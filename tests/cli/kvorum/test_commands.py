@@ -18,20 +18,13 @@ from kvorum.cli.clerk import main as command_line
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.data_directory import read_record
 from tests import ROOT
-from tests.cli.kvorum.sandbox import DEADLINE_S, FAKE, Sandbox, until
+from tests.cli.kvorum.sandbox import DEADLINE_S, FAKE, Sandbox, status, until
 
 COLUMNS = 80
 
 
 def pid_of(sandbox, name, capsys):
     return {node["name"]: node["pid"] for node in status(sandbox, capsys)["nodes"]}[name]
-
-
-def status(sandbox, capsys):
-    """Return the output of `status --json`."""
-    capsys.readouterr()
-    sandbox.run("status", "--json")
-    return json.loads(capsys.readouterr().out)
 
 
 def test_up_detached_returns_once_the_cluster_is_serving(sandbox, capsys):

@@ -15,9 +15,8 @@ from kvorum.cluster.status.members import LocalMonitor
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
 from kvorum.net.keys import FILE, read_key
-from tests.cli.kvorum.sandbox import DEADLINE_S, until
-from tests.cli.kvorum.test_commands import status
-from tests.cli.kvorum.test_members import listed, set_members
+from tests.cli.kvorum.sandbox import DEADLINE_S, set_members, status, until
+from tests.cli.kvorum.statuses import listed
 
 pytestmark = pytest.mark.exhaustive
 

@@ -7,23 +7,12 @@ import sys
 from collections.abc import Iterator
 from io import StringIO
 
-import click
 import pytest
 
 from kvorum import Clerk, Cluster
 from kvorum.cli.kvorum import selection
 from kvorum.cli.kvorum.main import main, root
-
-
-def leaf_commands(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """Yield the words of every command that is not a group."""
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        if isinstance(command, click.Group):
-            yield from leaf_commands(command, (*path, name))
-        else:
-            yield (*path, name)
+from tests.cli.command_tree import leaf_commands
 
 
 @pytest.fixture(scope="module")

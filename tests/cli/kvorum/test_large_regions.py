@@ -12,7 +12,7 @@ from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.cluster.status.regions import wait_for_regions
 from kvorum.config import ConfigError, NodeAddress
-from tests.cli.kvorum.test_regions import cluster_with, region
+from tests.cli.kvorum.statuses import cluster_with, region
 
 MOVING = region("leaving", "voter", "voter", "joining")
 

@@ -7,32 +7,22 @@ from functools import partial
 import pytest
 
 from kvorum.cli.kvorum.screen import config_differences, headline, status_object
-from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
-from kvorum.client.admin.status import NodeReport
+from kvorum.client.admin.monitor import ClusterStatus
 from kvorum.cluster.admin import safety
 from kvorum.cluster.status.members import LocalMonitor
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import ConfigError, NodeAddress, local_nodes
 from kvorum.host.members_file import KnownMembers, read_members_file, write_members_file
 from kvorum.kv.server.admin import JOINING
-from kvorum.messages.client import ListedMember, Status
+from kvorum.messages.client import ListedMember
 from kvorum.net.keys import make_key
-from tests.cli.kvorum.sandbox import Sandbox, until
+from tests.cli.kvorum.sandbox import set_members, until
+from tests.cli.kvorum.statuses import listed, snapshot, with_statuses
 
 pytestmark = pytest.mark.slow
 
 INITIAL = local_nodes(7100, 3)
 NODE4 = NodeAddress("node4", 4, "127.0.0.1", 7104, 7204)
-
-
-def listed(address: NodeAddress, kind: str = "voter") -> ListedMember:
-    return ListedMember(address.node_id, kind, address.name, address.client, address.peer)
-
-
-def set_members(sandbox: Sandbox, *members: ListedMember) -> None:
-    """Make all fake nodes list these members."""
-    (sandbox.data / "new.json").write_text(json.dumps(members))
-    (sandbox.data / "new.json").replace(sandbox.data / "listed.json")
 
 
 def test_known_members_track_added_moved_and_removed_nodes():
@@ -157,24 +147,6 @@ def test_status_shows_the_membership_of_raft_not_of_the_config():
         "node3 is configured but not a member: run `kvorum member add node3`",
         "node4 at 127.0.0.1:7104 is a member but is not configured: add it to the config file",
     ]
-
-
-def snapshot(voters: int, *responding: int) -> ClusterStatus:
-    """Build a cluster of `voters` nodes, of which the given ones respond."""
-    nodes = {node.node_id: node for node in local_nodes(7100, voters)}
-    kinds = {number: listed(node) for number, node in nodes.items()}
-    head = (0, "kvorum")
-    statuses = {
-        number: Status(*head, number, f"node{number}", "follower", 1, 1, 9, 9, 9, 0, 0, 1)
-        for number in responding
-    }
-    return with_statuses(ClusterStatus("kvorum", (), kinds, nodes), statuses)
-
-
-def with_statuses(cluster: ClusterStatus, statuses: dict[int, Status]) -> ClusterStatus:
-    reports = {number: NodeReport(status, 0.0) for number, status in statuses.items()}
-    nodes = (NodeStatus(node, reports.get(number)) for number, node in cluster.addresses.items())
-    return cluster._replace(nodes=tuple(nodes))
 
 
 @pytest.mark.parametrize(

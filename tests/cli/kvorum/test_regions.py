@@ -10,47 +10,12 @@ from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.cli.kvorum.region import _fields, _row
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
-from kvorum.client.admin.region_info import (
-    PeerInfo,
-    PeerState,
-    RegionInfo,
-    describe_region,
-)
+from kvorum.client.admin.region_info import PeerInfo, RegionInfo, describe_region
 from kvorum.cluster.admin import safety
-from kvorum.cluster.recovery.region import (
-    describe_fencing,
-    describe_loss,
-)
+from kvorum.cluster.recovery.region import describe_fencing, describe_loss
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
-from kvorum.messages.regions import (
-    PeerReport,
-    RegionPeer,
-    RegionRecord,
-    RegionState,
-    ShardedSpace,
-    Sharding,
-)
-from tests.cli.kvorum.test_members import snapshot, with_statuses
-
-SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)
-
-
-def region(*states: PeerState, leader: int = 1) -> RegionInfo:
-    """Build region 7, with a peer in each state on the nodes 1, 2, and so on."""
-    peers = tuple(
-        PeerInfo(node, state, 1, 9 * (state in ("voter", "leaving")), state in ("voter", "leaving"))
-        for node, state in enumerate(states, 1)
-    )
-    record = RegionRecord(7, b"orders", b"a/", b"m/", RegionState.ACTIVE)
-    return describe_region(record, SPACE, {})._replace(peers=peers, leader=leader)
-
-
-def cluster_with(info: RegionInfo, down=(), draining=()) -> RegionMap:
-    """Build a cluster of seven nodes, whose system region can spare any of them."""
-    members = snapshot(7, *(node for node in range(1, 8) if node not in down))
-    listed = tuple(("draining", node) for node in draining)
-    statuses = {node: each._replace(members=listed) for node, each in members.statuses.items()}
-    return RegionMap(with_statuses(members, statuses), (info,), frozenset(statuses))
+from kvorum.messages.regions import PeerReport, RegionPeer, RegionRecord, RegionState
+from tests.cli.kvorum.statuses import SPACE, cluster_with, region, snapshot, with_statuses
 
 
 @pytest.mark.parametrize(

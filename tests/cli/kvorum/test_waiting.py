@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.cli.kvorum.sandbox import until
-from tests.cli.kvorum.test_commands import status
+from tests.cli.kvorum.sandbox import status, until
 
 pytestmark = pytest.mark.exhaustive
 

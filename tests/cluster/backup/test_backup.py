@@ -6,7 +6,6 @@ import subprocess
 import sys
 import threading
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
@@ -19,7 +18,8 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
-from tests.cluster.harness.cluster import Cluster, until
+from tests.cluster.backup.command import run
+from tests.cluster.harness.cluster import until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -271,10 +271,3 @@ def writing(clerk, space="elsewhere"):
     finally:
         is_done.set()
         writer.join()
-
-
-def run(command: str, cluster: Cluster, directory: Path, *options: str) -> int:
-    """Run a `kvorum backup` command and return its exit code."""
-    selected = ["--config", str(cluster.config_file(1)), "--data", str(cluster.directory)]
-    selected = [] if command in {"inspect", "verify"} else selected
-    return launcher.main(["backup", command, str(directory / "backup"), *selected, *options])

@@ -10,7 +10,7 @@ from kvorum.backup.create import BLOCK_KEYS, Backup
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.restore import Restore
 from kvorum.client.admin.revisions import REVISION_GAP
-from tests.cluster.backup.test_backup import run
+from tests.cluster.backup.command import run
 from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, shard
 

@@ -26,10 +26,10 @@ from kvorum.cluster.local.data_directory import (
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
-from tests.cluster.embedded.test_open import run, supervisor_pid
+from tests.cluster.embedded.processes import run, supervisor_pid
 from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
-from tests.rules.test_layers import SHIPPED
+from tests.rules.packages import SHIPPED
 
 pytestmark = pytest.mark.exhaustive
 

@@ -1,6 +1,5 @@
 """Host faults: crashed threads, slow and full disks, ports in use, and the wrong data."""
 
-import errno
 import os
 import shutil
 import signal
@@ -31,21 +30,13 @@ from tests.cluster.harness.cluster import HOST, until
 from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.needs import needs_proc
-from tests.smalldisk import mounted
+from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
 
 pytestmark = pytest.mark.exhaustive
 
 REFUSED_CODE = 2
 FAILED_CODE = 1
 DISK_BYTES = 256 << 20
-RESERVE_BYTES = 16 << 20
-SMALL_DISK = {
-    "disk_reserve_bytes": RESERVE_BYTES,
-    "flush_ms": 100,
-    "flush_bytes": 65_536,
-    "election_timeout_ms_min": 500,
-    "election_timeout_ms_max": 1000,
-}
 
 
 @pytest.mark.nodes_may_fail
@@ -230,24 +221,6 @@ def test_reads_and_elections_work_with_no_free_space(make_cluster):
         workload.wait_for(100)
         workload.stop()
         assert_nothing_lost(cluster, workload)
-
-
-def fill(ballast: Path, left_bytes: int) -> None:
-    """Fill the disk until only `left_bytes` are free.
-
-    A single allocation is used, so that it cannot take the reserved space that a node then frees.
-    """
-    size = shutil.disk_usage(ballast.parent).free - left_bytes
-    with ballast.open("wb") as file:
-        while size > 0:
-            try:
-                os.posix_fallocate(file.fileno(), 0, size)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                size -= 65_536  # the nodes have written more in the meantime
-            else:
-                return
 
 
 def test_deletes_let_writes_resume_on_a_full_disk(make_cluster):

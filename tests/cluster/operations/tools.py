@@ -19,7 +19,7 @@ from kvorum import JobCollector
 from tests import ROOT
 from tests.cluster.operations.deployment import Deployment
 from tests.etcd.certificates import AUTHORITY_PEM
-from tests.gateways.web.test_real_cluster import Page
+from tests.gateways.web.page import Page
 
 Tool = Callable[[Deployment], list[str]]
 

@@ -22,7 +22,7 @@ from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadReque
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.cluster import until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
-from tests.cluster.members.test_commands import COMMAND_S, Deployment
+from tests.cluster.members.deployment import COMMAND_S, Deployment
 
 pytestmark = pytest.mark.exhaustive
 

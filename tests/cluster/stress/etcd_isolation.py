@@ -21,7 +21,7 @@ from kvorum.cluster.testing import Cluster
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import PutRequest, RangeRequest
 from kvorum.gateways.etcd.transport.grpc import framed, length_prefix
 from tests.cluster.stress.isolation import WARM_UP_S, Progress, is_isolated, main, measure_calls
-from tests.etcd.gateway.test_gateway import free_port, standalone
+from tests.etcd.gateway.process import free_port, standalone
 
 PUT = framed(PutRequest(key=b"greedy", value=bytes(100)))
 LARGE_PUT = framed(PutRequest(key=b"large", value=bytes(2**20)))

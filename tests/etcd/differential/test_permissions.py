@@ -4,11 +4,11 @@ import pytest
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from tests.etcd.differential.auth import BOTH, READ, WRITE, add_user, call, grant, log_in
 from tests.etcd.differential.client import EtcdConnection, normalize
 from tests.etcd.differential.scenarios import EVERYTHING, assert_same, reset
-from tests.etcd.differential.test_users import BOTH, READ, WRITE, add_user, call, grant, log_in
-from tests.etcd.gateway.test_txn import EXISTS, delete, get, put, request, txn
 from tests.etcd.servers import needs_reference
+from tests.etcd.transactions import EXISTS, delete, get, put, request, txn
 
 pytestmark = [pytest.mark.slow, needs_reference]
 

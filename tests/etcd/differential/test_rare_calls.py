@@ -11,8 +11,8 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.etcd.differential.client import normalize
 from tests.etcd.differential.requests import Step
 from tests.etcd.differential.scenarios import WatchRecorder, assert_same, transcript
-from tests.etcd.gateway.test_txn import IS_MISSING, delete, get, put, request
 from tests.etcd.servers import needs_reference
+from tests.etcd.transactions import IS_MISSING, delete, get, put, request
 
 pytestmark = pytest.mark.slow
 

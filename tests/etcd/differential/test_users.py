@@ -1,35 +1,18 @@
 """Compares the Auth service with etcd's in one long scenario, because hashing passwords is slow."""
 
 from base64 import b64encode
-from typing import Any
 
 import bcrypt
 import pytest
 from google.protobuf.message import Message
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from kvorum.gateways.etcd.protobuf.authpb_pb2 import Permission, UserAddOptions
-from kvorum.gateways.etcd.services.table import SERVICES
+from tests.etcd.differential.auth import BOTH, READ, WRITE, add_user, call, grant, log_in
 from tests.etcd.differential.client import EtcdConnection, normalize
 from tests.etcd.differential.scenarios import assert_same, reset
 from tests.etcd.servers import HAS_REFERENCE
 
 pytestmark = pytest.mark.slow
-
-READ, WRITE, BOTH = Permission.READ, Permission.WRITE, Permission.READWRITE
-
-
-def add_user(name: str, password: str = "", **options: bool) -> Message:
-    return pb.AuthUserAddRequest(name=name, password=password, options=UserAddOptions(**options))
-
-
-def log_in(name: str, password: str) -> Message:
-    return pb.AuthenticateRequest(name=name, password=password)
-
-
-def grant(role: str, kind: Permission.Type, key: bytes, range_end: bytes = b"") -> Message:
-    permission = Permission(permType=kind, key=key, range_end=range_end)
-    return pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
 
 
 def revoke(role: str, key: bytes, range_end: bytes = b"") -> Message:
@@ -209,23 +192,6 @@ SINCE_3_4: list[tuple[str, Message]] = [
     ("bad", watch(b"a")),
     ("bad", pb.StatusRequest()),
 ]
-
-METHODS = {
-    method.input_type.name: f"{name}/{method.name}"
-    for name, service in SERVICES.items()
-    for method in service.methods
-    if method.name != "RangeStream"
-}
-
-
-def call(connection: EtcdConnection, request: Message, token: str) -> Any:  # noqa: ANN401
-    name = METHODS[type(request).__name__]
-    if name != "Watch/Watch":
-        return connection.unary(name, request, token)
-    stream = connection.begin(name, token)
-    stream.send(request)
-    assert stream.until(lambda: stream.messages or stream.status)
-    return stream.status or stream.messages[0]
 
 
 def transcript(connection: EtcdConnection) -> list[str]:

@@ -15,6 +15,8 @@ from kvorum.config import local_nodes
 from kvorum.gateways.etcd.calls import Api, CallFailed, Context, StreamMethod, UnaryMethod
 from kvorum.gateways.etcd.composite import parsed
 from kvorum.gateways.etcd.services.table import ServedCluster, serving
+from kvorum.gateways.etcd.transport.json_api import JsonApi
+from kvorum.gateways.http import HttpRequest, HttpResponse
 from kvorum.net.keys import follow_key
 
 TIMEOUT_S = 60
@@ -81,3 +83,11 @@ def run(
 
     with Cluster(1, config=config) as cluster:
         uvloop.run(main(cluster))
+
+
+async def fetch(request: HttpRequest, api: JsonApi) -> tuple[int, str]:
+    """Return the response's status and complete body."""
+    response: HttpResponse = await api.handle(request)
+    if isinstance(response.body, bytes):
+        return response.status, response.body.decode()
+    return response.status, b"".join([part async for part in response.body]).decode()

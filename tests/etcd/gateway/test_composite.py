@@ -10,12 +10,13 @@ from hypothesis import strategies as st
 from kvorum.client import Event, Item
 from kvorum.gateways.etcd import spool as spooling
 from kvorum.gateways.etcd.calls import CallFailed, StatusCode
-from kvorum.gateways.etcd.composite import Composite, Part, encode_events, encode_items, parsed
+from kvorum.gateways.etcd.composite import encode_events, encode_items, parsed
 from kvorum.gateways.etcd.kv.responses import KVS_TAG
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import mvccpb_pb2 as mvcc
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.messages.codec import INTEGER_MAX
+from tests.etcd.gateway.large_response import LARGE_ITEMS, large_txn_response
 
 NUMBERS = st.integers(1, INTEGER_MAX) | st.sampled_from([127, 128, 16_383, 16_384, 2**21, 2**28])
 VALUES = st.sampled_from([0, 1, 127, 128, 20_000]).map(bytes)
@@ -23,27 +24,11 @@ ITEMS = st.builds(
     Item, st.binary(min_size=1), VALUES, NUMBERS, NUMBERS, NUMBERS, NUMBERS | st.just(0)
 )
 
-LARGE_ITEMS = [Item(b"%d" % number, b"%d" % number * 300_000, 1, 2, 3) for number in range(8)]
-
 
 def key_value(item: Item) -> mvcc.KeyValue:
     fields = item._asdict()
     del fields["deadline_ms"]
     return mvcc.KeyValue(**fields)
-
-
-def large_txn_response(spool: Spool | None = None) -> Composite[pb.TxnResponse]:
-    """Return a Txn response with one small result, and LARGE_ITEMS buffered in `spool`."""
-    parts: list[Part] = [
-        (spool or Spool()).store(encode_items(KVS_TAG, [item])) for item in LARGE_ITEMS
-    ]
-    keys = Composite(
-        pb.RangeResponse, pb.RangeResponse(count=8).SerializeToString(), "kvs", [b"", *parts]
-    )
-    put = pb.TxnResponse(responses=[pb.ResponseOp(response_put={})]).SerializeToString()
-    operations: list[Part] = [put, Composite(pb.ResponseOp, b"", "response_range", [keys])]
-    head = pb.TxnResponse(succeeded=True).SerializeToString()
-    return Composite(pb.TxnResponse, head, "responses", operations)
 
 
 @given(ITEMS, ITEMS | st.none())

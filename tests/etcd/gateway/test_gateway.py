@@ -1,15 +1,12 @@
 """The gateway process, as a sidecar and standalone: startup, shutdown and connection limits."""
 
-import atexit
-import json
 import signal
 import socket
 import ssl
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -22,34 +19,14 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, W
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.net.local import listen_locally
 from kvorum.platforms import raise_descriptor_limit
-from tests import ROOT
-from tests.cluster.harness.cluster import Ports, until
+from tests.cluster.harness.cluster import until
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
+from tests.etcd.gateway.process import COMMAND, call, free_port, standalone
 from tests.needs import needs_proc
 
 pytestmark = pytest.mark.exhaustive
 
 TIMEOUT_S = 30
-COMMAND = [sys.executable, str(ROOT / "launcher.py"), "etcd"]
-
-
-# An ephemeral port could be taken by any outgoing connection before a test listens on it.
-_PORTS = Ports()
-atexit.register(_PORTS.close)
-free_port = _PORTS.take
-
-
-def call(port: int, path: str, **fields: object) -> dict[str, Any]:
-    """Call the JSON API and return the response, or an empty dict if the gateway is down."""
-    connection = HTTPConnection("127.0.0.1", port, timeout=10)
-    try:
-        connection.request("POST" if path.startswith("/v3/") else "GET", path, json.dumps(fields))
-        response: dict[str, Any] = json.loads(connection.getresponse().read())
-    except (OSError, HTTPException):
-        return {}
-    finally:
-        connection.close()
-    return response
 
 
 PORT = free_port()
@@ -62,26 +39,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     config.write_text(f"etcd:\n  port: {PORT}\n  txn_ops_max: 1024\n")
     with Cluster(nodes=1, config=config) as cluster:
         yield cluster
-
-
-@contextmanager
-def standalone(
-    endpoint: str, port: int, descriptors: tuple[int, int] | None = None, *options: str
-) -> Iterator[subprocess.Popen[str]]:
-    """Run a standalone gateway, optionally with a (soft, hard) file descriptor limit."""
-    command = [*COMMAND, "gateway", "--endpoints", endpoint, "--listen", f"127.0.0.1:{port}"]
-    command += options
-    if descriptors:
-        script = 'ulimit -Sn {} && ulimit -Hn {} && exec "$@"'.format(*descriptors)
-        command = ["sh", "-c", script, "sh", *command]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as process:
-        try:
-            assert process.stdout
-            assert f"127.0.0.1:{port}" in process.stdout.readline()
-            yield process
-        finally:
-            process.kill()
 
 
 def stop(process: subprocess.Popen[str], number: int | None = signal.SIGTERM) -> str:

@@ -16,7 +16,7 @@ from kvorum.gateways.etcd.services.cluster import register_node
 from tests import ROOT
 from tests.cluster.harness.cluster import until
 from tests.etcd.gateway.in_process import Gateway, run
-from tests.etcd.gateway.test_gateway import call, free_port
+from tests.etcd.gateway.process import call, free_port
 
 pytestmark = pytest.mark.slow
 

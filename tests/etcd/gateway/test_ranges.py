@@ -14,8 +14,7 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import RangeRequest
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.messages.client import KEY_BYTES_LIMIT
 from kvorum.sim.invariants.model import Model
-from tests.etcd.gateway.test_txn import ModelClerk
-from tests.kv.requests import do
+from tests.kv.requests import ModelClerk, do
 
 DESCEND = RangeRequest.DESCEND
 

@@ -28,10 +28,9 @@ from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import STALE
-from tests.etcd.gateway import test_txn
-from tests.etcd.gateway.in_process import Gateway, run
-from tests.etcd.gateway.test_snapshot import read_buckets
-from tests.etcd.gateway.transport.test_json_api import fetch
+from tests.etcd import transactions
+from tests.etcd.gateway.bbolt_reader import read_buckets
+from tests.etcd.gateway.in_process import Gateway, fetch, run
 
 
 def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
@@ -423,10 +422,10 @@ def test_transactions_without_writes_bypass_the_log():
 
         value = bytes(400_000)  # too large for a transaction's own result
         await gateway.clerk.put("k", value)
-        nested = test_txn.txn(test_txn.get(b"a", b"z"), when=[(b"k", test_txn.EXISTS)])
+        nested = transactions.txn(transactions.get(b"a", b"z"), when=[(b"k", transactions.EXISTS)])
         before = await raft_index()
 
-        (inner,) = (await gateway.call(test_txn.request(nested))).responses
+        (inner,) = (await gateway.call(transactions.request(nested))).responses
         native = await gateway.clerk.txn([op.exists("k")], [op.get("k")])
 
         assert await raft_index() == before

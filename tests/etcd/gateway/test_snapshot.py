@@ -3,7 +3,6 @@
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
 from hashlib import sha256
 from io import BytesIO
 
@@ -14,6 +13,7 @@ from kvorum.client import Item
 from kvorum.gateways.etcd import bbolt
 from kvorum.gateways.etcd.protobuf.mvccpb_pb2 import KeyValue
 from kvorum.gateways.etcd.snapshot import write_snapshot
+from tests.etcd.gateway.bbolt_reader import read_buckets
 
 REVISION = 4_000
 LARGE_VALUE = b"v" * 3 * bbolt.PAGE_BYTES
@@ -25,32 +25,6 @@ def items() -> list[Item]:
         Item(b"%d" % number, LARGE_VALUE if number == 7 else b"v", 1, 2, 2 + number // 2)
         for number in range(3_000)
     ]
-
-
-def pairs(data: bytes, page: int) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the keys and values of a B+ tree in order."""
-    start = page * bbolt.PAGE_BYTES
-    number, kind, count, _ = bbolt.HEAD.unpack_from(data, start)
-    assert number == page
-    for index in range(count):
-        if kind == bbolt.BRANCH:
-            element = start + bbolt.HEAD.size + index * bbolt.BRANCH_ELEMENT.size
-            offset, length, child = bbolt.BRANCH_ELEMENT.unpack_from(data, element)
-            rows = list(pairs(data, child))
-            assert data[element + offset :][:length] == rows[0][0]
-            yield from rows
-        else:
-            element = start + bbolt.HEAD.size + index * bbolt.LEAF_ELEMENT.size
-            _, offset, length, size = bbolt.LEAF_ELEMENT.unpack_from(data, element)
-            row = data[element + offset :][: length + size]
-            yield row[:length], row[length:]
-
-
-def read_buckets(data: bytes) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    root = bbolt.STORE.unpack_from(data, bbolt.HEAD.size)[4]
-    return {
-        name: list(pairs(data, bbolt.BUCKET.unpack(value)[0])) for name, value in pairs(data, root)
-    }
 
 
 def test_buckets_are_sorted_by_revision_and_lease_id():

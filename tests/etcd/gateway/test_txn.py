@@ -14,60 +14,18 @@ from kvorum.gateways.etcd.kv import txn as translation
 from kvorum.gateways.etcd.kv.ranges import RangeReader
 from kvorum.gateways.etcd.kv.responses import PageReader, TxnResponseBuilder, has_written
 from kvorum.gateways.etcd.kv.txn import translate
-from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import (
-    Compare,
-    DeleteRangeRequest,
-    PutRequest,
-    RangeRequest,
-    RequestOp,
-    TxnRequest,
-)
+from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import Compare, RequestOp, TxnRequest
 from kvorum.gateways.etcd.spool import Spool
 from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.validate import NESTING_MAX
 from kvorum.sim.invariants.model import Model
-from tests.kv.requests import do, fill, values_of
-
-IS_MISSING, EXISTS = Compare.EQUAL, Compare.GREATER
+from tests.etcd.transactions import EXISTS, IS_MISSING, delete, get, put, request, txn
+from tests.kv.requests import ModelClerk, do, fill, values_of
 
 
 @pytest.fixture
 def model():
     return Model()
-
-
-def put(key, value=b"", **options: Any):  # noqa: ANN401
-    return RequestOp(request_put=PutRequest(key=key, value=value, **options))
-
-
-def get(key, range_end=b"", **options: Any):  # noqa: ANN401
-    return RequestOp(request_range=RangeRequest(key=key, range_end=range_end, **options))
-
-
-def delete(key, range_end=b"", **options: Any):  # noqa: ANN401
-    request = DeleteRangeRequest(key=key, range_end=range_end, **options)
-    return RequestOp(request_delete_range=request)
-
-
-def txn(*success: RequestOp, when=(), failure=()):
-    """Build a nested transaction."""
-    return RequestOp(request_txn=request(*success, when=when, failure=failure))
-
-
-def request(*success: RequestOp, when=(), failure=()):
-    """Build a transaction. `when` has pairs of a key and IS_MISSING or EXISTS."""
-    compares = [Compare(result=result, target=Compare.CREATE, key=key) for key, result in when]
-    return TxnRequest(compare=compares, success=success, failure=failure)
-
-
-class ModelClerk:
-    """A fake client that answers the reads after a transaction from the reference model."""
-
-    def __init__(self, model: Model) -> None:
-        self._model = model
-
-    async def call(self, read):
-        return do(self._model, read)
 
 
 def execute(model, outer, clerk_type: Any = ModelClerk):  # noqa: ANN401

@@ -1,13 +1,12 @@
 """The web gateway with a real supervisor and real nodes."""
 
 import json
-import re
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
-from http.client import HTTPConnection, HTTPResponse
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from kvorum import Clerk
 from kvorum.config import local_nodes
 from tests import ROOT
 from tests.cluster.harness.cluster import until
+from tests.gateways.web.page import Page
 from tests.ports import reserve_base_port
 
 pytestmark = pytest.mark.slow
@@ -27,35 +27,6 @@ DETECTION_S = 1.0
 
 ATTEMPTS = 3
 """Only one attempt must be fast enough, because a busy machine can stall."""
-
-
-class Page:
-    """A minimal client for one node's page."""
-
-    def __init__(self, port: int) -> None:
-        self._port = port
-        self._headers: dict[str, str] = {}
-        match = re.search(r'name="kvorum-token" content="(\w+)"', self.request("GET", "/").decode())
-        assert match
-        self._headers = {"X-Kvorum-Token": match[1]}
-
-    def request(self, method: str, path: str) -> bytes:
-        """Send a request and return the response body."""
-        with closing(HTTPConnection("127.0.0.1", self._port, timeout=30)) as connection:
-            connection.request(method, path, headers=self._headers)
-            response = connection.getresponse()
-            assert response.status == 200, response.read()
-            return response.read()
-
-    def frames(self) -> Iterator[dict[str, Any]]:
-        """Yield the frames from /api/live."""
-        connection = HTTPConnection("127.0.0.1", self._port, timeout=30)
-        with closing(connection):
-            connection.request("GET", "/api/live", headers=self._headers)
-            response: HTTPResponse = connection.getresponse()
-            while line := response.readline():
-                if line.startswith(b"data: "):
-                    yield json.loads(line[6:])
 
 
 def run(*arguments: str) -> str:

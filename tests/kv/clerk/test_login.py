@@ -1,10 +1,7 @@
 """Logging in when a server demands authentication."""
 
-from random import Random
-
 from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Failed, Ok
-from kvorum.kv.clerk.router import Router
 from kvorum.messages.access import password_secret
 from kvorum.messages.client import (
     ErrorResponse,
@@ -15,16 +12,7 @@ from kvorum.messages.client import (
     ReadResponse,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.test_router import Harness, welcome
-
-
-def unauthenticated_client(credentials: Credentials | None) -> tuple[Harness, str, ReadRequest]:
-    """Return a client whose first read was refused for lack of a login."""
-    client = Harness()
-    client.router = Router(("a", "b"), Random(1), client.now, credentials)
-    endpoint, read = client.send_read()
-    client.receive(endpoint, ErrorResponse(0, read.request_id, ErrorCode.UNAUTHENTICATED, ""))
-    return client, endpoint, read
+from tests.kv.clerk.harness import unauthenticated_client, welcome
 
 
 def test_only_the_salted_secret_is_sent_never_the_password():

@@ -29,8 +29,7 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.test_login import unauthenticated_client
-from tests.kv.clerk.test_router import Harness, welcome
+from tests.kv.clerk.harness import Harness, unauthenticated_client, welcome
 
 STEP_S = 0.125
 

@@ -22,7 +22,7 @@ from kvorum.messages.client import (
     WatchUpdate,
 )
 from kvorum.messages.errors import ErrorCode
-from tests.kv.clerk.test_router import Harness, welcome
+from tests.kv.clerk.harness import Harness, welcome
 
 
 class Watching(Harness):

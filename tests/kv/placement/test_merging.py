@@ -10,8 +10,7 @@ from kvorum.kv.commands.command import Key, Rejected
 from kvorum.kv.commands.regions import MergeRegions, RecoverRegion, SplitRegion
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.regions import SCANNED, SEALED, STORE_PEERS_MAX, RegionState, decode_record
-from tests.kv.placement import test_controller
-from tests.kv.placement.test_controller import MIB, SETTINGS, SPACE, Stores
+from tests.kv.placement.stores import MIB, SETTINGS, SPACE, Stores
 
 IDLE_S = SETTINGS.merge_idle_ms // 1_000
 
@@ -31,7 +30,7 @@ def split_automatically(stores, count):
     ("nodes", "count"), [pytest.param(3, 130, marks=pytest.mark.exhaustive), (6, 12)]
 )
 def test_empty_regions_merge_in_minutes_and_leave_room_for_repairs(monkeypatch, nodes, count):
-    monkeypatch.setattr(test_controller, "HISTORY_MS", 3_600_000)
+    monkeypatch.setattr(Stores, "history_ms", 3_600_000)
     stores = split_automatically(Stores(nodes), count)
     stores.sizes = dict.fromkeys(range(1_000), 0)
 

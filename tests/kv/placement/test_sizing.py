@@ -8,7 +8,7 @@ from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.regions import SplitRegion, StartMerge
 from kvorum.kv.placement.sizing import SIZING_LEVEL, size_bounds
 from kvorum.messages.regions import DIVIDES_LOAD
-from tests.kv.placement.test_controller import MIB, SETTINGS, SPACE, Stores
+from tests.kv.placement.stores import MIB, SETTINGS, SPACE, Stores
 
 GIB = 1024 * MIB
 KEYS = 2**20

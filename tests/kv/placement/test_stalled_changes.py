@@ -3,7 +3,7 @@
 from kvorum.kv.commands.regions import MovePeer
 from kvorum.kv.placement.controller import CHANGES_PER_STORE_MAX
 from kvorum.messages.hello import NODE_IDS
-from tests.kv.placement.test_controller import SETTINGS, Stores
+from tests.kv.placement.stores import SETTINGS, Stores
 
 
 def test_a_wiped_node_that_had_received_peers_gets_new_ones():

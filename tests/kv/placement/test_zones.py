@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.commands.regions import MergeRegions, MovePeer
-from tests.kv.placement.test_controller import Stores
+from tests.kv.placement.stores import Stores
 
 
 def in_zones(layout, regions=12, hosts=None):

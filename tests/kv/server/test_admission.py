@@ -6,18 +6,7 @@ from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.server.admission import FAILED_LOGINS_MAX
-from kvorum.messages.access import (
-    AUTH_ENABLED,
-    READ,
-    ROLE_PREFIX,
-    USER_PREFIX,
-    USERS,
-    Permission,
-    User,
-    digest_of,
-    encode_role,
-    encode_user,
-)
+from kvorum.messages.access import AUTH_ENABLED, USER_PREFIX, USERS, User, digest_of, encode_user
 from kvorum.messages.client import (
     STALE,
     ClientsRequest,
@@ -32,37 +21,13 @@ from kvorum.messages.client import (
 )
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import REQUESTS_MAX
-from tests.kv.conftest import LIMITS, NODE_INFO, Node, get, open_session, open_watch, put
-
-ANN, OTHER = b"\0ann", b"\0eve"
-SECRET, OPERATOR_SECRET = b"s" * 32, b"o" * 32
-KEY, GUESS = b"k" * 48, "00" * 32
+from tests.kv.conftest import get, open_session, open_watch, put
+from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
 
 
 @pytest.fixture
-def node():
-    """Return a leader with authentication enabled and the read-only user ann."""
-    info = NODE_INFO._replace(operator_digest=digest_of(OPERATOR_SECRET))
-    node = Node(
-        info=info,
-        limits=LIMITS._replace(
-            key_bytes_max=500, pending_bytes_max=2**24, client_requests_max=REQUESTS_MAX
-        ),
-    )
-    session = node.session()
-    ann = User("salt", (digest_of(SECRET), digest_of(KEY)), (b"reader",))
-    change(node, session, 1, op.create_space(USERS))
-    change(node, session, 2, op.in_space(USERS, op.put(USER_PREFIX + b"ann", encode_user(ann))))
-    role = encode_role((Permission(READ, None),))
-    change(node, session, 3, op.in_space(USERS, op.put(ROLE_PREFIX + b"reader", role)))
-    change(node, session, 4, op.in_space(USERS, op.put(AUTH_ENABLED, b"")))
-    node.now_ms += 100  # the next batch no longer waits for this client
-    node.turn()
-    return node
-
-
-def change(node, session, number, request, client=b"clerk"):
-    return node.run(client, put(session, number)._replace(operations=(encode(request.command),)))
+def node(secured):
+    return secured
 
 
 def test_unauthenticated_requests_are_refused_except_for_status(node):

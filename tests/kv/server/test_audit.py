@@ -13,10 +13,8 @@ from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.client import STALE, Forward, Login, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import FOLLOWER, Node, get, open_session, put
-from tests.kv.server import test_admission
-from tests.kv.server.test_admission import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
+from tests.kv.server.users import ANN, GUESS, KEY, OPERATOR_SECRET, OTHER, SECRET, change
 
-secured = test_admission.node
 ADMIN = b"\0admin"
 
 

@@ -11,8 +11,7 @@ from kvorum.kv.region import pauses
 from kvorum.messages.errors import ErrorCode
 from tests.kv import direct
 from tests.kv.direct import DirectCluster
-from tests.kv.server.test_regions import SPACE
-from tests.kv.server.test_shares import REGION, SYSTEM, Sharded, part
+from tests.kv.server.sharded import REGION, SPACE, SYSTEM, Sharded, part
 
 KEYS = 100
 EXIST = op.version(prefix="k") > 0

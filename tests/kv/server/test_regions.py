@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.alarms import SetAlarm
-from kvorum.kv.commands.command import Bound, Command, Key, Name, Signed, Value
+from kvorum.kv.commands.command import Bound, Command, Key, Signed, Value
 from kvorum.kv.commands.delete import Delete, DeleteRange
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put, PutWithOptions
@@ -56,17 +56,7 @@ from kvorum.messages.peer import (
     Membership,
     Snapshot,
 )
-from kvorum.messages.regions import (
-    HOT,
-    INDIVISIBLE,
-    RegionCatalog,
-    RegionPeer,
-    RegionRecord,
-    RegionState,
-    ShardedSpace,
-    Sharding,
-    peer_id,
-)
+from kvorum.messages.regions import HOT, INDIVISIBLE, peer_id
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.split import finish
 from tests.kv.conftest import (
@@ -80,24 +70,7 @@ from tests.kv.conftest import (
     put,
     values_of,
 )
-
-KEY, SPACE, PEER = Key(b"k"), Name(b"s"), peer_id(1, 1)
-RECORD = RegionRecord(
-    7,
-    SPACE,
-    b"",
-    b"x",
-    RegionState.ACTIVE,
-    1,
-    (RegionPeer(PEER, 1),),
-    (PEER,),
-    1,
-    revision_offset=1,
-)
-ELSEWHERE = RECORD._replace(id=6, start=b"x", end=b"", peers=(RegionPeer(peer_id(2, 2), 2),))
-CATALOG = RegionCatalog(
-    {SPACE: ShardedSpace(SPACE, 99, 1_000, Sharding(b"/"), 1)}, {6: ELSEWHERE, 7: RECORD}, 7, 2
-)
+from tests.kv.server.sharded import CATALOG, KEY, PEER, RECORD, SPACE
 
 
 @pytest.fixture

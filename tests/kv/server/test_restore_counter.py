@@ -4,9 +4,7 @@ import pytest
 
 from kvorum.kv.clerk.op.admin import record_restore
 from kvorum.raftstore.trace import RaftCounters
-from tests.gateways.test_metrics import status_and_counters
-from tests.kv.conftest import FOLLOWER, Node
-from tests.kv.server.test_zone_reports import apply
+from tests.kv.conftest import FOLLOWER, Node, apply, status_and_counters
 
 
 @pytest.mark.parametrize(

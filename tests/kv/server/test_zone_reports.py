@@ -2,27 +2,16 @@
 
 import pytest
 
-from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.op.admin import create_space, remove_member, set_member, set_zone
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.placement.zones import RETRY_MS
 from kvorum.messages.client import WriteRequest, ZonesRequest
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.local import Committed
-from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, StoreReport, ZoneReport
-from tests.kv.conftest import FOLLOWER, NODE_INFO, Node
+from kvorum.messages.peer import SYSTEM_REGION, StoreReport, ZoneReport
+from tests.kv.conftest import FOLLOWER, NODE_INFO, Node, apply
 
 IN_EAST = NODE_INFO._replace(zone="east")
-
-
-def apply(node, *requests: Request[bool], level=ZONES_LEVEL):
-    operations = tuple(encode(request.command) for request in requests)
-    payload = encode_payload(Payload(level, 0, 0, (), operations=operations))
-    entry = Entry(node.term, COMMAND, payload)
-    node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, (entry,)))
-    node.turn()
 
 
 def reports_sent(node):

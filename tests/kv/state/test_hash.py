@@ -19,7 +19,7 @@ from kvorum.messages.peer import COMMAND, NOOP, Entry
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from tests.kv.conftest import fill, make_keyspaces
 from tests.kv.state.conftest import FAR_FUTURE, INITIAL, append, apply, put, write
-from tests.kv.state.test_machine_against_model import a_heavy_write, a_light_write
+from tests.kv.state.strategies import a_heavy_write, a_light_write
 
 INTERVAL_MS = 10
 

@@ -21,7 +21,7 @@ from kvorum.client.recipes.monitoring.queues import QueueReader
 from kvorum.client.recipes.monitoring.schedules import RECENT_ATTEMPTS, read_schedules
 from kvorum.cluster.doctor.jobs import check_jobs
 from tests.cluster.harness.cluster import until
-from tests.gateways.test_metrics import promtool
+from tests.gateways.prometheus import promtool
 
 pytestmark = pytest.mark.exhaustive
 

@@ -1,7 +1,5 @@
 """On a full disk writes are refused and reads continue. Writes resume once there is space."""
 
-from pathlib import Path
-
 import pytest
 
 from kvorum.messages.peer import MEMBERSHIP, NOOP, Entry, HardState
@@ -12,13 +10,20 @@ from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.storage.fakes import DISK_BYTES, IDENTITY, commands, fill, pairs, position
-from tests.storage.test_log import HARD_STATE
-from tests.storage.test_snapshot import read, stage
+from tests.smalldisk import fill_disk
+from tests.storage.chunks import read, stage
+from tests.storage.fakes import (
+    DISK_BYTES,
+    HARD_STATE,
+    IDENTITY,
+    NO_RESERVE,
+    commands,
+    fill,
+    pairs,
+    position,
+)
 
 pytestmark = pytest.mark.exhaustive
-
-NO_RESERVE = 0
 
 
 def test_a_log_survives_a_full_disk(opened, small_disk):
@@ -194,12 +199,3 @@ def write_until_full(log: LogStore) -> int:
         except OutOfSpace:
             return last
         last += 20
-
-
-def fill_disk(disk: Path) -> None:
-    with (disk / "ballast").open("wb", buffering=0) as ballast:
-        try:
-            while ballast.write(bytes(1 << 16)):
-                pass
-        except OSError:
-            assert free_bytes(disk) < 1 << 16

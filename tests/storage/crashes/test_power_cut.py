@@ -18,7 +18,7 @@ from kvorum.storage.identity import REDO_FORMAT, decode_identity
 from kvorum.storage.lmdb_env import IDENTITY_KEY, copy_environment, open_log
 from kvorum.storage.log import LogStore
 from kvorum.storage.redo import DATA_BYTES_MAX
-from tests.storage.crashes.test_disk_full import fill_disk
+from tests.smalldisk import fill_disk
 from tests.storage.fakes import IDENTITY, MemoryLog, commands, next_write, position
 from tests.storage.pages import PAGE_BYTES, needs_known_layout
 

@@ -23,8 +23,7 @@ from kvorum.storage.mvcc.keyspace import Keyspace
 from kvorum.storage.mvcc.keyspaces import Keyspaces, Unflushed, Verifier, flush
 from kvorum.storage.mvcc.table import SegmentLimit
 from kvorum.storage.mvcc.tables import Layout
-from tests.storage.fakes import scan
-from tests.storage.mvcc.test_table import long_key
+from tests.storage.fakes import long_key, scan
 
 pytestmark = pytest.mark.exhaustive
 

@@ -6,17 +6,12 @@ import pytest
 
 from kvorum.messages.history import CorruptRecord
 from kvorum.storage.mvcc import table as table_module
-from kvorum.storage.mvcc.database import PART_BYTES, DictDatabase, LongKeys
+from kvorum.storage.mvcc.database import DictDatabase, LongKeys
 from kvorum.storage.mvcc.table import SegmentLimit, Table
+from tests.storage.fakes import long_key
 
 LMDB_KEY_BYTES_MAX = 511
 LIMIT = SegmentLimit(8, 100)
-
-
-def long_key(random: Random) -> bytes:
-    """Return a key with a common prefix and a length near a multiple of PART_BYTES."""
-    length = max(0, random.randrange(4) * PART_BYTES - random.randrange(5))
-    return b"a" * length + bytes(random.choices(b"\0a\xff", k=random.randrange(4)))
 
 
 @pytest.mark.parametrize("seed", range(10))

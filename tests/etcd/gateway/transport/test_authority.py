@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.gateways.etcd.transport.authority import huffman_length, with_plain_authority
 from kvorum.gateways.etcd.transport.http2 import PREFACE, Http2Connection
-from tests.etcd.gateway.transport.test_http2 import receive
+from tests.etcd.gateway.transport.recorder import receive
 
 SETTINGS = bytes.fromhex("000000040000000000")
 

@@ -12,7 +12,7 @@ from kvorum.gateways.etcd.transport import connection, fairness, port
 from kvorum.gateways.etcd.transport.fairness import MALFORMED_MAX, RUNNING_MAX
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.gateways.etcd.transport.port import Port
-from tests.etcd.gateway.transport.test_port import (
+from tests.etcd.gateway.transport.grpc_scenario import (
     TIMEOUT_S,
     GrpcClient,
     Service,

@@ -1,7 +1,6 @@
 """HTTP/2 protocol violations, floods and flow control."""
 
 from collections.abc import Iterable
-from typing import Any
 
 import pytest
 
@@ -12,21 +11,12 @@ from kvorum.gateways.etcd.transport.http2 import (
     Http2Connection,
     Http2Error,
 )
+from tests.etcd.gateway.transport.recorder import receive
 
 DATA, HEADERS, RESET, SETTINGS, PING, CONTINUATION = 0, 1, 3, 4, 6, 9
 ACK, END_HEADERS = 1, 4
 POST = b"\x83\x86\x84\x41\x01h"
 """The HPACK-encoded headers of a POST to http://h/."""
-
-
-class Recorder:
-    """A `Receiver` that records the calls of its methods."""
-
-    def __init__(self) -> None:
-        self.calls: list[tuple[str, int]] = []
-
-    def __getattr__(self, name: str) -> Any:  # noqa: ANN401
-        return lambda stream, *_, **__: self.calls.append((name, stream))
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -38,12 +28,6 @@ def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
 def open_stream(number: int) -> bytes:
     """Return the HEADERS frame that opens the client's n-th stream."""
     return frame(HEADERS, END_HEADERS, 2 * number + 1, POST)
-
-
-def receive(connection: Http2Connection, data: bytes) -> list[tuple[str, int]]:
-    """Return the name and the stream of each receiver method that `data` causes to be called."""
-    connection.receive(data, receiver := Recorder())
-    return receiver.calls
 
 
 def connected() -> Http2Connection:

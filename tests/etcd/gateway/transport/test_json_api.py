@@ -14,8 +14,9 @@ from kvorum.gateways.etcd.composite import Composite, parsed
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import NO_LEADER, USER_EMPTY, failed
 from kvorum.gateways.etcd.transport.json_api import JsonApi
-from kvorum.gateways.http import HttpRequest, HttpResponse
-from tests.etcd.gateway.test_composite import large_txn_response
+from kvorum.gateways.http import HttpRequest
+from tests.etcd.gateway.in_process import fetch
+from tests.etcd.gateway.large_response import large_txn_response
 
 
 async def put(request: Message, context: Context) -> Message:
@@ -42,14 +43,6 @@ API = JsonApi(
         StreamMethod("/test.Watch/Watch", "/v3/watch", Payload, watch),
     ]
 )
-
-
-async def fetch(request: HttpRequest, api: JsonApi = API) -> tuple[int, str]:
-    """Return the response's status and complete body."""
-    response: HttpResponse = await api.handle(request)
-    if isinstance(response.body, bytes):
-        return response.status, response.body.decode()
-    return response.status, b"".join([part async for part in response.body]).decode()
 
 
 @pytest.mark.parametrize(
@@ -103,7 +96,7 @@ def test_calls_return_one_json_object_per_response(
     path: str, body: str, status: int, expected: object
 ):
     request = HttpRequest("POST", path, {}, {"grpc-metadata-token": "t"}, body.encode())
-    actual_status, text = asyncio.run(fetch(request))
+    actual_status, text = asyncio.run(fetch(request, API))
     lines = [json.loads(line) for line in text.splitlines()]
     assert (actual_status, lines) == (
         status,
@@ -130,13 +123,13 @@ def test_calls_return_one_json_object_per_response(
 def test_invalid_requests_get_http_errors(
     method: str, path: str, headers: dict[str, str], body: bytes, status: int
 ):
-    assert asyncio.run(fetch(HttpRequest(method, path, {}, headers, body)))[0] == status
+    assert asyncio.run(fetch(HttpRequest(method, path, {}, headers, body), API))[0] == status
 
 
 @pytest.mark.parametrize("path", ["/v3beta/kv/put", "/v3/kv/lease/revoke"])
 def test_older_paths_are_served(path: str):
     request = HttpRequest("POST", path, {}, {}, b'{"string_value": "YQ=="}')
-    assert asyncio.run(fetch(request))[0] == 200
+    assert asyncio.run(fetch(request, API))[0] == 200
 
 
 def large_put_response() -> Composite[pb.PutResponse]:

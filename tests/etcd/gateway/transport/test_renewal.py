@@ -10,8 +10,7 @@ from kvorum.gateways.etcd.transport.renewal import RenewingContext
 from kvorum.gateways.etcd.transport.tls import load_tls
 from kvorum.host.gateway_health import GatewayState
 from kvorum.host.logging import EventLog
-from tests.etcd.certificates import AUTHORITY_PEM, server_pem
-from tests.etcd.gateway.transport.test_tls import certificate, connect, crl
+from tests.etcd.certificates import AUTHORITY_PEM, certificate, connect, crl, server_pem
 
 LOG = EventLog("node1", "info", "human")
 EXPIRED = timedelta(hours=-1)

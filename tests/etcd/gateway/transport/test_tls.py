@@ -4,87 +4,19 @@ import asyncio
 import socket
 import ssl
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
-from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 import uvloop
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.hashes import SHA256
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from kvorum.gateways.connections import EVICTED, ConnectionTracker
 from kvorum.gateways.etcd.calls import Api
 from kvorum.gateways.etcd.transport.port import Port
 from kvorum.gateways.etcd.transport.tls import tls_context
+from tests.etcd.certificates import certificate, connect, crl
 
-LOOPBACK = ip_address("127.0.0.1")
 REQUEST = b"GET /nothing HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
-
-
-def certificate(directory: Path, name: str) -> tuple[Path, Path]:
-    """Create a self-signed certificate for 127.0.0.1 and return its path and its key's path."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-    now, day = datetime.now(UTC), timedelta(days=1)
-    usage = x509.KeyUsage(
-        digital_signature=True,
-        key_cert_sign=True,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        crl_sign=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
-    signed = (
-        x509.CertificateBuilder(
-            subject,
-            subject,
-            key.public_key(),
-            x509.random_serial_number(),
-            now - day,
-            now + 2 * day,
-        )
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectAlternativeName([x509.IPAddress(LOOPBACK)]), critical=False)
-        .sign(key, SHA256())
-    )
-    certificate_file, key_file = directory / f"{name}.pem", directory / f"{name}.key"
-    certificate_file.write_bytes(signed.public_bytes(Encoding.PEM))
-    key_file.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    return certificate_file, key_file
-
-
-def crl(*certificates: Path, encoding: Encoding = Encoding.DER) -> bytes:
-    """Return a list that is out of date and signed by a stranger, neither of which etcd minds."""
-    past = datetime(2020, 1, 1, tzinfo=UTC)
-    builder = x509.CertificateRevocationListBuilder(x509.Name([]), past, past)
-    for path in certificates:
-        serial = x509.load_pem_x509_certificate(path.read_bytes()).serial_number
-        builder = builder.add_revoked_certificate(
-            x509.RevokedCertificateBuilder(serial, past).build()
-        )
-    return builder.sign(ec.generate_private_key(ec.SECP256R1()), SHA256()).public_bytes(encoding)
-
-
-def connect(server: ssl.SSLContext, client: ssl.SSLContext, session=None) -> ssl.SSLObject | None:
-    """Return the client's end of a connection in memory, or None if the handshake fails."""
-    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-    near = client.wrap_bio(down, up, server_hostname="127.0.0.1", session=session)
-    far = server.wrap_bio(up, down, server_side=True)
-    try:
-        for step in (near.do_handshake, far.do_handshake) * 3 + (near.read,):
-            with suppress(ssl.SSLWantReadError):
-                step()
-    except ssl.SSLError:
-        return None
-    return near
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])

@@ -10,7 +10,7 @@ from kvorum.messages.client import LINEARIZABLE, ReadRequest, ReadResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.peer import Membership
 from kvorum.messages.regions import NO_REGIONS, RegionState, ShardedSpace, Sharding
-from tests.kv.clerk.test_router import Harness
+from tests.kv.clerk.harness import Harness
 
 SPACE = ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 1)
 

@@ -1,0 +1,12 @@
+"""The users and secrets of the `secured` fixture."""
+
+from kvorum.kv.commands import encode
+from tests.kv.conftest import put
+
+ANN, OTHER = b"\0ann", b"\0eve"
+SECRET, OPERATOR_SECRET = b"s" * 32, b"o" * 32
+KEY, GUESS = b"k" * 48, "00" * 32
+
+
+def change(node, session, number, request, client=b"clerk"):
+    return node.run(client, put(session, number)._replace(operations=(encode(request.command),)))
