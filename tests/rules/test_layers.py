@@ -15,35 +15,7 @@ import pytest
 
 import kvorum
 from tests import ROOT
-
-CORES = {"messages", "raft", "raftstore", "kv"}
-NODE = CORES | {"storage", "config", "net", "host", "actors", "platforms"}
-PUBLIC = {"client", "config", "platforms"}
-
-MAY_IMPORT = {
-    "messages": set(),
-    "raft": {"messages"},
-    "raftstore": {"messages", "raft"},
-    "kv": {"messages"},
-    "platforms": set(),
-    "version": set(),
-    "storage": {"messages", "platforms"},
-    "config": {"messages", "raft"},
-    "net": {"messages", "kv", "storage", "config", "platforms"},
-    "host": {"messages", "kv", "config", "platforms", "net"},
-    "actors": NODE,
-    "client": NODE - {"raft", "raftstore", "storage"},
-    "contrib": {"client"},
-    "backup": PUBLIC | {"messages", "kv"},
-    "gateways": PUBLIC | {"messages", "kv", "net", "host"},
-    "cluster": NODE | PUBLIC,
-    "torture": PUBLIC | {"backup", "cluster", "host"},
-    "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
-    "sim": CORES | {"storage"},
-}
-"""The other packages of Kvorum that each package may import."""
-
-SHIPPED = [package for package in MAY_IMPORT if package != "sim"]
+from tests.rules.packages import CORES, MAY_IMPORT, SHIPPED, files
 
 LIBRARY_USERS = {
     "zmq": {"net", "actors", "cluster"},
@@ -231,6 +203,20 @@ def test_tests_do_not_sleep():
     assert sleeps == []
 
 
+def test_nothing_imports_a_test_module():
+    """What tests share belongs in a module beside them that is named for what it holds."""
+    sources = [
+        *ROOT.glob("*.py"),
+        *files(*MAY_IMPORT, "bench", "deploy", "docs", "examples", "tests"),
+    ]
+    sources.append(ROOT / "tests/etcd/cluster")  # a script without a suffix
+    test_modules = {file.stem for file in sources if file.stem.startswith("test_")}
+    # Parsing every file would take seconds.
+    suspects = [file for file in sources if re.search(r"(?<!def )\btest_", file.read_text())]
+    used = [each for file in suspects for each in (*_imports_of(file), *_imports_by_name(file))]
+    assert [each for each in used if test_modules.intersection(each.name.split("."))] == []
+
+
 def test_declared_dependencies_are_those_imported():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     optional = set(imports(*EXTRAS.values()))
@@ -273,16 +259,6 @@ def _prose(page: Path) -> str:
     return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
-def files(*packages: str) -> list[Path]:
-    """Return the hand-written Python files of these packages or modules."""
-    paths = [
-        file
-        for package in sorted(packages)
-        for file in (*ROOT.glob(f"{package}.py"), *sorted((ROOT / package).rglob("*.py")))
-    ]
-    return [file for file in paths if not file.stem.endswith("_pb2")]
-
-
 def imports(*packages: str) -> list[Import]:
     """Return all imports of these packages, including those for typing or inside functions."""
     return [each for file in files(*packages) for each in _imports_of(file)]
@@ -297,6 +273,17 @@ def _imports_of(file: Path) -> Iterator[Import]:
                 level = node.level
                 prefix = resolve_name("." * level + (node.module or ""), parent) + "."
             yield from (Import(location, prefix + alias.name, level > 0) for alias in node.names)
+
+
+def _imports_by_name(file: Path) -> Iterator[Import]:
+    """Yield the imports that are written as calls, such as `import_module("name")`."""
+    importers = ("import_module", "__import__", "importorskip", "run_module")
+    for node in _nodes(file):
+        match node:
+            case ast.Call(
+                ast.Name(function) | ast.Attribute(_, function), [ast.Constant(str(name)), *_]
+            ) if function in importers:
+                yield Import(f"{file.relative_to(ROOT)}:{node.lineno}", name, name.startswith("."))
 
 
 def _not_portable(*packages: str) -> list[tuple[str, str]]:
