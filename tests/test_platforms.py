@@ -13,8 +13,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import Cluster, UnsupportedPlatform, platforms
-from tests.cli.kvorum.sandbox import until
 from tests.needs import needs_heap_size
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -113,7 +113,10 @@ def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
         pytest.skip("needs a ps that accepts the options of POSIX and BSD")
     monkeypatch.setattr(platforms, "PROC", tmp_path)
     with subprocess.Popen(["cat", "-u"], stdin=subprocess.PIPE) as process:
-        until(lambda: platforms.command_line(process.pid) == ["cat", "-u"], "ps shows the command")
+        until(
+            lambda: platforms.command_line(process.pid) == ["cat", "-u"],
+            what="ps shows the command",
+        )
     assert platforms.command_line(process.pid) == []
 
 

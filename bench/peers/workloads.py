@@ -9,7 +9,7 @@ from functools import partial
 from itertools import count, cycle
 from typing import NamedTuple
 
-from ..systems.base import EXTRA_S, SystemFailed
+from ..systems.base import EXTRA_S, SystemFailed, until
 from .job import VALUE_BYTES, clear_log, count_started, new_job, waiting_times
 from .systems import Peer
 
@@ -193,11 +193,7 @@ def _rates(seconds: float, *counters: Callable[[], int]) -> list[float]:
 
 
 def _wait(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + EXTRA_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemFailed(f"a queue made no progress for {EXTRA_S:g} s")
-        time.sleep(POLL_S)
+    until(condition, "a queue makes progress", EXTRA_S, POLL_S)
 
 
 @contextmanager

@@ -292,7 +292,9 @@ def disk_bytes(directory: Path) -> int:
     return blocks * 512
 
 
-def until(poll: Callable[[], T | None], what: str, timeout_s: float = START_S) -> T:
+def until(
+    poll: Callable[[], T | None], what: str, timeout_s: float = START_S, poll_s: float = POLL_S
+) -> T:
     """Call `poll` until it returns a true value, and return that value.
 
     Raises:
@@ -302,5 +304,5 @@ def until(poll: Callable[[], T | None], what: str, timeout_s: float = START_S) -
     while not (result := poll()):
         if time.monotonic() > deadline:
             raise SystemFailed(f"timed out after {timeout_s:g} s waiting until {what}")
-        time.sleep(POLL_S)
+        time.sleep(poll_s)
     return result

@@ -14,11 +14,11 @@ from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
 from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
 from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
+from tests.waiting import DEADLINE_S
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
 APPEND = AppendEntries(0, 1, 2, 3, 0, 0, 0, ())
 HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)
-DEADLINE_S = 30.0
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "first-address-is-dead.test"])

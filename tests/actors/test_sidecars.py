@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.actors.sidecars import Gateway, run_sidecars
 from kvorum.host.logging import EventLog
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 HOST = "127.0.0.1"
 

@@ -2,7 +2,6 @@
 
 import os
 import resource
-import time
 from pathlib import Path
 
 import pytest
@@ -14,8 +13,8 @@ from kvorum.actors.loop import send
 from kvorum.host.logging import EventLog
 from kvorum.host.resources import DESCRIPTORS_RESERVED
 from kvorum.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
+from tests.waiting import until
 
-DEADLINE_S = 30.0
 PUBLIC_KEY = z85.decode(zmq.curve_keypair()[0])
 
 
@@ -88,8 +87,6 @@ def test_a_connection_may_be_closed_during_its_request(context, zap):
         dealer.connect(ZAP_ENDPOINT)
         dealer.send_multipart(request_for())
         request = requests.recv_multipart()
-    deadline = time.monotonic() + DEADLINE_S
-    while send(requests, [request[0], b"still there?"]):
-        assert time.monotonic() < deadline, "the disconnect was never noticed"
+    until(lambda: not send(requests, [request[0], b"still there?"]), what="the disconnect")
 
     handle(request)

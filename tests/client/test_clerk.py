@@ -33,7 +33,7 @@ from kvorum.actors.clerk import threaded
 from kvorum.actors.clerk.threaded import Runner
 from kvorum.kv.clerk.op import Item
 from tests.client.conftest import results_kept, run_in_fork, runner_of
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 NO_SERVER = ["127.0.0.1:1"]
 

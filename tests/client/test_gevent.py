@@ -11,7 +11,7 @@ import pytest
 
 import kvorum
 from kvorum.cluster.local.data_directory import ATTACH_LOCK
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytest.importorskip("gevent")
 pytestmark = pytest.mark.exhaustive

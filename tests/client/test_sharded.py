@@ -15,7 +15,7 @@ from kvorum import (
     op,
 )
 from kvorum.client.admin import region_admin
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

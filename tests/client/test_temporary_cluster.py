@@ -11,10 +11,9 @@ import pytest
 from kvorum import Cluster, ClusterFailed
 from kvorum.cluster import testing
 from kvorum.platforms import command_line
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
-
-DEADLINE_S = 20.0
 
 
 def is_alive(pid: int) -> bool:
@@ -65,12 +64,7 @@ def test_nodes_exit_when_their_parent_is_killed():
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     pid, directory = done.stdout.split()
 
-    ended = threading.Event()
-    for _ in range(int(DEADLINE_S / 0.02)):
-        if not is_alive(int(pid)):
-            break
-        ended.wait(0.02)
-    assert not is_alive(int(pid))
+    until(lambda: not is_alive(int(pid)), what="the node exits")
     shutil.rmtree(directory)
 
 

@@ -17,7 +17,7 @@ from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 DEADLINE_S = 30.0
 

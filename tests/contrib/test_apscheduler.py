@@ -18,7 +18,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 
 from kvorum import Compacted, Unavailable, Watch
 from kvorum.contrib.apscheduler import KvorumJobStore
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

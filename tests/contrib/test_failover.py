@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import Cluster
-from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

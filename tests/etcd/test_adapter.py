@@ -6,10 +6,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
-from tests.cluster.harness.cluster import until
 from tests.etcd.compat import adapter
 from tests.etcd.differential.client import EtcdConnection
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

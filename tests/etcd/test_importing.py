@@ -33,10 +33,10 @@ from kvorum.gateways.etcd.snapshot_users import etcd_access
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.clerk.op.values import TTL_S_MAX
 from kvorum.messages import access
-from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -9,8 +9,9 @@ from urllib.parse import urlencode
 import pytest
 
 from kvorum import Cluster
-from tests.cluster.harness.cluster import Ports, until
+from tests.cluster.harness.cluster import Ports
 from tests.etcd.gateway.process import call
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.exhaustive,

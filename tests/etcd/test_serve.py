@@ -20,10 +20,10 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.serve.flags import TLS, read_flags
 from kvorum.gateways.etcd.services.errors import INVALID_TOKEN
 from tests.cluster.embedded.processes import tcp_sockets
-from tests.cluster.harness.cluster import until
 from tests.etcd.certificates import certificate, crl
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.gateway.process import COMMAND, call, free_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.local.handle import ClusterHandle, Selector
 from kvorum.config import NodeAddress
 from kvorum.host.members_file import read_members_file, write_members_file
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 SPACES = "", "sharded"
 DAY_S, CENTURY_S = 86_400, 36_500 * 86_400

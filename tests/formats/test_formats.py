@@ -22,11 +22,11 @@ from kvorum.storage.identity import REDO_FORMAT
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.cluster.harness.cluster import until
 from tests.formats import application
 from tests.formats.contents import contents_of, opened_node
 from tests.formats.records import CODECS, describe, restricted
 from tests.storage.fakes import IDENTITY, pairs
+from tests.waiting import until
 
 LEVELS = [Path(__file__).with_name(f"level{level}") for level in range(1, FEATURE_LEVEL + 1)]
 

@@ -21,9 +21,9 @@ from kvorum import Clerk, Job, op
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client.admin.status import leadership, poll_once
 from tests import ROOT
-from tests.cluster.harness.cluster import pause
 from tests.gateways.browser import chromium
 from tests.ports import reserve_base_port
+from tests.waiting import pause
 
 PICTURES = ROOT / "docs/pictures"
 WIDTH = 1240

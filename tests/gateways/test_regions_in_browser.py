@@ -13,10 +13,10 @@ from playwright.sync_api import expect
 from kvorum import op
 from kvorum.kv.clerk.op.admin import set_zone
 from kvorum.kv.commands.regions import MovePeer
-from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, BrowserCluster, chromium
 from tests.gateways.prometheus import REGION_NAMES
 from tests.gateways.web.page import Page
+from tests.waiting import until
 
 pytestmark = [
     pytest.mark.slow,

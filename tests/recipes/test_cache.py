@@ -7,7 +7,7 @@ import pytest
 
 from kvorum import ClerkClosed, UsageError, op
 from tests.cluster.harness.clients import fails
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 
 def test_cache_follows_changes_under_its_prefix(clerk):

@@ -16,7 +16,7 @@ import pytest
 
 from kvorum import Cluster, op
 from tests import ROOT
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

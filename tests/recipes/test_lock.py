@@ -21,7 +21,7 @@ from kvorum import (
 )
 from kvorum.kv.commands.transaction import Transaction
 from tests.client.faults.harness import Fault, Trial
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 FAULT_POINTS = range(1, 5)
 """The `report` program makes four requests."""

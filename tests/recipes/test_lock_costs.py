@@ -11,7 +11,7 @@ from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import decode
 from kvorum.kv.commands.backups import ReissueLeases
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

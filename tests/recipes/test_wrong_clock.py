@@ -12,7 +12,7 @@ from kvorum import Cluster, op
 from kvorum.client.recipes import common
 from kvorum.client.recipes.queue import claims
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 YEAR_MS = 365 * 86_400_000
 

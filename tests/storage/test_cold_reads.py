@@ -29,10 +29,10 @@ from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.page_cache import CHECKS_MAX, PageCache
 from kvorum.storage.saved import database_name
 from kvorum.storage.state import StateStore
-from tests.cluster.harness.cluster import pause, until
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill, unwrapped
 from tests.storage.fakes import IDENTITY
 from tests.storage.pages import needs_known_layout
+from tests.waiting import pause, until
 
 pytestmark = needs_known_layout
 

@@ -12,9 +12,9 @@ import pytest
 
 from kvorum.torture.faults import FAULTS
 from kvorum.torture.history import read_history
-from tests.cluster.harness.cluster import until
 from tests.needs import needs_proc
 from tests.torture.command import TIMEOUT_S, command, torture
+from tests.waiting import until
 
 pytestmark = [pytest.mark.exhaustive, needs_proc]
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum import Election
 from kvorum.cli.output import ExitCode
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 
 def test_lock_runs_a_command_and_passes_on_its_exit_code(run, clerk):

@@ -4,7 +4,7 @@ import json
 import os
 
 from kvorum.cli.output import ExitCode
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 
 def test_a_job_is_listed_triggered_and_removed(cluster, run):

@@ -10,8 +10,7 @@ import sys
 import pytest
 
 from kvorum.cli.output import ExitCode
-
-DEADLINE_S = 30.0
+from tests.waiting import DEADLINE_S
 
 
 @pytest.fixture

@@ -4,9 +4,6 @@ import fcntl
 import json
 import subprocess
 import sys
-import threading
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from kvorum.cli.kvorum import main as launcher
@@ -14,15 +11,6 @@ from kvorum.messages.client import ListedMember
 from tests.ports import reserve_base_port
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
-DEADLINE_S = 20.0
-
-
-def until(condition: Callable[[], object], what: str) -> None:
-    """Wait for a condition; fail after the deadline."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline, f"not within {DEADLINE_S:g} s: {what}"
-        threading.Event().wait(0.02)
 
 
 class Sandbox:

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.cluster.local.child import Child, RestartPolicy
 from kvorum.host.processes import ChildState
-from tests.cli.kvorum.sandbox import until
+from tests.waiting import until
 
 POLICY = RestartPolicy(stop_s=5.0, delay_s_min=0.2, delay_s_max=1.0, healthy_s=10.0)
 
@@ -31,15 +31,7 @@ def child(tmp_path):
 
 def wait_for_exit(child: Child, now: float) -> str:
     """Wait for the process to exit, and return the resulting event."""
-    event = ""
-
-    def has_event():
-        nonlocal event
-        event = child.turn(now)
-        return event
-
-    until(has_event, "the process exits")
-    return event
+    return until(lambda: child.turn(now), what="the process exits")
 
 
 def test_restart_delay_doubles_up_to_the_maximum(child):
@@ -93,7 +85,7 @@ def test_node_that_does_not_stop_is_killed_after_the_timeout(child):
         " print('silent', flush=True); signal.pause()"
     )
     node.start(0.0)
-    until(lambda: "silent" in node._log.read_text(), "it ignores SIGTERM")
+    until(lambda: "silent" in node._log.read_text(), what="it ignores SIGTERM")
     node.stop(0.0)
     assert node.turn(4.9) == ""
     assert node.turn(5.0) == "node1 did not stop within 5 s; killing it"
@@ -130,7 +122,9 @@ def test_partition_survives_a_pause_but_not_a_restart(child):
     node.resume()
     assert node.state is ChildState.PARTITIONED
     node.heal()
-    until(lambda: node._log.read_text() == "partition\nheal\n", "it has received both commands")
+    until(
+        lambda: node._log.read_text() == "partition\nheal\n", what="it has received both commands"
+    )
     node.partition()
     node.kill()
     wait_for_exit(node, 0.0)

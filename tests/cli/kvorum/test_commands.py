@@ -18,7 +18,8 @@ from kvorum.cli.clerk import main as command_line
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.data_directory import read_record
 from tests import ROOT
-from tests.cli.kvorum.sandbox import DEADLINE_S, FAKE, Sandbox, status, until
+from tests.cli.kvorum.sandbox import FAKE, Sandbox, status
+from tests.waiting import DEADLINE_S, until
 
 COLUMNS = 80
 
@@ -78,7 +79,7 @@ def test_down_leaves_no_process_and_is_idempotent(sandbox, capsys):
     assert sandbox.up(nodes=5) == 0
     assert len(sandbox.processes()) == 6
     assert sandbox.run("down") == 0
-    until(lambda: not sandbox.processes(), "all processes ended")
+    until(lambda: not sandbox.processes(), what="all processes ended")
     assert sandbox.run("down") == 0
     assert "no cluster is running" in capsys.readouterr().out
 
@@ -154,7 +155,7 @@ def test_supervisor_restarts_a_killed_node(sandbox, capsys):
     before = pid_of(sandbox, "node1", capsys)
     assert sandbox.run("fault", "kill", "node1") == 0
     assert before not in sandbox.processes()
-    until(lambda: pid_of(sandbox, "node1", capsys) not in {before, None}, "node1 runs again")
+    until(lambda: pid_of(sandbox, "node1", capsys) not in {before, None}, what="node1 runs again")
     assert "node1 was killed by SIGKILL; restarting in 0.2 s" in sandbox.log()
 
 
@@ -226,7 +227,7 @@ def test_up_times_out_and_stops_unresponsive_nodes(sandbox, capsys):
 def test_crashing_node_is_restarted_with_backoff(sandbox):
     sandbox.set_behaviour("node3", "die")
     assert sandbox.up(nodes=3) == 0
-    until(lambda: "exited with code 1; restarting in 0.8 s" in sandbox.log(), "back-off")
+    until(lambda: "exited with code 1; restarting in 0.8 s" in sandbox.log(), what="back-off")
     assert "restarting in 0.2 s" in sandbox.log()
     assert "restarting in 0.4 s" in sandbox.log()
 
@@ -236,7 +237,7 @@ def test_supervisor_logs_leader_changes(sandbox):
     assert sandbox.up(nodes=2) == 0
     assert "node1 became leader in term 1" in sandbox.log()
     (sandbox.data / "leader").write_text("2 5")
-    until(lambda: "node2 became leader in term 5" in sandbox.log(), "the new leader is logged")
+    until(lambda: "node2 became leader in term 5" in sandbox.log(), what="the new leader is logged")
 
 
 @pytest.mark.slow
@@ -248,7 +249,7 @@ def test_nodes_exit_with_a_killed_supervisor(sandbox, capsys):
     assert record
     os.kill(record.pid, signal.SIGKILL)
     os.waitpid(record.pid, 0)
-    until(lambda: not sandbox.processes(), "the nodes ended with their supervisor")
+    until(lambda: not sandbox.processes(), what="the nodes ended with their supervisor")
 
     assert sandbox.run("node", "stop", "node1") == 1
     assert "no cluster is running" in capsys.readouterr().err
@@ -304,8 +305,11 @@ def test_logs_are_rotated(sandbox):
     for log in logs:
         log.write_text("x" * 5_000 + "\n")
     assert sandbox.up() == 0
-    until(lambda: all(log.with_name(f"{log.name}.1").exists() for log in logs), "both are rotated")
-    until(lambda: all(log.stat().st_size < 4_096 for log in logs), "both are short again")
+    until(
+        lambda: all(log.with_name(f"{log.name}.1").exists() for log in logs),
+        what="both are rotated",
+    )
+    until(lambda: all(log.stat().st_size < 4_096 for log in logs), what="both are short again")
 
 
 @pytest.mark.slow
@@ -374,7 +378,7 @@ def test_up_on_a_terminal_shows_a_live_view(sandbox):
         words = (b"3 of 3 nodes up", b"is up", b"61.3 MB", b"70 ")
         return all(word in output for word in words)
 
-    until(is_complete, "the whole cluster")
+    until(is_complete, what="the whole cluster")
     frame = re.sub(r"\x1b\[[\d;?]*\w", "", output.decode(errors="replace"))
     for word in ("writes/s", "lag", "node3", "leader", "█", "Ctrl-C stops the cluster"):
         assert word in frame
@@ -386,7 +390,7 @@ def test_up_on_a_terminal_shows_a_live_view(sandbox):
         output.extend(some := read_some(terminal))
         return not some and not sandbox.processes()
 
-    until(has_stopped, "Ctrl-C stopped it")
+    until(has_stopped, what="Ctrl-C stopped it")
     assert b"Stopped. Data and logs are in" in output
     assert os.waitpid(pid, 0)[1] == 0
     os.close(terminal)
@@ -403,7 +407,7 @@ def test_final_frame_shows_which_nodes_refused_to_start(sandbox):
         output.extend(read_some(terminal))
         return b"Stopped." in output
 
-    until(has_exited, "it gives up")
+    until(has_exited, what="it gives up")
     frame = output[output.rindex(b"applied") : output.rindex(b"127.0.0.1:")]
     assert frame.count(b"refused") == 2
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 2
@@ -422,9 +426,9 @@ def test_command_on_a_terminal_shows_what_it_is_waiting_for(sandbox, capsys):
         output.extend(read_some(terminal))
         return what in output
 
-    until(lambda: has_printed(b"stop node1"), "what it waits for")
+    until(lambda: has_printed(b"stop node1"), what="what it waits for")
     os.kill(node, signal.SIGKILL)
-    until(lambda: has_printed(b"node1 is stopped"), "the end")
+    until(lambda: has_printed(b"node1 is stopped"), what="the end")
     assert os.waitpid(pid, 0)[1] == 0
     os.close(terminal)
 
@@ -585,7 +589,7 @@ def test_down_fails_if_a_node_runs_without_a_supervisor(sandbox, capsys):
     assert sandbox.run("key", "create") == 0
     with sandbox.spawn("node", "run", "node1", *sandbox.up_arguments) as node:
         try:
-            until(lambda: sandbox.run("down") == 1, "`down` noticed the node")
+            until(lambda: sandbox.run("down") == 1, what="`down` noticed the node")
         finally:
             node.terminate()
     assert "node1 still running" in capsys.readouterr().err

@@ -15,8 +15,9 @@ from kvorum.cluster.status.members import LocalMonitor
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember
 from kvorum.net.keys import FILE, read_key
-from tests.cli.kvorum.sandbox import DEADLINE_S, set_members, status, until
+from tests.cli.kvorum.sandbox import set_members, status
 from tests.cli.kvorum.statuses import listed
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -163,6 +164,6 @@ def test_supervisor_releases_a_node_that_moves_to_another_machine(sandbox, capsy
 
     set_members(sandbox, ListedMember(2, "voter", "node2", "192.0.2.1:1", "192.0.2.1:2"))
 
-    until(lambda: "node2 stopped" in sandbox.log(), "node2 stops")
+    until(lambda: "node2 stopped" in sandbox.log(), what="node2 stops")
     assert sandbox.run("node", "start", "node2") == 2
     assert "node2 does not run on this machine" in capsys.readouterr().err

@@ -16,8 +16,9 @@ from kvorum.host.members_file import KnownMembers, read_members_file, write_memb
 from kvorum.kv.server.admin import JOINING
 from kvorum.messages.client import ListedMember
 from kvorum.net.keys import make_key
-from tests.cli.kvorum.sandbox import set_members, until
+from tests.cli.kvorum.sandbox import set_members
 from tests.cli.kvorum.statuses import listed, snapshot, with_statuses
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -94,14 +95,14 @@ def test_supervisor_starts_moves_and_stops_members_and_remembers_them(sandbox, c
     first = f"127.0.0.1:{sandbox.base_port + 1}"
     for address in (node2, moved):
         set_members(sandbox, listed(address))
-        until(partial(runs_at, first, address.client), "node2 is there")
+        until(partial(runs_at, first, address.client), what="node2 is there")
     assert sandbox.run("down") == 0
     assert sandbox.up() == 0
-    until(partial(runs_at, first, moved.client), "node2 is there again")
+    until(partial(runs_at, first, moved.client), what="node2 is there again")
 
     set_members(sandbox, listed(moved, "removed"))
 
-    until(lambda: "node2 stopped" in sandbox.log().rpartition("is up")[2], "node2 stops")
+    until(lambda: "node2 stopped" in sandbox.log().rpartition("is up")[2], what="node2 stops")
     assert runs_at(first)
     assert read_members_file(sandbox.data).removed == (moved,)
     assert sandbox.run("logs", "node2") == 0

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.cli.kvorum.sandbox import status, until
+from tests.cli.kvorum.sandbox import status
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -25,7 +26,7 @@ def test_status_shows_each_waiting_reason_once(sandbox, capsys):
     ]
     sandbox.run("status")
     assert capsys.readouterr().out.count(REASON) == 1
-    until(lambda: REASON in sandbox.log(), "the supervisor logs it")
+    until(lambda: REASON in sandbox.log(), what="the supervisor logs it")
     assert sandbox.log().count(REASON) == 1
 
 

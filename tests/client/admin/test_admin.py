@@ -12,7 +12,7 @@ from kvorum.client.admin.nodes import read_clients, read_raft_view, read_samples
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

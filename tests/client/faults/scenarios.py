@@ -3,8 +3,6 @@
 The blocking versions are derived from this text, in the same way as the blocking client.
 """
 
-import asyncio
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -13,6 +11,7 @@ from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
 from tests.recipes.handlers import fail_once_and_count
+from tests.waiting import async_until
 
 Scenario = Callable[[AsyncClerk, Trial], Any]
 
@@ -24,13 +23,6 @@ TIMEOUT_S = 0.02
 def scenario(function: Scenario) -> Scenario:
     SCENARIOS[function.__name__] = function
     return function
-
-
-async def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        await asyncio.sleep(0.005)
 
 
 def count(trial: Trial) -> int:
@@ -78,7 +70,9 @@ async def lease_is_renewed_until_its_block_ends(db: AsyncClerk, trial: Trial):
     with trial.attempt() as outcome:
         async with db.lease(0.03) as lease:
             await db.put("leased", "", lease=lease)
-            await until(lambda: sum(type(one.command) is Renew for one in trial.requests) >= 2)
+            await async_until(
+                lambda: sum(type(one.command) is Renew for one in trial.requests) >= 2
+            )
     assert outcome.error or not trial.other.exists("leased")
 
 
@@ -304,7 +298,7 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
     with trial.attempt():
         queue = db.queue("queue", backoff=0)
         async with await queue.work(handle, concurrency=2, background=True):
-            await until(lambda: not any(observer.counts()))
+            await async_until(lambda: not any(observer.counts()))
         assert count(trial) == 1 and sorted(returned) == [b"a", b"b", b"fails"]
 
 
@@ -315,7 +309,7 @@ async def child_process_completes_its_job_once(db: AsyncClerk, trial: Trial):
     with trial.attempt():
         queue = db.queue("queue", backoff=0)
         async with await queue.work(fail_once_and_count, processes=True, background=True):
-            await until(lambda: not any(observer.counts()))
+            await async_until(lambda: not any(observer.counts()))
         assert count(trial) == 1
 
 
@@ -344,9 +338,11 @@ async def firing_runs_once_and_its_outcome_is_recorded(db: AsyncClerk, trial: Tr
 
     with trial.attempt():
         async with scheduler:
-            await until(observer.jobs)
+            await async_until(observer.jobs)
             observer.trigger("job")
-            await until(lambda: "succeeded" in [each.outcome for each in observer.history("job")])
+            await async_until(
+                lambda: "succeeded" in [each.outcome for each in observer.history("job")]
+            )
         assert fences == [True]
 
 
@@ -360,5 +356,5 @@ async def cache_catches_up(db: AsyncClerk, trial: Trial):
                 await cache.refresh()
                 assert dict(cache) == {b"new": b"1"}
             trial.other.put("new", "2")
-            await until(lambda: dict(cache.items()) == {b"new": b"2"})
+            await async_until(lambda: dict(cache.items()) == {b"new": b"2"})
     assert not isinstance(opened.error, Compacted)

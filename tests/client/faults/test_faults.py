@@ -12,11 +12,13 @@ from kvorum import Cluster
 from tests import unasync
 from tests.client.faults import scenarios
 from tests.client.faults.harness import FAULTS, WAIT_S, Fault, Trial
+from tests.waiting import async_until, until
 
 pytestmark = pytest.mark.exhaustive
 
 BLOCKING: dict[str, Any] = {}
 exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, "exec"), BLOCKING)
+BLOCKING["async_until"] = until
 
 
 @pytest.fixture(autouse=True)
@@ -46,7 +48,7 @@ def run_async(cluster: Cluster, name: str, trial: Trial) -> None:
         async with cluster.async_clerk(WAIT_S) as db:
             trial.attach(db)
             await scenarios.SCENARIOS[name](db, trial)
-            await scenarios.until(lambda: len(asyncio.all_tasks()) == 1)
+            await async_until(lambda: len(asyncio.all_tasks()) == 1)
 
     asyncio.run(main())
 

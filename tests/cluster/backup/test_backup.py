@@ -19,7 +19,7 @@ from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.backup.command import run
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -13,7 +13,7 @@ from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands.two_phase import GetEpoch
 from tests.cluster.backup.command import run
-from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, until
 
 TTL_S, DAY_S = 3, 86_400
 SPACES = "", "sharded"

@@ -11,8 +11,8 @@ from kvorum.kv.clerk.op.admin import raise_revision
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.net.keys import read_key
 from tests.cluster.backup.command import run
-from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.formats.contents import opened_node
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

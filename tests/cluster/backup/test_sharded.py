@@ -11,8 +11,8 @@ from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.restore import Restore
 from kvorum.client.admin.revisions import REVISION_GAP
 from tests.cluster.backup.command import run
-from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, shard
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -7,9 +7,9 @@ import pytest
 from kvorum import Clerk
 from kvorum.sim.invariants.watches import check_watch
 from tests.cluster.coordination.watchers import Watcher, Writer, poll_nodes, poll_with_clerk
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import SNAPSHOTS
 from tests.cluster.harness.lagging import INSTALLED
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -27,9 +27,9 @@ from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk
 from tests.cluster.embedded.processes import run, supervisor_pid
-from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
 from tests.rules.packages import SHIPPED
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -29,8 +29,8 @@ from kvorum.cluster.local.data_directory import (
 )
 from kvorum.cluster.local.logs import last_reason
 from tests.cluster.embedded.processes import run, supervisor_pid, tcp_sockets
-from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
 

@@ -9,13 +9,12 @@ import pytest
 
 from kvorum import Cluster
 from tests import ROOT
-from tests.cluster.harness.cluster import until
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 
 EXAMPLE = ROOT / "examples/wire_clerk.py"
 APPENDS = 300
-DEADLINE_S = 60
 
 
 def test_the_program_needs_nothing_of_kvorum_and_its_duplicate_is_executed_once():

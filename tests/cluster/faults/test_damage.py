@@ -18,9 +18,9 @@ from kvorum.storage.peers import PeerDirectory
 from kvorum.storage.saved import read_slot
 from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
 from tests.cluster.harness.clients import TIMEOUT_S, get, put
-from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.storage import fakes
 from tests.storage.pages import PAGE_BYTES, hide_rows
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

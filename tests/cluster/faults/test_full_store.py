@@ -19,8 +19,8 @@ from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.cluster.local.data_directory import has_supervisor
 from kvorum.cluster.local.handle import LAUNCHER
-from tests.cluster.harness.cluster import until
 from tests.smalldisk import mounted
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -15,7 +15,7 @@ from tests.cluster.harness.clients import (
     assert_nothing_lost,
     replicas,
 )
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -26,11 +26,12 @@ from tests.cluster.harness.clients import (
     get,
     put,
 )
-from tests.cluster.harness.cluster import HOST, until
+from tests.cluster.harness.cluster import HOST
 from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.needs import needs_proc
 from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -17,8 +17,9 @@ from kvorum.kv.commands.increment import Increment
 from kvorum.storage import lmdb_file
 from kvorum.storage.address_space import divide
 from tests.cluster.harness import one_node
-from tests.cluster.harness.cluster import DEADLINE_S, Cluster, until
+from tests.cluster.harness.cluster import Cluster
 from tests.storage.pages import needs_both_engines
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

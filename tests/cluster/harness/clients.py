@@ -19,8 +19,9 @@ from kvorum.kv.commands.increment import Increment
 from kvorum.kv.commands.put import Append, Put
 from kvorum.net.keys import client_port_keys
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
-from tests.cluster.harness.cluster import Cluster, pause, until
+from tests.cluster.harness.cluster import Cluster
 from tests.cluster.harness.raw_clerk import RawClerk
+from tests.waiting import pause, until
 
 TIMEOUT_S = 30.0
 """Long enough that most calls have a known outcome even on a busy machine."""

@@ -7,13 +7,12 @@ import os
 import shutil
 import signal
 import socket
-import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 import yaml
@@ -27,15 +26,13 @@ from kvorum.net.keys import KeySource, make_key
 from tests.cluster.harness.forked import ForkedProcess
 from tests.cluster.harness.links import Links, client_link, peer_link
 from tests.needs import HAS_PROC
+from tests.waiting import DEADLINE_S, until
 
 HOST = "127.0.0.1"
-DEADLINE_S = 60.0
-"""The default timeout for waits. It is generous so that a busy machine does not fail tests."""
 
 SLOW_ELECTIONS = {"election_timeout_ms_min": 1000, "election_timeout_ms_max": 2000}
 """For tests that need a stable leader: on a busy machine, the default timeouts cause elections."""
 
-POLL_INTERVAL_S = 0.01
 TRACE_LINES = 40
 STATUS_TIMEOUT_S = 1.0
 
@@ -43,36 +40,6 @@ PORTS = range(10_000, 19_900, 32)
 """The first port of each block. All are below the kernel's ephemeral range."""
 
 ONE_NODE = "tests.cluster.harness.one_node"
-
-T = TypeVar("T")
-
-
-def until(
-    condition: Callable[[], T], seconds: float = DEADLINE_S, what: str = "", *, ok: bool = False
-) -> T:
-    """Poll until `condition` returns a true value, and return that value.
-
-    On timeout, fail with `what` in the message, or return the last value if `ok` is set.
-    """
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            assert ok, f"timed out after {seconds:g} s waiting for: {what or condition}"
-            return result
-        pause(POLL_INTERVAL_S)
-    return result
-
-
-def stays(condition: Callable[[], object], seconds: float, what: str = "") -> None:
-    """Check that a condition holds for the whole of `seconds`."""
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        assert condition(), f"condition stopped holding: {what or condition}"
-        pause(POLL_INTERVAL_S)
-
-
-def pause(seconds: float) -> None:
-    threading.Event().wait(seconds)
 
 
 class Ports:

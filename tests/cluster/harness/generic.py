@@ -23,8 +23,9 @@ from tests.cluster.harness.clients import (
     put_and_append_anywhere,
     replicas,
 )
-from tests.cluster.harness.cluster import Cluster, until
+from tests.cluster.harness.cluster import Cluster
 from tests.cluster.harness.links import UNRELIABLE
+from tests.waiting import until
 
 TRAILING = 20
 SNAPSHOTS: dict[str, Any] = {

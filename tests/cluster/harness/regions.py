@@ -21,7 +21,8 @@ from tests.cluster.harness.clients import (
     assert_appended,
     assert_linearizable,
 )
-from tests.cluster.harness.cluster import DEADLINE_S, Cluster, pause, until
+from tests.cluster.harness.cluster import Cluster
+from tests.waiting import DEADLINE_S, until
 
 SHARDS = 8
 """The number of shard keys that `spread_over_shards` uses."""
@@ -91,12 +92,9 @@ class ShardedSpace:
         def holds() -> bool:
             assert not self.cluster.crashed(), self.cluster.failures()
             regions[:] = self.regions()
-            if condition(regions):
-                return True
-            pause(POLL_S)
-            return False
+            return bool(condition(regions))
 
-        if not until(holds, ok=True):
+        if not until(holds, ok=True, interval_s=POLL_S):
             pending = "\n".join(str(region) for region in regions if not region.is_settled)
             raise AssertionError(f"timed out waiting until {what}:\n{pending or regions}")
         return regions

@@ -12,8 +12,8 @@ import lmdb
 
 from kvorum.config import load
 from kvorum.storage.lmdb_env import Disk
-from tests.cluster.harness.cluster import pause
 from tests.cluster.harness.one_node import run
+from tests.waiting import pause
 
 
 def slow_down_on_command(file: Path) -> None:

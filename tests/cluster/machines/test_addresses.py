@@ -8,7 +8,6 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum.net.keys import FILE, make_key
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.containers import (
     GATEWAY,
     GROUP,
@@ -21,6 +20,7 @@ from tests.cluster.harness.containers import (
     private_network,
     wait_for,
 )
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

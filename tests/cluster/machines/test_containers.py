@@ -16,7 +16,6 @@ import yaml
 
 from kvorum.net.keys import FILE, make_key
 from tests import ROOT
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.containers import (
     ENTRYPOINT,
     GROUP,
@@ -31,6 +30,7 @@ from tests.cluster.harness.containers import (
     wait_for,
 )
 from tests.cluster.kubernetes.chart import needs_helm, render
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -16,7 +16,7 @@ import yaml
 
 from kvorum.cluster.local.handle import LAUNCHER
 from tests import ROOT
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import yaml
 
 from kvorum.cli.kvorum import main as launcher
-from tests.cluster.harness.cluster import until
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 COMMAND_S = 120.0
 

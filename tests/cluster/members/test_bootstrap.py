@@ -10,7 +10,8 @@ import yaml
 from kvorum.kv.server.admin import JOINING
 from kvorum.net.keys import FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
-from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, stays, until
+from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS
+from tests.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -12,10 +12,10 @@ from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cluster.admin import changes
 from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.turnover import TurnoverLoad
 from tests.cluster.members.deployment import COMMAND_S, Deployment
 from tests.smalldisk import mounted
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import MemberChanges
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -5,7 +5,8 @@ from random import Random
 import pytest
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
-from tests.cluster.harness.cluster import SLOW_ELECTIONS, pause, stays, until
+from tests.cluster.harness.cluster import SLOW_ELECTIONS
+from tests.waiting import pause, stays, until
 
 pytestmark = pytest.mark.exhaustive
 

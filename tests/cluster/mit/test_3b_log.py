@@ -16,7 +16,8 @@ from tests.cluster.harness.clients import (
     put,
     replicas,
 )
-from tests.cluster.harness.cluster import SLOW_ELECTIONS, until
+from tests.cluster.harness.cluster import SLOW_ELECTIONS
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

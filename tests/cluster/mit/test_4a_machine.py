@@ -18,8 +18,9 @@ from tests.cluster.harness.clients import (
     put,
     replicas,
 )
-from tests.cluster.harness.cluster import resident_bytes, until
+from tests.cluster.harness.cluster import resident_bytes
 from tests.cluster.harness.raw_clerk import RawClerk
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -15,10 +15,11 @@ import yaml
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import Selector
-from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, until
+from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.etcd.certificates import server_pem
 from tests.ports import reserve_base_port
 from tests.smalldisk import mounted
+from tests.waiting import DEADLINE_S, until
 
 NODES = 3
 

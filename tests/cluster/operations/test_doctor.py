@@ -13,8 +13,9 @@ from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
-from tests.cluster.harness.cluster import DEADLINE_S, SLOW_ELECTIONS, pause
+from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.needs import needs_prlimit
+from tests.waiting import DEADLINE_S, pause
 
 pytestmark = pytest.mark.exhaustive
 

@@ -19,10 +19,10 @@ import pytest
 
 from kvorum import DiskFull
 from kvorum.actors.disk_watchdog import LOG_HUNG_S
-from tests.cluster.harness.cluster import pause, until
 from tests.cluster.operations import tools
 from tests.cluster.operations.deployment import Deployment
 from tests.etcd.certificates import server_pem
+from tests.waiting import pause, until
 
 pytestmark = [
     pytest.mark.exhaustive,

@@ -9,7 +9,8 @@ import pytest
 
 from kvorum.net.sockets import PortUnavailable, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
-from tests.cluster.harness.cluster import HOST, until
+from tests.cluster.harness.cluster import HOST
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

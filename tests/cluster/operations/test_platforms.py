@@ -14,8 +14,8 @@ from kvorum.cluster.local.data_directory import has_running_node, read_record
 from kvorum.net.addresses import is_free
 from kvorum.storage.lmdb_env import BLOCK_BYTES, RESERVE, RESERVE_BYTES
 from tests import ROOT
-from tests.cli.kvorum.sandbox import until
 from tests.ports import reserve_base_port
+from tests.waiting import until
 from tests.without_linux import without_calls, without_proc
 
 pytestmark = pytest.mark.slow
@@ -83,12 +83,14 @@ def test_a_cluster_serves_reports_and_dies_with_its_supervisor(python, tmp_path,
         assert re.search(r"\nprocess_resident_memory_bytes\S* [1-9]", fetch(web_port, "metrics"))
         assert "etcdserver" in fetch(etcd_port, "version")
         reserve = data / "node1" / "log" / RESERVE
-        until(lambda: reserve.stat().st_blocks * BLOCK_BYTES >= RESERVE_BYTES // 2, "a reserve")
+        until(
+            lambda: reserve.stat().st_blocks * BLOCK_BYTES >= RESERVE_BYTES // 2, what="a reserve"
+        )
 
         kvorum("fault", "pause", "node2")
         clerk.append("k", "w")
         os.kill(record.pid, signal.SIGKILL)
-        until(is_down, "the nodes exit, including the paused one")
+        until(is_down, what="the nodes exit, including the paused one")
 
         kvorum("up", "--detach", "--base-port", port)
         assert clerk.get("k") == b"vw"

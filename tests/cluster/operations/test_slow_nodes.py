@@ -22,9 +22,9 @@ from kvorum.client import Target
 from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
 from kvorum.cluster.local.handle import ClusterHandle, Selector
-from tests.cluster.harness.cluster import pause, until
 from tests.cluster.members.deployment import COMMAND_S, Deployment
 from tests.needs import needs_proc
+from tests.waiting import pause, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -15,8 +15,8 @@ from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.cluster.testing import Cluster
 from kvorum.host.systemd import Notifier
 from kvorum.net.keys import make_key
-from tests.cluster.harness.cluster import DEADLINE_S
 from tests.ports import reserve_base_port
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 

@@ -20,9 +20,9 @@ from kvorum.cluster.status import members
 from kvorum.kv.clerk.op.admin import set_member, set_outage
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
 from tests.cluster.members.deployment import COMMAND_S, Deployment
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

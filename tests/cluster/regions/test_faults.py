@@ -6,9 +6,9 @@ import pytest
 
 from kvorum import Clerk, NotApplied, OutcomeUnknown, PermissionDenied, op
 from kvorum.client import Credentials
-from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.regions import ShardedSpace, nodes_of, shard
 from tests.storage.pages import hide_rows
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import Clerk, KeyNotFound, LeaseExpired, op
-from tests.cluster.harness.cluster import DEADLINE_S, until
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -14,9 +14,9 @@ import yaml
 from kvorum import Clerk, op
 from kvorum.client import Credentials
 from tests import ROOT
-from tests.cluster.harness.cluster import DEADLINE_S, pause, until
 from tests.cluster.harness.regions import POLL_S, nodes_of, shard
 from tests.ports import reserve_base_port
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -122,12 +122,12 @@ def increments(orders):
 
 def wait_until_spread(clerk, zones):
     def is_spread():
-        pause(POLL_S)
         regions = clerk.admin.regions("orders")
         layouts = {"".join(sorted(ZONE_OF[node] for node in nodes_of(each))) for each in regions}
         return layouts == {zones} and all(each.is_settled for each in regions)
 
-    until(is_spread, what=f"every region has a replica in each of the zones {zones}")
+    what = f"every region has a replica in each of the zones {zones}"
+    until(is_spread, what=what, interval_s=POLL_S)
 
 
 def lose_zone(cluster, zone, login):

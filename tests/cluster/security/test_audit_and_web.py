@@ -26,14 +26,13 @@ from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import client_port_keys, read_key
-from tests.cluster.harness.cluster import until
 from tests.gateways.browser import CHROMIUM, chromium
 from tests.needs import needs_loopback_range
 from tests.ports import reserve_base_port
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.slow, needs_loopback_range]
 
-DEADLINE_S = 60
 PASSWORD, VALUE = "a-secret-password", "a-secret-value"
 LOCAL, REMOTE = "127.0.0.1", "127.0.0.9"
 

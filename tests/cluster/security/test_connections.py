@@ -9,8 +9,9 @@ import pytest
 
 from kvorum.host.resources import DESCRIPTORS_RESERVED
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
-from tests.cluster.harness.cluster import HOST, until
+from tests.cluster.harness.cluster import HOST
 from tests.needs import needs_prlimit
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -23,9 +23,10 @@ from kvorum.messages.regions import peer_id
 from kvorum.net.keys import CurveKeys, make_key
 from kvorum.net.member_key import create_member_key, read_member_keys
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
-from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, stays, until
+from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.harness.regions import ShardedSpace
+from tests.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

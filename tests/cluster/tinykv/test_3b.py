@@ -3,8 +3,8 @@
 import pytest
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.generic import MemberChanges, generic
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -8,10 +8,10 @@ import pytest
 from kvorum import Clerk, op
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.nodes import read_peers
-from tests.cluster.harness.cluster import DEADLINE_S, until
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS
 from tests.cluster.harness.links import UNRELIABLE
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, nodes_of, shard
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

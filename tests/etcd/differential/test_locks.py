@@ -6,9 +6,9 @@ from google.protobuf.message import Message
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as election
 from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
-from tests.cluster.harness.cluster import until
 from tests.etcd.differential.client import Call, EtcdConnection, normalize, shifted
 from tests.etcd.differential.scenarios import EVERYTHING, assert_same, reset
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -14,8 +14,8 @@ from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import read_key
-from tests.cluster.harness.cluster import POLL_INTERVAL_S, pause
 from tests.etcd.gateway.in_process import Gateway, run
+from tests.waiting import POLL_INTERVAL_S, pause
 
 pytestmark = pytest.mark.slow
 

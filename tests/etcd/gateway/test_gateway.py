@@ -19,10 +19,10 @@ from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, W
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.net.local import listen_locally
 from kvorum.platforms import raise_descriptor_limit
-from tests.cluster.harness.cluster import until
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
 from tests.etcd.gateway.process import COMMAND, call, free_port, standalone
 from tests.needs import needs_proc
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -14,9 +14,9 @@ from kvorum.client import ListedMember
 from kvorum.config import PEER_PORT_OFFSET, local_nodes
 from kvorum.gateways.etcd.services.cluster import register_node
 from tests import ROOT
-from tests.cluster.harness.cluster import until
 from tests.etcd.gateway.in_process import Gateway, run
 from tests.etcd.gateway.process import call, free_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,8 @@ import pytest
 from kvorum.gateways.etcd import sidecar
 from kvorum.host.gateway_health import GatewayState
 from kvorum.host.logging import EventLog
-from tests.cluster.harness.cluster import DEADLINE_S, Ports, until
+from tests.cluster.harness.cluster import Ports
+from tests.waiting import DEADLINE_S, until
 
 Address = tuple[str, int]
 

@@ -15,9 +15,9 @@ import pytest
 from kvorum import Clerk
 from kvorum.config import local_nodes
 from tests import ROOT
-from tests.cluster.harness.cluster import until
 from tests.gateways.web.page import Page
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

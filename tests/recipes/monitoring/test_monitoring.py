@@ -20,8 +20,8 @@ from kvorum.client.recipes.monitoring.discovery import Search
 from kvorum.client.recipes.monitoring.queues import QueueReader
 from kvorum.client.recipes.monitoring.schedules import RECENT_ATTEMPTS, read_schedules
 from kvorum.cluster.doctor.jobs import check_jobs
-from tests.cluster.harness.cluster import until
 from tests.gateways.prometheus import promtool
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -9,8 +9,8 @@ from kvorum import Cluster, OutcomeUnknown, Unavailable, op
 from kvorum.client.recipes.common import describe_error
 from kvorum.client.recipes.queue.keys import describe_failure
 from tests.client.faults.harness import Fault, Trial
-from tests.cluster.harness.cluster import until
 from tests.recipes import handlers
+from tests.waiting import until
 
 
 def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):

@@ -13,7 +13,7 @@ from kvorum.client.recipes.monitoring.queues import QueueReader
 from kvorum.client.recipes.queue.claims import Demand, Ending
 from kvorum.client.recipes.queue.keys import Ticket
 from tests.client.conftest import run_in_fork
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 FAULT_POINTS = range(1, 5)
 """A worker begins with a read, and then makes two writes for each job."""

@@ -14,8 +14,8 @@ from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
 from kvorum.client.recipes.background import Wakeups
 from kvorum.client.recipes.queue.claims import Demand
 from kvorum.client.recipes.queue.surveys import Surveys
-from tests.cluster.harness.cluster import until
 from tests.recipes import handlers
+from tests.waiting import async_until, until
 
 
 def count_requests(clerk: Clerk, counts: Counter[str]) -> Clerk:
@@ -170,8 +170,7 @@ def test_an_async_worker_cancels_and_returns_its_jobs_when_it_is_cancelled(clust
         async with cluster.async_clerk(timeout=30) as db:
             await db.queue("cancelled").put_many(["job"] * 4)
             work = asyncio.create_task(db.queue("cancelled").work(handle, concurrency=3))
-            while len(running) < 3:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            await async_until(lambda: len(running) >= 3)
             work.cancel()
             await asyncio.wait([work, *running])
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.platforms import command_line
-from tests.cluster.harness.cluster import until
 from tests.recipes import handlers
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -13,7 +13,7 @@ import pytest
 from kvorum import QuotaExceeded, Run, UsageError
 from kvorum.client.recipes.scheduler.keys import JobStore
 from tests.client.conftest import run_in_fork
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 WAIT_S = 30
 
