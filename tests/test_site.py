@@ -11,7 +11,7 @@ pytest.importorskip("playwright")
 from playwright.sync_api import expect
 
 from tests import ROOT
-from tests.gateways.browser import CHROMIUM, chromium
+from tests.gateways.browser import chromium, needs_chromium
 
 pytestmark = pytest.mark.exhaustive
 
@@ -22,7 +22,7 @@ Element.prototype.attachShadow = function () { return attach.call(this, { mode: 
 """The theme draws diagrams in closed shadow roots, which a test could not inspect."""
 
 
-@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+@needs_chromium
 def test_the_site_shows_diagrams_and_default_values_offline(tmp_path):
     build = ["mkdocs", "build", "--quiet", "-f", ROOT / "mkdocs.yml", "--site-dir", tmp_path]
     subprocess.run([sys.executable, "-m", *map(str, build)], check=True)

@@ -22,12 +22,6 @@ pytestmark = pytest.mark.exhaustive
 KEYS = [b"%04d/k" % number for number in range(2_500)]
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(1) as cluster:
-        yield cluster
-
-
 @pytest.fixture
 def clerk(cluster):
     with cluster.clerk(60) as clerk:

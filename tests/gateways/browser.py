@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
 from kvorum import Clerk
@@ -16,6 +17,8 @@ from tests.ports import reserve_base_port
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 CHROMIUM = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, NAMES)), None)
 """The path of the Chromium executable, or None if it is not installed."""
+
+needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 OFFLINE_FLAGS = ("--disable-quic", "--disable-background-networking", "--disable-component-update")
 """Flags that stop Chromium from contacting external services."""

@@ -15,12 +15,9 @@ import kvorum
 from kvorum.client.recipes.common import process_name
 from kvorum.gateways.web.jobs import DEAD_LETTERS_MAX
 from tests import ROOT
-from tests.gateways.browser import CHROMIUM, chromium
+from tests.gateways.browser import chromium, needs_chromium
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
-]
+pytestmark = [pytest.mark.slow, needs_chromium]
 
 HOSTILE = "<img src=x onerror=document.title='stolen'>"
 

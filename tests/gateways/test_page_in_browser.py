@@ -10,12 +10,9 @@ pytest.importorskip("playwright")
 
 from playwright.sync_api import expect
 
-from tests.gateways.browser import CHROMIUM, BrowserCluster, chromium
+from tests.gateways.browser import BrowserCluster, chromium, needs_chromium
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
-]
+pytestmark = [pytest.mark.slow, needs_chromium]
 
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
 PHONE = {"width": 390, "height": 844}

@@ -13,15 +13,12 @@ from playwright.sync_api import expect
 from kvorum import op
 from kvorum.kv.clerk.op.admin import set_zone
 from kvorum.kv.commands.regions import MovePeer
-from tests.gateways.browser import CHROMIUM, BrowserCluster, chromium
+from tests.gateways.browser import BrowserCluster, chromium, needs_chromium
 from tests.gateways.prometheus import REGION_NAMES
 from tests.gateways.web.page import Page
 from tests.waiting import until
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
-]
+pytestmark = [pytest.mark.slow, needs_chromium]
 
 NODES = (1, 2, 3, 4)
 HOSTILE = "m<img src=x>/"

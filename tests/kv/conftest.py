@@ -1,6 +1,7 @@
 """An in-memory KVServer core, for which the tests act as the Raft peer."""
 
 from collections.abc import Mapping
+from functools import partial
 
 import pytest
 
@@ -44,6 +45,7 @@ from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspaces import Keyspaces
 from kvorum.storage.mvcc.tables import Layout
+from tests.kv import requests
 
 LEADER, FOLLOWER = (
     RoleChanged(SYSTEM_REGION, "leader", 1, 3),
@@ -192,6 +194,12 @@ class Node:
 def model():
     """Return an empty reference model at revision 1."""
     return Model()
+
+
+@pytest.fixture
+def do(model):
+    """Return a function that executes a request in the reference model."""
+    return partial(requests.do, model)
 
 
 @pytest.fixture

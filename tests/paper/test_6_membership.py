@@ -2,11 +2,8 @@
 
 import pytest
 
-from kvorum.messages.codec import encode_membership
 from kvorum.messages.peer import (
-    MEMBERSHIP,
     AppendEntries,
-    Entry,
     InstallSnapshot,
     Membership,
     PreVote,
@@ -16,7 +13,7 @@ from kvorum.messages.peer import (
 from kvorum.raft.core import Action, Change, propose, propose_membership
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server, commands, trio
+from tests.network import PAPER, Network, Server, commands, membership_entry, trio
 
 FOUR = Membership(voters=(1, 2, 3, 4))
 
@@ -38,7 +35,7 @@ def test_membership_takes_effect_when_appended():
 def test_follower_uses_uncommitted_membership():
     """§6: its campaign includes a voter that was added by an uncommitted entry."""
     follower = Server(2)
-    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(FOUR)])
+    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(1, FOUR)])
 
     follower.tick(PAPER.election_ticks_max)
 
@@ -48,7 +45,7 @@ def test_follower_uses_uncommitted_membership():
 def test_membership_is_rolled_back_with_its_entry():
     """Thesis §4.1: if the entry is removed, the server falls back to the previous configuration."""
     follower = Server(2)
-    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(FOUR)])
+    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(1, FOUR)])
 
     follower.receive(AppendEntries, 3, term=2, entries=commands(2))
 
@@ -58,7 +55,7 @@ def test_membership_is_rolled_back_with_its_entry():
 def test_membership_survives_a_crash():
     """§6: the membership is recovered from the log."""
     follower = Server(2)
-    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(FOUR), *commands(1)])
+    follower.receive(AppendEntries, 1, term=1, entries=[membership_entry(1, FOUR), *commands(1)])
 
     follower.restart()
 
@@ -83,7 +80,7 @@ def test_snapshot_records_membership_as_of_its_index():
     """§7: a later membership may still be rolled back, even after a crash."""
     follower = Server(2, log=(1, 1), commit=2, config=PAPER._replace(log_trailing_entries=0))
     fields = {"prev_log_index": 2, "prev_log_term": 1}
-    follower.receive(AppendEntries, 1, **fields, entries=[membership_entry(FOUR)])
+    follower.receive(AppendEntries, 1, **fields, entries=[membership_entry(1, FOUR)])
     follower.save()
 
     follower.restart()
@@ -99,7 +96,7 @@ def test_membership_can_be_rolled_back_after_compaction():
     """§7: the server falls back to the membership as of the compaction point."""
     follower = Server(2, log=(1, 1), commit=2, config=PAPER._replace(log_trailing_entries=0))
     fields = {"prev_log_index": 2, "prev_log_term": 1}
-    follower.receive(AppendEntries, 1, **fields, entries=[membership_entry(FOUR)])
+    follower.receive(AppendEntries, 1, **fields, entries=[membership_entry(1, FOUR)])
 
     follower.save()
     follower.receive(AppendEntries, 3, term=2, **fields, entries=commands(2))
@@ -136,7 +133,7 @@ def test_server_does_not_campaign_before_it_has_applied_a_membership():
     """Beyond the thesis: a server must apply the committed membership before it may lead."""
     follower = Server(2, term=1)
     follower.disk_paused = True
-    follower.receive(AppendEntries, 1, entries=[membership_entry(FOUR)], leader_commit=1)
+    follower.receive(AppendEntries, 1, entries=[membership_entry(1, FOUR)], leader_commit=1)
 
     follower.call(campaign)
     role_before = follower.raft.role
@@ -293,7 +290,7 @@ def test_removed_server_cannot_raise_the_term(kind):
     after_removal = Membership(voters=(1, 2), removed=(3,))
     server = Server(1)
     server.receive(
-        AppendEntries, 2, term=1, entries=[membership_entry(after_removal)], leader_commit=1
+        AppendEntries, 2, term=1, entries=[membership_entry(1, after_removal)], leader_commit=1
     )
     server.tick(PAPER.election_ticks_max)
     term = server.raft.current_term
@@ -307,7 +304,7 @@ def test_server_with_uncommitted_removal_can_get_votes():
     """§6: it may have to lead if the leader that removed it fails."""
     after_removal = Membership(voters=(1, 2), removed=(3,))
     server = Server(1, term=1)
-    server.receive(AppendEntries, 2, entries=[membership_entry(after_removal)])
+    server.receive(AppendEntries, 2, entries=[membership_entry(1, after_removal)])
 
     server.receive(RequestVote, 3, term=2, last_log_index=9, last_log_term=1)
 
@@ -385,8 +382,3 @@ def test_new_server_catches_up_and_becomes_a_voter():
 
     assert newcomer.state == leader.state == b"abb"
     assert newcomer.raft.membership == FOUR
-
-
-def membership_entry(membership):
-    """Return a term 1 log entry that holds `membership`."""
-    return Entry(1, MEMBERSHIP, encode_membership(membership))

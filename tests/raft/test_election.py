@@ -18,7 +18,6 @@ from kvorum.raft.state.record import RaftConfig, Role
 from tests.network import PAPER, Network, Server, membership_entry
 
 DEFAULTS = RaftConfig()
-LEASES = RaftConfig(lease_reads=True)
 
 
 # Campaigns.

@@ -1,9 +1,6 @@
 """Tests that the core simulation detects bugs, is reproducible, and exercises every fault."""
 
-import os
 import re
-import subprocess
-import sys
 from random import Random
 
 import pytest
@@ -35,6 +32,7 @@ from kvorum.sim.core.simulation import Simulation
 from kvorum.sim.core.snapshots import SnapshotTransfers
 from kvorum.sim.swarm import draw, without_faults
 from kvorum.sim.transcript import Transcript, describe
+from tests.sim.seeds import run_simulation, transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
@@ -241,17 +239,6 @@ def first_failure():
         if outcome.failure:
             return outcome.failure
     return ""
-
-
-def transcript_digest(seed, hash_seed):
-    return run_simulation(f"--seed={seed}", hash_seed).split()[-1]
-
-
-def run_simulation(argument, hash_seed="0"):
-    command = [sys.executable, "-m", "kvorum.sim", argument]
-    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-    return process.stdout
 
 
 def test_same_seed_gives_the_same_configuration():

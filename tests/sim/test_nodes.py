@@ -1,7 +1,7 @@
 """The node simulation detects injected bugs, survives known hard cases, and is reproducible."""
 
-import re
 from copy import deepcopy
+from functools import partial
 from typing import Any
 
 import pytest
@@ -31,26 +31,13 @@ from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
-from tests.sim.seeds import override, transcript_digest
+from tests.sim.seeds import assert_some_seed_detects, override, transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 100
 
-
-def assert_detected(pattern):
-    """Assert that some seed reports a violation whose message starts with this regex.
-
-    Only the message is matched, so a patch that merely raises an exception does not pass.
-    """
-    violations = []
-    for seed in range(SEEDS_MAX):
-        failure = runner.run_seed(seed, Transcript(), NodeSimulation).failure
-        if failure:
-            violations.append(failure.partition(f"seed {seed} failed: ")[2].splitlines()[0])
-            if re.match(pattern, violations[-1]):
-                return
-    pytest.fail(f"no violation matches {pattern!r}; the first ones were {violations[:3]}")
+assert_detected = partial(assert_some_seed_detects, NodeSimulation, SEEDS_MAX)
 
 
 def healthy_cluster(monkeypatch, config=None, **plan_fields: Any):  # noqa: ANN401
@@ -340,4 +327,4 @@ def test_command_reports_passing_seeds(capsys):
 
 
 def test_transcript_does_not_depend_on_the_hash_seed():
-    assert len({transcript_digest(0, hash_seed) for hash_seed in "017"}) == 1
+    assert len({transcript_digest(0, hash_seed, "--nodes") for hash_seed in "017"}) == 1

@@ -3,7 +3,7 @@
 The simulation's invariants do most of the checking. tests/mutants/regions.py names these tests.
 """
 
-import re
+from functools import partial
 from typing import Any
 
 import pytest
@@ -24,19 +24,20 @@ from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
 from kvorum.messages.regions import CRAMPED_PREFIX, RegionCatalog, RegionState
 from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
-from kvorum.sim import runner
 from kvorum.sim.invariants.keys import SPACE, ShardCall
 from kvorum.sim.nodes.network import RegionFault
 from kvorum.sim.regions.operator import ROLE
 from kvorum.sim.regions.simulation import RegionSimulation
-from kvorum.sim.transcript import TICK, Transcript
+from kvorum.sim.transcript import TICK
 from kvorum.storage.log_writer import LogWriter
 from tests.sim.scenario import CONFIG, FIRST_REGION, TURN_UNITS, Scenario
-from tests.sim.seeds import transcript_digest
+from tests.sim.seeds import assert_some_seed_detects, transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 40
+
+assert_detected = partial(assert_some_seed_detects, RegionSimulation, SEEDS_MAX)
 
 # Directed scenarios
 
@@ -470,18 +471,6 @@ def test_a_region_serves_while_another_is_stalled(monkeypatch, stalled):
 
 
 # Injected bugs
-
-
-def assert_detected(pattern):
-    """Assert that some seed reports a violation whose message starts with this regex."""
-    violations = []
-    for seed in range(SEEDS_MAX):
-        failure = runner.run_seed(seed, Transcript(), RegionSimulation).failure
-        if failure:
-            violations.append(failure.partition(f"seed {seed} failed: ")[2].splitlines()[0])
-            if re.match(pattern, violations[-1]):
-                return
-    pytest.fail(f"no violation matches {pattern!r}; the first ones were {violations[:3]}")
 
 
 def test_detects_a_stalled_region_that_blocks_the_others(monkeypatch):

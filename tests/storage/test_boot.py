@@ -11,8 +11,9 @@ from kvorum.storage.boot import RecoveredState, load_region
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import Damaged
 from kvorum.storage.log import LogStore
-from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
+from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
+from tests.storage.chunks import read, stage
 from tests.storage.fakes import IDENTITY, MEMBERS, commands, fill, position
 
 
@@ -135,15 +136,9 @@ def install(state: StateStore, directory: Path, snapshot: Snapshot) -> None:
     source.freeze(b"", snapshot, {0: 0})
     source.flush()
     source.release()
-    reader = SnapshotReader(source)
     writer = SnapshotWriter(state, snapshot)
-    offset, done = 0, False
-    while not done:
-        data, done = reader.chunk(offset)
-        writer.stage(offset, data, done)
-        offset += len(data)
+    stage(writer, read(source))
     writer.install()
     state.adopt()
-    reader.close()
     source.close()
     opened.close()

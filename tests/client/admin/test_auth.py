@@ -16,12 +16,6 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import LAUNCHER
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(1) as instance:
-        yield instance
-
-
 def kvorum(cluster, *words: str, typed: tuple[str, ...] = ()) -> str:
     """Run a command on a terminal, type the given texts at its prompts, and return its output."""
     port = str(int(cluster.endpoints[0].rpartition(":")[2]) - 1)

@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-from collections.abc import Iterator
 
 import pytest
 
@@ -17,7 +16,6 @@ from tests.cluster.harness.containers import (
     Mount,
     Network,
     get,
-    private_network,
     wait_for,
 )
 from tests.waiting import until
@@ -38,12 +36,6 @@ FETCH = """
 import sys, urllib.request
 print(urllib.request.urlopen(sys.argv[1], *map(str.encode, sys.argv[2:])).read().decode())
 """
-
-
-@pytest.fixture
-def network(tmp_path) -> Iterator[Network]:
-    with private_network(tmp_path) as network:
-        yield network
 
 
 def containers(network: Network, count: int, environment: dict[str, str]) -> list[Container]:

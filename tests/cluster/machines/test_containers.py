@@ -6,7 +6,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -26,7 +25,6 @@ from tests.cluster.harness.containers import (
     Mount,
     Network,
     get,
-    private_network,
     wait_for,
 )
 from tests.cluster.kubernetes.chart import needs_helm, render
@@ -36,12 +34,6 @@ pytestmark = pytest.mark.exhaustive
 
 DEPLOY = ROOT / "deploy"
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
-
-
-@pytest.fixture
-def network(tmp_path) -> Iterator[Network]:
-    with private_network(tmp_path) as network:
-        yield network
 
 
 def documented(page: str, prefix: str) -> list[list[str]]:

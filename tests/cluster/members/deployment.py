@@ -7,6 +7,7 @@ from pathlib import Path
 
 import yaml
 
+from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
 from tests.ports import reserve_base_port
 from tests.waiting import until
@@ -54,6 +55,9 @@ class Deployment:
             exit_code = launcher.main(words)
         assert exit_code == code, f"{words}: {out.getvalue()}{error.getvalue()}"
         return error.getvalue() if code and "--json" not in words else out.getvalue()
+
+    def clerk(self, timeout: float = COMMAND_S) -> Clerk:
+        return Clerk([f"127.0.0.1:{self.base_port + node}" for node in (1, 2, 3)], timeout=timeout)
 
     def members(self, *options: str) -> dict[str, str]:
         """Return each member's role by name."""

@@ -44,9 +44,6 @@ class Site(Deployment):
             clerk.create_space("orders", sharded=True)
             clerk.space("orders").count()
 
-    def clerk(self, timeout: float = COMMAND_S) -> Clerk:
-        return Clerk([f"127.0.0.1:{self.base_port + node}" for node in (1, 2, 3)], timeout=timeout)
-
     def pids(self) -> list[int]:
         reports = ClusterHandle.select(Selector(data=self.directory / "data")).reports()
         return [report["pid"] for report in reports.values() if report["pid"]]

@@ -38,9 +38,6 @@ class Sharded(Deployment):
             config.write("regions: {balance: false}\nweb: {access: none}\n")
         self.run("up", "--detach")
 
-    def clerk(self, timeout: float = COMMAND_S) -> Clerk:
-        return Clerk([f"127.0.0.1:{self.base_port + node}" for node in (1, 2, 3)], timeout=timeout)
-
     def fill(self, space: str, replicas: int) -> None:
         with self.clerk() as clerk:
             clerk.create_space(space, sharded=True, shard_separator="/", replicas=replicas)

@@ -26,7 +26,7 @@ from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import client_port_keys, read_key
-from tests.gateways.browser import CHROMIUM, chromium
+from tests.gateways.browser import chromium, needs_chromium
 from tests.needs import needs_loopback_range
 from tests.ports import reserve_base_port
 from tests.waiting import DEADLINE_S, until
@@ -207,7 +207,7 @@ def test_the_page_is_not_served_after_a_failed_login(secured, capsys):
     assert "password" in capsys.readouterr().err
 
 
-@pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+@needs_chromium
 def test_the_page_has_the_permissions_of_its_user(secured, link):
     expect.set_options(timeout=DEADLINE_S * 1000)
     with chromium() as browser:

@@ -35,9 +35,9 @@ from kvorum.messages.client import (
     WriteRequest,
 )
 from kvorum.messages.client_codec import ARRAY_LENGTH_MAX, OPERATIONS_MAX, encode
+from tests.cluster.harness.cluster import resident_bytes
 from tests.cluster.harness.flooder import encode_frame, flood_until
 from tests.cluster.harness.raw_clerk import RawClerk
-from tests.cluster.stress.witness import anonymous_bytes
 
 SLOWDOWN_MAX, TOLERATED_MS = 20, 100
 KEYS = 20_000
@@ -222,7 +222,7 @@ def run(name: str, nodes: int, seconds: float) -> bool:
         clerk.put("large", bytes(2**20))
         endpoint = cluster.endpoints[cluster.names.index(cluster.leader())]
         pid = poll_once({"": endpoint}, 5.0)[""].status.pid
-        idle, memory = measure(clerk, seconds / 2), anonymous_bytes(pid)
+        idle, memory = measure(clerk, seconds / 2), resident_bytes(pid)
         done = spawn.Value("q")
         attacker = spawn.Process(target=ATTACKS[name], args=(endpoint, 60 + seconds, done))
         attacker.start()
@@ -235,7 +235,7 @@ def run(name: str, nodes: int, seconds: float) -> bool:
             attacker.kill()
             attacker.join()
         measure(clerk, SETTLE_S)
-        grown_mb = (anonymous_bytes(pid) - memory) >> 20
+        grown_mb = (resident_bytes(pid) - memory) >> 20
     columns = [f"{call} {each.next_to(idle[call])}" for call, each in attacked.items()]
     print(f"{name:12}", *columns, f"{grown_mb:+4} MB", f"attacker {rate:,.0f}/s", sep=" | ")
     return is_isolated(idle, attacked)

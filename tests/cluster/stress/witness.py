@@ -1,10 +1,10 @@
 """Checks that no node has crashed, changed term or grown much."""
 
 from contextlib import suppress
-from pathlib import Path
 
 from kvorum.client.admin.status import NodeReport, poll_once
 from kvorum.cluster.testing import Cluster
+from tests.cluster.harness.cluster import resident_bytes
 
 GROWTH_BYTES_MAX = 512 << 20
 STATUS_TIMEOUT_S = 5.0
@@ -22,7 +22,7 @@ class Witness:
         self._cluster = cluster
         self._endpoints = dict(zip(cluster.names, cluster.endpoints, strict=True))
         self._before = {name: report.status for name, report in self._poll().items()}
-        self._bytes = {name: anonymous_bytes(status.pid) for name, status in self._before.items()}
+        self._bytes = {name: resident_bytes(status.pid) for name, status in self._before.items()}
         self._term = max(status.term for status in self._before.values())  # a follower may lag
         self.growth = 0
 
@@ -30,7 +30,7 @@ class Witness:
         """Update the peak memory growth."""
         for name, status in self._before.items():
             with suppress(OSError, StopIteration):  # the node may have exited
-                self.growth = max(self.growth, anonymous_bytes(status.pid) - self._bytes[name])
+                self.growth = max(self.growth, resident_bytes(status.pid) - self._bytes[name])
 
     def faults(self) -> list[str]:
         """Return the problems found since this object was created."""
@@ -51,9 +51,3 @@ class Witness:
 
     def _poll(self) -> dict[str, NodeReport]:
         return poll_once(self._endpoints, STATUS_TIMEOUT_S)
-
-
-def anonymous_bytes(pid: int) -> int:
-    """Return a process's resident memory, excluding mapped files."""
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) << 10 for line in lines if line.startswith("RssAnon"))

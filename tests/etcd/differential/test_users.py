@@ -30,7 +30,6 @@ def txn(key: bytes, *operations: pb.RequestOp) -> Message:
 
 
 PUT_A = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
-PUT_Z = pb.RequestOp(request_put=pb.PutRequest(key=b"z"))
 
 SCENARIO: list[tuple[str, Message]] = [
     # There are no users or roles yet.

@@ -1,7 +1,5 @@
 """The lease commands, and expiry on the replicated clock."""
 
-from functools import partial
-
 import pytest
 
 from kvorum.kv.clerk.op import (
@@ -22,12 +20,6 @@ from kvorum.kv.clerk.op.requests import list_leases
 from kvorum.kv.commands.command import Key, Rejected, Value
 from kvorum.kv.commands.put import KEEP_LEASE, KEEP_VALUE, PutWithOptions
 from kvorum.messages.errors import ErrorCode
-from tests.kv import requests
-
-
-@pytest.fixture
-def do(model):
-    return partial(requests.do, model)
 
 
 def leased(key: bytes, lease: int, ttl_ms: int = 0, options: int = 0) -> Request[int]:

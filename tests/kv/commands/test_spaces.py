@@ -1,6 +1,5 @@
 """Spaces: separate sets of keys that share one revision."""
 
-from functools import partial
 from typing import Any
 
 import pytest
@@ -23,12 +22,6 @@ from kvorum.kv.commands.command import Rejected
 from kvorum.kv.commands.transaction import Compare
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.meta import SPACES_MAX
-from tests.kv import requests
-
-
-@pytest.fixture
-def do(model):
-    return partial(requests.do, model)
 
 
 def test_each_space_has_its_own_keys(do):

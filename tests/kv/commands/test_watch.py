@@ -1,18 +1,8 @@
 """The Changes command: complete revisions, in order, without duplicates."""
 
-from functools import partial
-
-import pytest
-
 from kvorum.kv.clerk.op import Item, delete, put
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.op.results import Event
-from tests.kv import requests
-
-
-@pytest.fixture
-def do(model):
-    return partial(requests.do, model)
 
 
 def test_events_have_the_new_and_previous_state_of_the_key(do):

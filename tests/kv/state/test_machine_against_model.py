@@ -28,7 +28,7 @@ from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import TINY_LAYOUT
 from kvorum.storage import state
 from kvorum.storage.lmdb_env import open_environment
-from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
+from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
 from tests.kv.conftest import make_keyspaces, rows_of
 from tests.kv.state.strategies import (
@@ -44,6 +44,7 @@ from tests.kv.state.strategies import (
     flat,
     one_of,
 )
+from tests.storage import chunks
 from tests.storage.conftest import fast_tmp_root
 from tests.storage.fakes import IDENTITY
 
@@ -214,13 +215,8 @@ class AgainstModel(RuleBasedStateMachine):
     def move(self) -> None:
         """Move the state to a new directory as a snapshot, and replay the rest of the log."""
         self.flush_all()
-        reader, snapshot = SnapshotReader(self.state, 50), self.state.last_included
-        chunks, offset, is_done = [], 0, False
-        while not is_done:
-            data, is_done = reader.chunk(offset)
-            chunks.append((offset, data, is_done))
-            offset += len(data)
-        reader.close()
+        snapshot = self.state.last_included
+        sent = chunks.read(self.state, 50)
         self.close()
         self.generation += 1
         self.environment = open_environment(
@@ -228,8 +224,7 @@ class AgainstModel(RuleBasedStateMachine):
         )
         self.state = StateStore(self.environment)
         writer = SnapshotWriter(self.state, snapshot)
-        for chunk in chunks:
-            writer.stage(*chunk)
+        chunks.stage(writer, sent)
         writer.install()
         self.state.adopt()
         self.load()
