@@ -23,21 +23,12 @@ from ..kv.clerk.reads import ReadCall
 from ..kv.clerk.router import Router
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import encode
-from ..kv.region.host import LargeReply, Limits
-from ..kv.region.replica import RegionSetup
-from ..kv.server.admin import NodeInfo
-from ..kv.server.flush import FlushLimits
-from ..kv.server.server import Server
-from ..messages import client_codec, envelope, local_codec
+from ..kv.region.host import Limits
+from ..messages import client_codec, envelope
 from ..messages.client import WAIT
-from ..messages.local import FlushReason, LogWritten, StateFlushed
-from ..messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
-from ..raft import core
-from ..raft.state.record import PersistentState, RaftConfig
-from ..raftstore.store import Store
-from ..storage.identity import Identity
-from ..storage.lmdb_env import open_environment
-from ..storage.state import StateStore
+from ..messages.local import LogWritten, StateFlushed
+from ..messages.peer import SYSTEM_REGION, PeerMessage
+from ..sim import wiring
 from .report import markdown
 
 NODES = {1: "node1:1", 2: "node2:2", 3: "node3:3"}
@@ -52,31 +43,23 @@ class Work(NamedTuple):
     written_bytes: float  # Raft log entries, and the growth of the stored state
 
 
-class Node:
-    """One node's Raft and key-value server logic, run without sockets or threads.
+class LockstepCluster:
+    """Three nodes and their clients. All messages are encoded, and arrive without delay.
 
     The Raft log is not written to disk. The keys are stored in LMDB.
     """
 
-    def __init__(self, node: int, directory: Path) -> None:
-        base = Snapshot(0, 0, Membership(tuple(NODES)))
-        saved = PersistentState(HardState(0, 0, 0), base, (), 0)
-        raft = core.start(SYSTEM_REGION, node, RaftConfig(), Random(node), saved)
-        self.store = Store([raft], 10, int)
-        self.state = StateStore(open_environment(directory / str(node), Identity("work", node)), 0)
-        info = NodeInfo("work", node, str(node), 0, NODES, server_id=node)
-        region = RegionSetup(SYSTEM_REGION, node, self.state, base, 0)
-        self.server = Server(info, LIMITS, FlushLimits(2**40, 2**40, NEVER), [region], now_s=0)
-        self.log_bytes = 0
-
-
-class LockstepCluster:
-    """Three nodes and their clients. All messages are encoded, and arrive without delay."""
-
     def __init__(self, directory: Path, clients: int) -> None:
-        self.nodes = {node: Node(node, directory) for node in NODES}
+        self.stores = {node: wiring.start_store(node, wiring.empty_log(NODES)) for node in NODES}
+        self.nodes = {
+            node: wiring.StorageNode(
+                directory / str(node), wiring.node_info(node, NODES), NODES, LIMITS
+            )
+            for node in NODES
+        }
         self.clients = [Router(NODES.values(), Random(each), 0) for each in range(clients)]
         self._now_ms = 0
+        self._log_bytes = 0
         self._results: list[Completion] = []
         self._busy_clients: set[int] = set()
         self._busy_rafts, self._busy_servers = set(NODES), set(NODES)
@@ -84,18 +67,14 @@ class LockstepCluster:
     @property
     def written_bytes(self) -> int:
         """The size of all log entries and of the stored state, on all nodes."""
-        return sum(node.log_bytes + node.state.data_bytes for node in self.nodes.values())
+        return self._log_bytes + sum(node.state.data_bytes for node in self.nodes.values())
 
     def run(self, requests: Iterable[Request[Any]]) -> list[Any]:
         """Send requests at once, spread over the clients, and return their results in order."""
         count = 0
         for count, request in enumerate(requests, 1):
             self._busy_clients.add(number := count % len(self.clients))
-            operation, token = encode(request.command), (count, request)
-            if request.consistency is None:
-                self.clients[number].write(token, operation, NEVER)
-            else:
-                self.clients[number].read(request.consistency, ReadCall(token, operation, NEVER))
+            wiring.submit(self.clients[number], (count, request), request)
         while len(self._results) < count:
             if not self._step():
                 self._tick()
@@ -118,7 +97,7 @@ class LockstepCluster:
             if not self._step():
                 self._tick()
         for node in nodes:
-            node.server.system.request_flush(FlushReason.AGE)
+            node.request_flush()
         self._busy_servers.update(NODES)
         while self._step():
             pass
@@ -126,13 +105,12 @@ class LockstepCluster:
     def close(self) -> None:
         """Close the nodes' databases."""
         for node in self.nodes.values():
-            node.state.close()
-            node.state.disk.environment.close()
+            node.close()
 
     def _tick(self) -> None:
-        self._now_ms += 10
-        for node in self.nodes.values():
-            node.store.tick()
+        self._now_ms += wiring.TICK_MS
+        for store in self.stores.values():
+            store.tick()
         self._busy_rafts.update(NODES)
         self._busy_servers.update(NODES)
         self._busy_clients.update(n for n, client in enumerate(self.clients) if client.has_work)
@@ -161,14 +139,13 @@ class LockstepCluster:
     def _turn_server(self, number: int) -> None:
         node = self.nodes[number]
         to_raft, to_state_writer, replies = node.server.turn(self._now_ms)
-        for client, queued in replies:
-            reply = queued.reply if isinstance(queued, LargeReply) else queued
+        for client, reply in wiring.unwrapped(replies):
             self._busy_clients.add(int(client))
             received = client_codec.decode_reply(client_codec.encode(reply))
             self.clients[int(client)].on_reply(NODES[number], received, self._now_ms / 1000)
         if to_raft:
             self._busy_rafts.add(number)
-            node.store.on_local(local_codec.decode(local_codec.encode(to_raft)))
+            self.stores[number].on_local(wiring.between_threads(to_raft))
         if to_state_writer:
             node.state.flush()
             node.server.on_state_writer(StateFlushed(SYSTEM_REGION))
@@ -176,23 +153,23 @@ class LockstepCluster:
             self._busy_servers.add(number)
 
     def _turn_raft(self, number: int) -> None:
-        node = self.nodes[number]
-        to_peers, to_server, to_writer, *_ = node.store.turn()
+        store = self.stores[number]
+        to_peers, to_server, to_writer, *_ = store.turn()
         for target in sorted({message.target for message in to_peers}):
             self._send(number, target, [each for each in to_peers if each.target == target])
-        for write in local_codec.decode(local_codec.encode(to_writer)) if to_writer else ():
+        for write in wiring.between_threads(to_writer):
             self._busy_rafts.add(number)
-            node.log_bytes += sum([len(entry.payload) for entry in write.entries])
-            node.store.on_local([LogWritten(write.region, write.number)])
-        for message in local_codec.decode(local_codec.encode(to_server)) if to_server else ():
+            self._log_bytes += sum([len(entry.payload) for entry in write.entries])
+            store.on_local([LogWritten(write.region, write.number)])
+        for message in wiring.between_threads(to_server):
             self._busy_servers.add(number)
-            node.server.on_raft(message)
+            self.nodes[number].server.on_raft(message)
 
     def _send(self, source: int, target: int, messages: list[PeerMessage]) -> None:
         self._busy_rafts.add(target)
-        for frame in envelope.pack_messages("work", source, target, (1, 1), messages):
+        for frame in envelope.pack_messages(wiring.CLUSTER, source, target, (1, 1), messages):
             received = envelope.unpack_messages(envelope.unpack_envelope(frame))
-            self.nodes[target].store.on_remote(received)
+            self.stores[target].on_remote(received)
 
 
 def _key(number: int) -> bytes:
@@ -291,7 +268,7 @@ def measure(row: str) -> tuple[Work, Counter[CodeType]]:
     calls = Counter[CodeType]()
 
     def on_event(frame: FrameType, event: str, _: object) -> None:
-        if event == "call" and frame.f_code.co_filename != __file__:
+        if event == "call" and frame.f_code.co_filename not in (__file__, wiring.__file__):
             calls[frame.f_code] += 1
 
     with filled_cluster(clients) as cluster:

@@ -22,33 +22,19 @@ from ...actors.kvserver import TICK_MS as SERVER_TICK_MS
 from ...client import Request
 from ...config import Config, raft_config
 from ...kv.clerk.outcomes import NEVER, Ok
-from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
-from ...kv.commands import encode
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
-from ...kv.region.host import LargeReply
-from ...kv.region.replica import RegionSetup
-from ...kv.server.admin import NodeInfo
-from ...kv.server.flush import FlushLimits
-from ...kv.server.server import Server
-from ...messages import client_codec, envelope, local_codec
+from ...messages import client_codec, envelope
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
-from ...messages.local import FlushReason
-from ...messages.peer import SYSTEM_REGION, HardState, Membership, PeerMessage, Snapshot
-from ...raft import core
-from ...raft.state.record import PersistentState
-from ...raftstore.store import Store
+from ...messages.peer import SYSTEM_REGION, PeerMessage
+from ...sim import wiring
 from ...storage.identity import Identity
-from ...storage.lmdb_env import open_environment, open_log
+from ...storage.lmdb_env import open_log
 from ...storage.log import LogStore
 from ...storage.log_writer import LogWriter
-from ...storage.peers import PeerDirectory
 from ...storage.reserve import Reserve
-from ...storage.snapshot import SnapshotReader, SnapshotWriter
-from ...storage.state import StateStore
-from ...storage.state_writer import StateWriter
 from ..systems.base import SystemFailed
 from ..work import LIMITS
 from .loads import HISTORY_MS
@@ -59,7 +45,6 @@ MESSAGE_US = 20  # to send or receive one, also between threads
 SYNC_US = 100
 NETWORK_US = 100  # one way; the only one of these that does not occupy a core
 
-CLUSTER = "bench"
 CONFIG = Config()
 RAFT_TICK_US = 1_000 * CONFIG.raft.tick_ms
 WAIT_US_MAX = 300_000_000
@@ -118,7 +103,8 @@ class World:
             sys.settrace(previous)
 
     def _on_call(self, frame: FrameType, _event: str, _argument: object) -> None:
-        if frame.f_globals.get("__package__") != __package__:
+        is_model = frame.f_globals.get("__package__") == __package__
+        if not is_model and frame.f_code.co_filename != wiring.__file__:
             self._running.calls[frame.f_code.co_qualname] += 1
             self.now_us += CALL_US
 
@@ -204,10 +190,6 @@ class Thread:
             self.core.wake(self)
 
 
-def _ignore_event(*_: object, **__: object) -> None:
-    pass
-
-
 class Node:
     """A node's four actors, connected as in actors/node.py. It flushes only when it is told to."""
 
@@ -221,52 +203,34 @@ class Node:
         self._state_thread = Thread(self.core, self._turn_state_writer)
         self._tick_due_us = Random(node).randrange(RAFT_TICK_US)
         self._log_batch: list[Any] = []
-        base = Snapshot(0, 0, Membership(tuple(world.endpoints)))
-        saved = PersistentState(HardState(0, 0, 0), base, (), 0)
-        raft = core.start(SYSTEM_REGION, node, raft_config(CONFIG), Random(node), saved)
-        self._store = Store([raft], CONFIG.raft.tick_ms, int)
-        self._open_storage(directory)
-        self._log.reset(SYSTEM_REGION, saved.hard_state, base)
-        settings = PlacementSettings(region_load_max=0)
-        self.server = Server(
-            NodeInfo(CLUSTER, node, f"node{node}", 0, world.endpoints, server_id=node),
-            LIMITS._replace(history_ms=HISTORY_MS),
-            FlushLimits(2**40, 2**40, NEVER),
-            [RegionSetup(SYSTEM_REGION, node, self._state, base, 0, is_new_cluster=True)],
-            now_s=0,
-            store=StoreSetup(self._peers.get, lambda: 2**40, settings=settings),
+        saved = wiring.empty_log(world.endpoints)
+        self._store = wiring.start_store(
+            node, saved, raft_config(CONFIG), tick_ms=CONFIG.raft.tick_ms
         )
+        self._storage = wiring.StorageNode(
+            directory,
+            wiring.node_info(node, world.endpoints),
+            world.endpoints,
+            LIMITS._replace(history_ms=HISTORY_MS),
+            clock=world.now_s,
+            store=StoreSetup(settings=PlacementSettings(region_load_max=0)),
+            is_new_cluster=True,
+        )
+        self.server = self._storage.server
+        self._state_writer = self._storage.state_writer
+        self._log = LogStore(open_log(directory / "log", Identity(wiring.CLUSTER, node)), 0)
+        self._log.reset(SYSTEM_REGION, saved.hard_state, saved.base)
+        reserve = Reserve(directory / "reserve", 0)
+        self._log_writer = LogWriter(self._log, reserve, world.now_s, wiring.ignore_event)
         self._tick_server()
 
-    def _open_storage(self, directory: Path) -> None:
-        directory.mkdir()
-        identity = Identity(CLUSTER, self._id)
-        clock = self._world.now_s
-        self._log = LogStore(open_log(directory / "log", identity), 0)
-        reserve = Reserve(directory / "reserve", 0)
-        self._log_writer = LogWriter(self._log, reserve, clock, _ignore_event)
-        self._state = StateStore(open_environment(directory / "state", identity), 0)
-        self._peers = PeerDirectory(directory, identity, 0)
-        states = {SYSTEM_REGION: self._state}
-        self._state_writer = StateWriter(
-            states, SnapshotReader, SnapshotWriter, clock, _ignore_event, NEVER, self._peers
-        )
-
     def close(self) -> None:
-        self._state_writer.close_readers()
-        self._peers.close()
-        self._state.close()
-        self._state.disk.environment.close()
+        self._storage.close()
         self._log.disk.environment.close()
 
     def flush(self) -> None:
         """Start writing the changes of all regions to disk."""
-
-        def start() -> None:
-            for region in self.server.regions.values():
-                region.request_flush(FlushReason.AGE)
-
-        self._server_thread.put(start)
+        self._server_thread.put(self._storage.request_flush)
 
     def send_request(self, client: int, frame: bytes) -> None:
         """Send a client's frame to this node."""
@@ -283,7 +247,7 @@ class Node:
         self, target: Thread, handle: Callable[[list[Any]], object], messages: Sequence[Any]
     ) -> None:
         if messages:
-            self._world.send(target, handle, local_codec.decode(local_codec.encode(messages)))
+            self._world.send(target, handle, wiring.between_threads(messages))
 
     def _tick_server(self) -> None:
         self.server.tick(self._world.now_s())
@@ -294,11 +258,7 @@ class Node:
         server.timers.advance(world.now_us // 1_000)
         self._server_thread.handle_messages()
         to_raft, to_state_writer, replies = server.turn(world.now_us // 1_000)
-        for client, queued in replies:
-            reply = queued.reply if isinstance(queued, LargeReply) else queued
-            if isinstance(queued, LargeReply):
-                server.response_budget.release(client, queued.reserved_bytes)
-            frame = client_codec.encode(reply)
+        for client, frame in wiring.sent_frames(server, replies):
             world.clients[int(client)].send_reply(world.endpoints[self._id], frame)
         self._send_local(self._raft_thread, self._store.on_local, to_raft)
         self._send_local(self._state_thread, self._on_state_requests, to_state_writer)
@@ -322,7 +282,7 @@ class Node:
         for message in messages:
             by_connection[node_of(message.target), type(message) in BULK_MESSAGES].append(message)
         for (node, _), batch in by_connection.items():
-            for frame in envelope.pack_messages(CLUSTER, self._id, node, (1, 1), batch):
+            for frame in envelope.pack_messages(wiring.CLUSTER, self._id, node, (1, 1), batch):
                 self._world.nodes[self._world.endpoints[node]].send_envelope(frame)
 
     def _on_raft_output(self, messages: list[Any]) -> None:
@@ -384,12 +344,7 @@ class Client:
         except StopIteration:
             self.tasks -= 1
             return
-        token = task, request
-        operation = encode(request.command)
-        if request.consistency is None:
-            self._router.write(token, operation, NEVER)
-        else:
-            self._router.read(request.consistency, ReadCall(token, operation, NEVER))
+        wiring.submit(self._router, (task, request), request)
 
     def _turn(self) -> None:
         world = self._world

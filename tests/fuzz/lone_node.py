@@ -7,27 +7,17 @@ from random import Random
 from typing import Any, TypeVar
 
 from kvorum.kv.placement.peers import StoreSetup
-from kvorum.kv.region.host import LargeReply
-from kvorum.kv.region.replica import RegionSetup
-from kvorum.kv.server.server import Server
-from kvorum.messages import local, local_codec
+from kvorum.messages import local
 from kvorum.messages.client import ClientRequest, OpenSession, Operation, WriteRequest
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.history import NotInMemory
-from kvorum.messages.local import FlushReason
-from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
-from kvorum.storage.lmdb_env import open_environment
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry
+from kvorum.sim.wiring import StorageNode, between_threads, sent_frames
 from kvorum.storage.page_cache import PageCache
-from kvorum.storage.peers import PeerDirectory
-from kvorum.storage.snapshot import SnapshotReader, SnapshotWriter
-from kvorum.storage.state import StateStore
-from kvorum.storage.state_writer import StateWriter
 from tests.kv.conftest import FLUSH_LIMITS, NODE_INFO
 from tests.kv.direct import SLICED_LIMITS
-from tests.storage.fakes import IDENTITY
 
 LIMITS = SLICED_LIMITS._replace(key_bytes_max=600, slice_steps=500)
-BASE = Snapshot(0, 0, Membership((NODE_INFO.server_id,)))
 CLIENT, SESSION, TERM = b"clerk", 1, 2
 
 T = TypeVar("T")
@@ -78,14 +68,16 @@ class LoneNode:
         self.server.on_raft(local.DiskSpace(has_space=not is_full))
 
     def flush(self) -> None:
-        for region in self.server.regions.values():
-            region.request_flush(FlushReason.AGE)
+        self._storage.request_flush()
         self.run(turns=1)
 
     def restart(self) -> None:
         """Lose the memory, and check that replaying the logs leads to the same state."""
         before = self._settled_states()
         self.close()
+        for region_id, peer, _ in self._storage.peers.listing():
+            if region_id not in self._logs:  # an unfinished copy
+                self._storage.peers.delete(region_id, peer)
         self._start()
         for region in self.server.regions.values():
             first = region.machine.applied_index + 1
@@ -104,32 +96,23 @@ class LoneNode:
                 self._to_server(self._writer.copy_step())
 
     def close(self) -> None:
-        self._writer.close_readers()
-        self._peers.close()
-        self._state.close()
-        self._state.disk.environment.close()
+        self._storage.close()
 
     def _now_s(self) -> float:
         return self._now_ms / 1000
 
     def _start(self) -> None:
-        self._state = StateStore(open_environment(self._directory / "state", IDENTITY))
-        self._peers = PeerDirectory(self._directory, IDENTITY, 0)
-        states = {SYSTEM_REGION: self._state}
-        setups = [RegionSetup(SYSTEM_REGION, NODE_INFO.server_id, self._state, BASE, 0)]
-        for region, peer, _ in self._peers.listing():
-            if region in self._logs:
-                state = states[region] = self._peers.open(region, peer)
-                setups.append(RegionSetup(region, peer, state, state.last_included, 0))
-            else:  # an unfinished copy
-                self._peers.delete(region, peer)
-        store = StoreSetup(self._peers.get, lambda: 2**40, damage_errors=(), page_cache=self.cache)
-        self._writer = StateWriter(
-            states, SnapshotReader, SnapshotWriter, self._now_s, store.log_event, 1e9, self._peers
+        self._storage = StorageNode(
+            self._directory,
+            NODE_INFO,
+            [NODE_INFO.server_id],
+            self._limits,
+            flush_limits=FLUSH_LIMITS,
+            clock=self._now_s,
+            store=StoreSetup(damage_errors=(), page_cache=self.cache),
         )
-        self.server = Server(
-            NODE_INFO, self._limits, FLUSH_LIMITS, setups, self._now_s(), store=store
-        )
+        self.server = self._storage.server
+        self._writer = self._storage.state_writer
 
     def _settled_states(self) -> dict[int, bytes]:
         regions = [each for each in self.server.regions.values() if each.id in self._logs]
@@ -140,13 +123,11 @@ class LoneNode:
 
     def _turn(self) -> None:
         to_raft, to_state_writer, replies = self.server.turn(self._now_ms)
-        for client, reply in replies:
-            if isinstance(reply, LargeReply):
-                self.server.response_budget.release(client, reply.reserved_bytes)
-            decode_reply(encode(reply.reply if isinstance(reply, LargeReply) else reply))
-        for message in local_codec.decode(local_codec.encode(to_raft)):
+        for _, frame in sent_frames(self.server, replies):
+            decode_reply(frame)
+        for message in between_threads(to_raft):
             self._as_raft(message)
-        for request in local_codec.decode(local_codec.encode(to_state_writer)):
+        for request in between_threads(to_state_writer):
             self._to_server(self._writer.handle(request))
 
     def _to_server(self, responses: list[Any]) -> None:

@@ -11,8 +11,7 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.host import LargeReply, Limits
-from kvorum.kv.region.replica import RegionSetup
+from kvorum.kv.region.host import Limits
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
@@ -39,9 +38,10 @@ from kvorum.messages.local import (
     RoleChanged,
 )
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.wiring import system_region, unwrapped
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspaces import Keyspaces
 from kvorum.storage.mvcc.tables import Layout
@@ -97,8 +97,7 @@ def make_server(
     state, limits=LIMITS, committed=0, info=NODE_INFO, flush_limits=FLUSH_LIMITS, probe=None
 ) -> Server:
     """Create a server that hosts the system region of a three-node cluster."""
-    base = Snapshot(0, 0, Membership((1, 2, 3)))
-    system = RegionSetup(SYSTEM_REGION, info.server_id, state, base, committed)
+    system = system_region(state, info.server_id)._replace(commit_index=committed)
     return Server(info, limits, flush_limits, [system], now_s=0, probe=probe)
 
 
@@ -232,11 +231,6 @@ def get(request_id, *keys: bytes, consistency=0):
 def refusals(replies):
     """Return the error code and leader hint of each response."""
     return [(reply.code, reply.leader) for _, reply in replies]
-
-
-def unwrapped(replies):
-    """Return the responses without their memory reservations, which stay in place."""
-    return [(to, each.reply if isinstance(each, LargeReply) else each) for to, each in replies]
 
 
 def open_watch(request_id, request, credit=10**6):

@@ -1,4 +1,4 @@
-"""A test cluster without sockets: clients call one in-memory server that pauses very often."""
+"""A test cluster without sockets: clients call one in-memory server."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,13 +13,14 @@ from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.router import Router
 from kvorum.kv.clerk.stream import Stream
 from kvorum.kv.commands import encode as encode_command
-from kvorum.kv.commands.validate import SizeLimits
 from kvorum.kv.commands.watch import Changes
+from kvorum.kv.region.host import Limits
 from kvorum.messages.client import WAIT, ClientRequest
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.local import Committed, FlushReason, Proposed, StateFlushed
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.nodes.store import TINY_LAYOUT, StateDisk
+from kvorum.storage.mvcc.tables import Layout
 from tests.kv.conftest import LIMITS, NODE_INFO, Node
 
 T = TypeVar("T")
@@ -40,6 +41,7 @@ class Call:
     """A submitted request, and its outcome once it has one."""
 
     request: Request[Any]
+    router: Router
     outcome: Outcome | None = None
     read: ReadCall | None = None
     stream: Stream | None = None
@@ -49,12 +51,14 @@ class Call:
         """The call's result as a client would return it. A failed call raises its error."""
         assert self.outcome is not None
         if not isinstance(self.outcome, Ok):
-            raise make_error(self.outcome, self.request.command, SizeLimits())
+            raise make_error(self.outcome, self.request.command, self.router.limits)
         return self.request.returns(*self.outcome)
 
 
 class DirectCluster:
     """A leader whose proposals commit at once, and any number of named clients.
+
+    With the default limits and layout, the server pauses very often.
 
     Attributes:
         log: The committed entries.
@@ -62,29 +66,33 @@ class DirectCluster:
         turn_ms: How far the clock advances in each turn.
     """
 
-    def __init__(self) -> None:
-        self.node = Node(limits=SLICED_LIMITS, disk=StateDisk(TINY_LAYOUT))
+    def __init__(self, limits: Limits = SLICED_LIMITS, layout: Layout = TINY_LAYOUT) -> None:
+        self.node = Node(limits=limits, disk=StateDisk(layout))
         self.routers: dict[str, Router] = {}
         self.log: list[Entry] = []
         self.requests: list[ClientRequest] = []
         self.turn_ms = 1
 
+    def router_of(self, client: str) -> Router:
+        if client not in self.routers:
+            self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
+        return self.routers[client]
+
     def submit(
         self, request: Request[Any], client: str = "main", idle_timeout_s: float = 0
     ) -> Call:
         """Submit a request. It times out only after `idle_timeout_s` without progress, if given."""
-        if client not in self.routers:
-            self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
-        call, operation = Call(request), encode_command(request.command)
+        router = self.router_of(client)
+        call, operation = Call(request, router), encode_command(request.command)
         deadline = self.node.now_ms / 1000 + idle_timeout_s if idle_timeout_s else NEVER
         if request.consistency is None:
-            self.routers[client].write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
+            router.write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
         else:
             if request.consistency == WAIT:
                 assert isinstance(request.command, Changes)
                 call.stream = Stream(request.command.after)
             call.read = ReadCall(call, operation, deadline, idle_timeout_s, call.stream)
-            self.routers[client].read(request.consistency, call.read)
+            router.read(request.consistency, call.read)
         return call
 
     def watch(self, request: Request[Any], client: str = "main") -> Call:

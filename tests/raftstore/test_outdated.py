@@ -16,10 +16,10 @@ from kvorum.messages.peer import (
     Membership,
     Snapshot,
 )
-from kvorum.raft.core import start
-from kvorum.raft.state.record import PersistentState, RaftConfig
+from kvorum.raft.state.record import PersistentState
 from kvorum.raftstore.outdated import OutdatedCopy
-from kvorum.raftstore.store import ANNOUNCE_TICKS, Store
+from kvorum.raftstore.store import ANNOUNCE_TICKS
+from kvorum.sim.wiring import start_store
 
 TWO, THREE, NEW_ONE = 2 + NODE_IDS, 3 + NODE_IDS, 1 + NODE_IDS
 ALONE = Membership((1,))
@@ -41,7 +41,7 @@ def store_of(server, *log: Membership | int, commit=None, compacted=0):
     base = Snapshot(compacted, compacted and entries[compacted - 1].term, [ALONE, *changes][-1])
     hard_state = HardState(9, 0, len(log) if commit is None else commit)
     state = PersistentState(hard_state, base, tuple(entries[compacted:]), compacted)
-    return Store([start(SYSTEM_REGION, server, RaftConfig(), Random(1), state)], 10, int)
+    return start_store(server, state, random=Random(1))
 
 
 def tell(member, first):

@@ -21,12 +21,12 @@ from kvorum.messages.local import (
     StartPeer,
     StateSaved,
 )
-from kvorum.messages.peer import SYSTEM_REGION, HardState, Membership, Ping, Snapshot
+from kvorum.messages.peer import SYSTEM_REGION, Membership, Ping, Snapshot
 from kvorum.messages.regions import peer_id
 from kvorum.raft import core
-from kvorum.raft.state.record import LEADER, NO_DELAYS, PersistentState, RaftConfig
+from kvorum.raft.state.record import LEADER, NO_DELAYS
 from kvorum.raftstore.pace import PERIOD_TICKS, PERIODS
-from kvorum.raftstore.store import Store
+from kvorum.sim.wiring import empty_log, start_store
 
 SECOND = 100  # in ticks
 WINDOW = (PERIODS + 2) * PERIOD_TICKS
@@ -48,12 +48,9 @@ class Cluster:
 
     def __init__(self, seed: int, size: int = 3) -> None:
         self.nodes = tuple(range(1, size + 1))
-        saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(self.nodes)), (), 0)
         self.random = Random(seed)
-        self.stores = {
-            node: Store([core.start(0, node, RaftConfig(), self.random, saved)], 10, int)
-            for node in self.nodes
-        }
+        saved = empty_log(self.nodes)
+        self.stores = {node: start_store(node, saved, random=self.random) for node in self.nodes}
         self.write_ticks, self.pause_ticks = defaultdict[int, int](int), defaultdict[int, int](int)
         self.read_indexes: list[int | None] = []
         self.far: dict[int, int] = {}

@@ -1,7 +1,6 @@
 """The peers of sharded spaces: how they start, follow the catalog, suspend and stop."""
 
 from collections import Counter
-from random import Random
 
 import pytest
 
@@ -47,8 +46,9 @@ from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import CANDIDATE, LEADER, PersistentState, RaftConfig
 from kvorum.raftstore.idle import IDLE_HEARTBEATS, SLOWDOWN_MAX
 from kvorum.raftstore.reconcile import change_peers
-from kvorum.raftstore.store import ANNOUNCE_TICKS, Store
+from kvorum.raftstore.store import ANNOUNCE_TICKS
 from kvorum.raftstore.trace import WATCHED_TICKS
+from kvorum.sim.wiring import empty_log, start_store
 
 REGION, NODES = 7, (1, 2, 3, 4)
 CONFIG = RaftConfig(lease_reads=True)
@@ -62,11 +62,7 @@ class Stores:
     """Four stores on a perfect network, with disks and KVServers that respond at once."""
 
     def __init__(self, config: RaftConfig = CONFIG) -> None:
-        saved = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(NODES)), (), 0)
-        self.stores = {
-            node: Store([core.start(SYSTEM_REGION, node, config, Random(node), saved)], 10, int)
-            for node in NODES
-        }
+        self.stores = {node: start_store(node, empty_log(NODES), config) for node in NODES}
         self.down = set[int]()
         self.stalled = set[int]()  # the nodes whose KVServer does not respond
         self.undelivered = list[PeerMessage]()  # the messages to nodes that are down
@@ -366,7 +362,7 @@ def test_the_source_of_a_move_recovers_with_every_entry_if_the_target_dies_at_th
 def test_the_members_are_the_system_regions_voters_and_learners():
     members = Membership((1, 2), learners=(3,), removed=(4,))
     saved = PersistentState(HardState(1, 0, 1), Snapshot(1, 1, members), (), 1)
-    store = Store([core.start(SYSTEM_REGION, 1, CONFIG, Random(1), saved)], 10, int)
+    store = start_store(1, saved, CONFIG)
 
     assert [server for server in range(1, 6) if store.is_member(server)] == [1, 2, 3]
 
@@ -374,7 +370,7 @@ def test_the_members_are_the_system_regions_voters_and_learners():
 def test_a_removed_store_is_told_so_at_the_address_that_it_announces():
     members = Membership((1, 2), removed=(3, 4))
     saved = PersistentState(HardState(1, 0, 1), Snapshot(1, 1, members), (), 1)
-    store = Store([core.start(SYSTEM_REGION, 1, CONFIG, Random(1), saved)], 10, int)
+    store = start_store(1, saved, CONFIG)
     store.on_local([DesiredMembers(SYSTEM_REGION, ((4, "added-again:1"),), (3,))])
 
     for server in (2, 3, 4, 5):

@@ -1,7 +1,6 @@
 """A bug in the Raft thread's counters or traces is counted, and Raft goes on."""
 
 import inspect
-from random import Random
 from unittest.mock import Mock, patch
 
 import pytest
@@ -10,15 +9,11 @@ from kvorum.messages.client import RaftView, RaftViewRequest
 from kvorum.messages.local import Committed, LogStatus, LogStatusRequest, LogWritten, Propose
 from kvorum.messages.peer import (
     SYSTEM_REGION,
-    HardState,
     InstallSnapshot,
     Membership,
-    Snapshot,
 )
-from kvorum.raft.core import start
-from kvorum.raft.state.record import PersistentState, RaftConfig
-from kvorum.raftstore.store import Store
 from kvorum.raftstore.trace import MemberTimes, MessageTrace, RaftCounters
+from kvorum.sim.wiring import empty_log, start_store
 
 SERVERS = 1, 2
 METHODS = [
@@ -30,9 +25,7 @@ METHODS = [
 
 
 def new_store(server, report_bug=None):
-    state = PersistentState(HardState(0, 0, 0), Snapshot(0, 0, Membership(SERVERS)), (), 0)
-    raft = start(SYSTEM_REGION, server, RaftConfig(), Random(server), state)
-    return Store([raft], 10, int, report_bug)
+    return start_store(server, empty_log(SERVERS), report_bug=report_bug)
 
 
 def run(stores, ticks):

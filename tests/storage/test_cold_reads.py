@@ -2,6 +2,7 @@
 
 import mmap
 import os
+from contextlib import closing
 from random import Random
 from typing import Any
 from unittest.mock import Mock
@@ -16,8 +17,6 @@ from kvorum.kv.containment import Containment
 from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, RETRY_MS, WAIT_MS_MAX, DiskQueue
 from kvorum.kv.region.reads import PAUSED_PER_CLIENT_MAX
-from kvorum.kv.region.replica import RegionSetup
-from kvorum.kv.server.server import Server
 from kvorum.kv.timers import Timers
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
@@ -25,35 +24,33 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.history import CorruptRecord
 from kvorum.messages.peer import Membership, Snapshot
 from kvorum.platforms import is_in_memory, major_faults
-from kvorum.storage.lmdb_env import open_environment
+from kvorum.sim.wiring import StorageNode, unwrapped
 from kvorum.storage.page_cache import CHECKS_MAX, PageCache
 from kvorum.storage.saved import database_name
-from kvorum.storage.state import StateStore
-from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill, unwrapped
-from tests.storage.fakes import IDENTITY
+from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill
 from tests.storage.pages import needs_known_layout
 from tests.waiting import pause, until
 
 pytestmark = needs_known_layout
 
+VOTERS = 1, 2, 3
 KEYS = [b"key%04d" % number for number in range(3_000)]
 VALUES = {key: key * 140 for key in Random(0).sample(KEYS, len(KEYS))}
 VALUES |= {b"large%02d" % number: bytes([number]) * 20_000 for number in range(20)}
 VALUES[b"huge"] = bytes(1_000_000)
 
 
-class ColdNode:
-    def __init__(self, path) -> None:
-        self.state = StateStore(open_environment(path, IDENTITY))
+class ColdNode(StorageNode):
+    def __init__(self, directory) -> None:
         self.cache = PageCache()
         self.now_ms = 0
-        base = Snapshot(0, 0, Membership((1, 2, 3)))
-        system = RegionSetup(0, NODE_INFO.server_id, self.state, base, 0)
         store = StoreSetup(page_cache=self.cache)
         limits = LIMITS._replace(reads_max=1_000)
-        self.server = Server(NODE_INFO, limits, FLUSH_LIMITS, [system], now_s=0, store=store)
+        super().__init__(
+            directory, NODE_INFO, VOTERS, limits, flush_limits=FLUSH_LIMITS, store=store
+        )
         fill(self.state.keyspaces[0], VALUES)
-        self.state.freeze(b"", base, {0: 0})
+        self.state.freeze(b"", Snapshot(0, 0, Membership(VOTERS)), {0: 0})
         self.state.flush()
         self.state.release()
         self.file_bytes = self.state.disk.usage().file_bytes
@@ -91,10 +88,8 @@ class ColdNode:
 def node(tmp_path):
     if not hasattr(os, "posix_fadvise"):
         pytest.skip("this system cannot evict a file from its page cache")
-    created = ColdNode(tmp_path / "state")
-    yield created
-    created.state.close()
-    created.state.disk.environment.close()
+    with closing(ColdNode(tmp_path)) as created:
+        yield created
 
 
 def get(key):

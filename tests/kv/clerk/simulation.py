@@ -20,8 +20,6 @@ from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.region.host import Limits
-from kvorum.kv.region.replica import RegionSetup
-from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.keyspace import Keyspaces
 from kvorum.kv.state.machine import StateMachine
@@ -41,11 +39,12 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.meta import INDEX_DATABASE
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Membership, Snapshot
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, Snapshot
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.wiring import node_info, system_region, unwrapped
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspace import Keyspace
-from tests.kv.conftest import FLUSH_LIMITS, LAYOUT, unwrapped
+from tests.kv.conftest import FLUSH_LIMITS, LAYOUT
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
@@ -91,7 +90,7 @@ class Proposal(NamedTuple):
     payload: bytes
 
 
-def _system_region(node: int, store: RecordingKeyspace) -> RegionSetup:
+def _start_server(node: int, store: RecordingKeyspace) -> Server:
     keyspaces = cast(
         "Keyspaces", OneSpace({0: store, INDEX_DATABASE: Keyspace(DictDatabase(), LAYOUT)})
     )
@@ -99,26 +98,18 @@ def _system_region(node: int, store: RecordingKeyspace) -> RegionSetup:
     def create_machine(_: Keyspaces, applied: Snapshot, meta: bytes) -> StateMachine:
         return StateMachine(keyspaces, applied, meta)
 
-    base = Snapshot(0, 0, Membership(NODES))
-    return RegionSetup(SYSTEM_REGION, node, SimulatedStore(StateDisk()), base, 0, create_machine)
+    system = system_region(SimulatedStore(StateDisk()), node, NODES)
+    regions = [system._replace(machine_factory=create_machine)]
+    endpoints = {each: endpoint_of(each) for each in NODES}
+    return Server(node_info(node, endpoints), LIMITS, FLUSH_LIMITS, regions, now_s=0)
 
 
 class Group:
     """Three servers and the log that they agree on."""
 
     def __init__(self, random: Random) -> None:
-        endpoints = {node: endpoint_of(node) for node in NODES}
         self.stores = {node: RecordingKeyspace() for node in NODES}
-        self.servers = {
-            node: Server(
-                NodeInfo("simulation", node, f"node{node}", node, endpoints, server_id=node),
-                LIMITS,
-                FLUSH_LIMITS,
-                [_system_region(node, store)],
-                now_s=0,
-            )
-            for node, store in self.stores.items()
-        }
+        self.servers = {node: _start_server(node, store) for node, store in self.stores.items()}
         self.leader = 0
         self.term = 0
         self.log: list[Entry] = []
@@ -162,7 +153,7 @@ class Group:
                 if self._random.random() < 0.1:
                     index = None
                 server.on_raft(ReadIndexResponse(SYSTEM_REGION, message.context, index))
-        return list(unwrapped(replies))
+        return unwrapped(replies)
 
     def apply(self, node: int, count: int) -> None:
         first = self._applied[node] + 1

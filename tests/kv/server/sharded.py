@@ -9,7 +9,6 @@ from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.two_phase import Decide, Prepare, RegionIds
 from kvorum.kv.placement.placement import CONFIRMATION
-from kvorum.kv.region.replica import RegionSetup
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages import access
@@ -25,7 +24,7 @@ from kvorum.messages.local import (
     RoleChanged,
 )
 from kvorum.messages.notices import decode_notices
-from kvorum.messages.peer import COMMAND, Entry, Membership, RegionNotices, Snapshot
+from kvorum.messages.peer import COMMAND, Entry, RegionNotices
 from kvorum.messages.regions import (
     RegionCatalog,
     RegionPeer,
@@ -36,6 +35,7 @@ from kvorum.messages.regions import (
     peer_id,
 )
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.wiring import system_region
 from kvorum.storage.split import finish
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO
 from tests.kv.server.tenants import SECRET
@@ -68,6 +68,20 @@ ROLES = {
 }
 
 
+def start_leader(catalog, info, limits, flush_limits=FLUSH_LIMITS, store=None) -> Server:
+    """Return a server that leads the system region and the region of `RECORD`."""
+    system = system_region(SimulatedStore(StateDisk()))
+    state = SimulatedStore(StateDisk())
+    finish(state, initial_state(catalog, RECORD, ()))
+    regions = [system, system._replace(id=REGION, server_id=PEER, state=state)]
+    server = Server(info, limits, flush_limits, regions, now_s=0, store=store)
+    machine = server.system.machine
+    machine.catalog = machine.catalog._replace(regions=catalog)
+    for region in server.regions:
+        server.on_raft(RoleChanged(region, "leader", 1, 3))
+    return server
+
+
 class Sharded:
     """A node that leads the system region and one other, and commits each entry in one turn.
 
@@ -78,22 +92,12 @@ class Sharded:
     def __init__(self, *, has_auth: bool = True) -> None:
         others = {number: ELSEWHERE._replace(id=number) for number in OTHERS}
         catalog = CATALOG._replace(regions={**CATALOG.regions, **others}, last_region=OTHERS[-1])
-        state, base = SimulatedStore(StateDisk()), Snapshot(0, 0, Membership((1, 2, 3)))
-        finish(state, initial_state(catalog, RECORD, ()))
-        regions = [
-            RegionSetup(SYSTEM, 1, SimulatedStore(StateDisk()), base, 0),
-            RegionSetup(REGION, PEER, state, base, 0),
-        ]
         info = NODE_INFO._replace(operator_digest=access.digest_of(SECRET))
         limits = LIMITS._replace(key_bytes_max=16_384, pending_bytes_max=2**26)
-        self.server = Server(info, limits, FLUSH_LIMITS, regions, now_s=0)
-        system = self.server.system.machine
-        system.catalog = system.catalog._replace(regions=catalog)
+        self.server = start_leader(catalog, info, limits)
         self.now_ms, self.ids = 0, count(1)
         self.notices: list[int] = []
         self._sessions: dict[tuple[bytes, int], list[int]] = {}  # the ID and the next sequence
-        for region in self.server.regions:
-            self.server.on_raft(RoleChanged(region, "leader", 1, 3))
         self.run(3 * TURN_MS)
         if has_auth:
             self._add_users()

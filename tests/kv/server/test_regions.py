@@ -15,10 +15,8 @@ from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.placement.placement import CONFIRMATION
 from kvorum.kv.placement.reports import HOT_REPORTS
 from kvorum.kv.placement.settings import PlacementSettings
-from kvorum.kv.region.replica import LeaderClock, RegionSetup
+from kvorum.kv.region.replica import LeaderClock
 from kvorum.kv.server.flush import FlushLimits
-from kvorum.kv.server.server import Server
-from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
@@ -41,7 +39,6 @@ from kvorum.messages.local import (
     FlushState,
     Propose,
     ReadIndexResponse,
-    RoleChanged,
     SnapshotProgress,
     StateFlushed,
 )
@@ -53,12 +50,8 @@ from kvorum.messages.peer import (
     SYSTEM_REGION,
     Entry,
     LimitWrites,
-    Membership,
-    Snapshot,
 )
 from kvorum.messages.regions import HOT, INDIVISIBLE, peer_id
-from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from kvorum.storage.split import finish
 from tests.kv.conftest import (
     FOLLOWER,
     LIMITS,
@@ -70,25 +63,14 @@ from tests.kv.conftest import (
     put,
     values_of,
 )
-from tests.kv.server.sharded import CATALOG, KEY, PEER, RECORD, SPACE
+from tests.kv.server.sharded import CATALOG, KEY, PEER, SPACE, start_leader
 
 
 @pytest.fixture
 def server():
     """Return a server that leads regions 0 and 7."""
-    state = SimulatedStore(StateDisk())
-    finish(state, initial_state(CATALOG, RECORD, ()))
-    base = Snapshot(0, 0, Membership((1, 2, 3)))
-    regions = [
-        RegionSetup(0, 1, SimulatedStore(StateDisk()), base, 0),
-        RegionSetup(7, PEER, state, base, 0),
-    ]
     store = StoreSetup(settings=PlacementSettings(region_bytes_max=100, region_load_max=2))
-    server = Server(NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), regions, now_s=0, store=store)
-    machine = server.system.machine
-    machine.catalog = machine.catalog._replace(regions=CATALOG)
-    for region in server.regions:
-        server.on_raft(RoleChanged(region, "leader", 1, 3))
+    server = start_leader(CATALOG, NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), store)
     confirm(server, 0)
     return server
 
