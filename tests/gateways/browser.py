@@ -10,9 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 
-from kvorum import Clerk
-from kvorum.cli.kvorum import main as launcher
-from tests.ports import reserve_base_port
+from tests.cluster.harness.deployment import Deployment
 
 NAMES = ("chromium", "chromium-browser", "google-chrome")
 CHROMIUM = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, NAMES)), None)
@@ -39,28 +37,20 @@ def chromium() -> Iterator[Browser]:
             browser.close()
 
 
-class BrowserCluster:
+class BrowserCluster(Deployment):
     """A supervised cluster and a browser that opens its pages."""
 
-    def __init__(self, data: Path, browser: Browser) -> None:
-        self.data, self.base_port = data, reserve_base_port()
+    def __init__(self, directory: Path, browser: Browser) -> None:
+        super().__init__(directory)
         self.browser = browser
         self.errors: list[str] = []
-
-    def run(self, *arguments: str) -> None:
-        """Run a `kvorum` command on this cluster."""
-        assert launcher.main([*arguments, "--data", str(self.data)]) == 0
-
-    def clerk(self) -> Clerk:
-        """Return a new client."""
-        return Clerk([f"127.0.0.1:{self.base_port + number}" for number in (1, 2, 3)])
 
     def open(self, node: str = "node1", **options: Any) -> Page:  # noqa: ANN401 - for new_page
         """Open a node's page and collect its console errors."""
         page = self.browser.new_page(**options)
         page.on("pageerror", lambda error: self.errors.append(str(error)))
         page.on("console", self._on_console)
-        page.goto(f"http://127.0.0.1:{self.base_port + 200 + int(node[4:])}/")
+        page.goto(self.page_url(int(node[4:])))
         return page
 
     def _on_console(self, message: ConsoleMessage) -> None:

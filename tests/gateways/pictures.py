@@ -9,7 +9,7 @@ import random
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -18,11 +18,9 @@ from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
 from kvorum import Clerk, Job, op
-from kvorum.cli.kvorum import main as launcher
-from kvorum.client.admin.status import leadership, poll_once
 from tests import ROOT
+from tests.cluster.harness.deployment import Deployment
 from tests.gateways.browser import chromium
-from tests.ports import reserve_base_port
 from tests.waiting import pause
 
 PICTURES = ROOT / "docs/pictures"
@@ -78,7 +76,7 @@ Frames = list[dict[str, Any]]
 def main() -> None:
     """Write the screenshots and the animation."""
     PICTURES.mkdir(exist_ok=True)
-    with running_cluster() as address, chromium() as browser:
+    with started(3) as cluster, under_load(cluster) as address, chromium() as browser:
         film(browser, address, take_stills(browser, address))
     with chromium() as browser:
         take_region_map(browser)
@@ -86,29 +84,33 @@ def main() -> None:
 
 
 @contextmanager
-def running_cluster() -> Iterator[str]:
-    """Run three nodes under a light load, and yield the URL of a follower's page."""
-    data, base_port = tempfile.mkdtemp(), reserve_base_port()
-    ports = {f"node{number}": base_port + number for number in (1, 2, 3)}
-    launcher.main(["up", "--detach", "--nodes=3", f"--base-port={base_port}", f"--data={data}"])
+def started(nodes: int) -> Iterator[Deployment]:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        closing(Deployment(Path(directory))) as cluster,
+    ):
+        cluster.up(nodes)
+        yield cluster
+
+
+@contextmanager
+def under_load(cluster: Deployment) -> Iterator[str]:
+    """Put three nodes under a light load, and yield the URL of a follower's page."""
     stop = threading.Event()
-    writer = threading.Thread(target=write, args=(list(ports.values()), stop))
+    writer = threading.Thread(target=write, args=(cluster, stop))
     writer.start()
     try:
-        reports = poll_once({name: f"127.0.0.1:{port}" for name, port in ports.items()}, 5.0)
-        leader = leadership(report.status for report in reports.values()).leader
-        assert leader is not None
-        follower = next(port for name, port in ports.items() if name != leader)
-        yield f"http://127.0.0.1:{follower + 200}/"
+        cluster.wait_for_voters(3)
+        follower = next(name for name, role in cluster.members().items() if role == "voter")
+        yield cluster.page_url(int(follower.removeprefix("node")))
     finally:
         stop.set()
         writer.join()
-        launcher.main(["down", f"--data={data}"])
 
 
-def write(ports: list[int], stop: threading.Event) -> None:
+def write(cluster: Deployment, stop: threading.Event) -> None:
     """Write slowly enough for the page to show each log entry."""
-    with Clerk([f"127.0.0.1:{port}" for port in ports]) as clerk:
+    with cluster.clerk() as clerk:
         count = 0
         while not stop.wait(0.3):
             count += 1
@@ -140,43 +142,35 @@ def take_stills(browser: Browser, address: str) -> Frames:
 
 def take_region_map(browser: Browser) -> None:
     """Take a screenshot of a sharded space on five nodes, while one of them is paused."""
-    data, base_port = tempfile.mkdtemp(), reserve_base_port()
-    launcher.main(["up", "--detach", "--nodes=5", f"--base-port={base_port}", f"--data={data}"])
-    try:
+    with started(5) as cluster:
         page = browser.new_page(viewport={"width": WIDTH, "height": 710}, device_scale_factor=2)
-        page.goto(f"http://127.0.0.1:{base_port + 201}/#regions")
-        with Clerk([f"127.0.0.1:{base_port + 1}"], timeout=30) as clerk:
+        page.goto(f"{cluster.page_url(1)}#regions")
+        with cluster.clerk() as clerk:
             clerk.create_space("orders", sharded=True, shard_separator="/")
             carts = (op.put(f"user{number:04}/cart", bytes(900)) for number in range(10_000))
             clerk.space("orders").batch(carts)
             for number in (5000, 2500, 7500, 1000, 3500, 6000, 9000):
                 clerk.admin.split_region("orders", f"user{number:04}/")
         page.wait_for_timeout(BEFORE_MS)
-        launcher.main(["fault", "pause", "node5", f"--data={data}"])
+        cluster.run("fault", "pause", "node5")
         page.wait_for_timeout(AFTER_MS)
         page.screenshot(path=PICTURES / "regions.png")
-        launcher.main(["fault", "resume", "node5", f"--data={data}"])
-    finally:
-        launcher.main(["down", f"--data={data}"])
+        cluster.run("fault", "resume", "node5")
 
 
 def take_jobs(browser: Browser) -> None:
     """Take a screenshot of a shop's queues and schedules, some of which need attention."""
-    data, base_port = tempfile.mkdtemp(), reserve_base_port()
-    launcher.main(["up", "--detach", "--nodes=1", f"--base-port={base_port}", f"--data={data}"])
-    try:
+    with started(1) as cluster:
         page = browser.new_page(viewport={"width": WIDTH, "height": 860}, device_scale_factor=2)
         with (
             patch("socket.gethostname", return_value="shop-1"),
-            Clerk([f"127.0.0.1:{base_port + 1}"], timeout=30) as clerk,
+            cluster.clerk() as clerk,
             running_shop(clerk),
         ):
-            page.goto(f"http://127.0.0.1:{base_port + 201}/#jobs")
+            page.goto(f"{cluster.page_url(1)}#jobs")
             page.get_by_role("button", name="mails", exact=True).dispatch_event("click")
             page.wait_for_timeout(3 * BEFORE_MS)
             page.screenshot(path=PICTURES / "jobs.png")
-    finally:
-        launcher.main(["down", f"--data={data}"])
 
 
 @contextmanager

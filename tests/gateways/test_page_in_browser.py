@@ -3,6 +3,7 @@
 import json
 import re
 import time
+from contextlib import closing
 
 import pytest
 
@@ -24,17 +25,14 @@ FIRST_FRAME = """import("./api.js").then(
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three nodes with a few keys, shared because starting takes seconds."""
-    with chromium() as browser:
-        cluster = BrowserCluster(tmp_path_factory.mktemp("page") / "data", browser)
-        cluster.run("up", "--detach", "--nodes", "3", "--base-port", str(cluster.base_port))
-        try:
-            with cluster.clerk() as clerk:
-                clerk.put("users/1", '{"name": "Ada", "plan": "solo"}')
-                clerk.put("users/1", '{"name": "Ada", "plan": "team"}')
-                clerk.put(HOSTILE, "<b>bold</b>")
-            yield cluster
-        finally:
-            cluster.run("down")
+    directory = tmp_path_factory.mktemp("page")
+    with chromium() as browser, closing(BrowserCluster(directory, browser)) as cluster:
+        cluster.up()
+        with cluster.clerk() as clerk:
+            clerk.put("users/1", '{"name": "Ada", "plan": "solo"}')
+            clerk.put("users/1", '{"name": "Ada", "plan": "team"}')
+            clerk.put(HOSTILE, "<b>bold</b>")
+        yield cluster
 
 
 @pytest.fixture(autouse=True)
@@ -45,20 +43,18 @@ def no_script_errors(cluster):
     assert errors == []
 
 
-def cli_status(cluster, capsys):
-    capsys.readouterr()
-    cluster.run("status", "--json")
-    return json.loads(capsys.readouterr().out)
+def cli_status(cluster):
+    return json.loads(cluster.run("status", "--json"))
 
 
 def node_row(page, node):
     return page.locator(f'.row[data-node="{node}"]')
 
 
-def test_the_page_matches_kvorum_status(cluster, capsys):
+def test_the_page_matches_kvorum_status(cluster):
     page = cluster.open()
     expect(page.locator("#status")).to_contain_text("Healthy.")
-    status = cli_status(cluster, capsys)
+    status = cli_status(cluster)
     leader = status["leader"]
     expect(page.locator("#status")).to_contain_text(
         f"{leader} is the leader in term {status['term']}"
@@ -72,9 +68,9 @@ def test_the_page_matches_kvorum_status(cluster, capsys):
     page.close()
 
 
-def test_the_leader_can_be_killed_and_restarted(cluster, capsys):
+def test_the_leader_can_be_killed_and_restarted(cluster):
     """The page shows the failure within a second."""
-    leader = cli_status(cluster, capsys)["leader"]
+    leader = cli_status(cluster)["leader"]
     page = cluster.open("node1" if leader != "node1" else "node2")
     expect(page.locator("#status")).to_contain_text("Healthy.")
     row = node_row(page, leader)
@@ -143,9 +139,8 @@ def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
 def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_closed(
     cluster, tmp_path
 ):
-    other = BrowserCluster(tmp_path / "data", cluster.browser)
-    other.run("up", "--detach", "--nodes", "3", "--base-port", str(other.base_port))
-    try:
+    with closing(BrowserCluster(tmp_path, cluster.browser)) as other:
+        other.up()
         with other.open() as page:
             expect(page.locator("#status")).to_contain_text("Healthy.")
         other.run("member", "replace", "node2", "node5")
@@ -157,8 +152,6 @@ def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_close
             expect(page.locator("#status")).to_contain_text("1 of 3 nodes is up")
             expect(page.locator(".events")).to_contain_text("node5 was killed")
             frame = page.evaluate(FIRST_FRAME)
-    finally:
-        other.run("down")
 
     assert [node["name"] for node in frame["nodes"]] == ["node1", "node3", "node5"]
     times = {event["text"]: event["at"] for event in frame["events"]}

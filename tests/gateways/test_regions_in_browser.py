@@ -1,7 +1,7 @@
 """The page, the metrics and the probes of a real cluster with a sharded space."""
 
 import re
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from urllib.request import urlopen
 
 import pytest
@@ -29,25 +29,18 @@ TIMEOUT_S = 60
 def cluster(tmp_path_factory):
     """Four nodes and two regions. Balancing is off, so that only the tests move peers."""
     directory = tmp_path_factory.mktemp("regions")
-    config = directory / "config.yaml"
-    config.write_text("regions: {balance: false}\n")
-    with chromium() as browser:
-        cluster = BrowserCluster(directory / "data", browser)
-        port = str(cluster.base_port)
-        cluster.run("up", "--detach", "--nodes", "4", "--base-port", port, "--config", str(config))
-        try:
-            with cluster.clerk() as clerk:
-                clerk.create_space("orders", sharded=True, shard_separator="/", timeout=TIMEOUT_S)
-                orders = clerk.space("orders")
-                orders.put("ada/plan", "solo", timeout=TIMEOUT_S)
-                (region,) = clerk.admin.regions()
-                if 1 not in hosts(region):  # it serves the page, so it cannot be the spare node
-                    clerk.admin.move_region(region.id, hosts(region)[0], 1)
-                clerk.admin.split_region("orders", HOSTILE)
-                orders.batch([op.put("ada/plan", "team"), *[op.put("zoe/plan", "solo")] * 20])
-            yield cluster
-        finally:
-            cluster.run("down")
+    with chromium() as browser, closing(BrowserCluster(directory, browser)) as cluster:
+        cluster.up(4, regions={"balance": False})
+        with cluster.clerk() as clerk:
+            clerk.create_space("orders", sharded=True, shard_separator="/", timeout=TIMEOUT_S)
+            orders = clerk.space("orders")
+            orders.put("ada/plan", "solo", timeout=TIMEOUT_S)
+            (region,) = clerk.admin.regions()
+            if 1 not in hosts(region):  # it serves the page, so it cannot be the spare node
+                clerk.admin.move_region(region.id, hosts(region)[0], 1)
+            clerk.admin.split_region("orders", HOSTILE)
+            orders.batch([op.put("ada/plan", "team"), *[op.put("zoe/plan", "solo")] * 20])
+        yield cluster
 
 
 @pytest.fixture
@@ -164,7 +157,7 @@ def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     expect(page.locator("tbody tr")).to_have_count(3)
     page.set_viewport_size({"width": 360, "height": 800})
     assert page.evaluate("document.documentElement.scrollWidth") == 360
-    logs = "".join(log.read_text() for log in cluster.data.glob("node*.log"))
+    logs = "".join(log.read_text() for log in cluster.directory.glob("data/node*.log"))
     assert f"region change region={region.id} change=seal it because=no transaction" in logs
 
 

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
@@ -12,8 +13,8 @@ from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
 from kvorum.cluster.admin import changes
 from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
+from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.cluster.harness.turnover import TurnoverLoad
-from tests.cluster.members.deployment import COMMAND_S, Deployment
 from tests.smalldisk import mounted
 from tests.waiting import until
 
@@ -23,11 +24,8 @@ pytestmark = pytest.mark.exhaustive
 @pytest.fixture
 def deployment(tmp_path) -> Iterator[Deployment]:
     """An empty deployment, shut down after the test."""
-    deployment = Deployment(tmp_path)
-    yield deployment
-    deployment.run("down")
-    if (tmp_path / "data-recovered/cluster.key").exists():
-        deployment.run("down", "--data", "data-recovered")
+    with closing(Deployment(tmp_path)) as deployment:
+        yield deployment
 
 
 @pytest.mark.slow
@@ -45,13 +43,13 @@ def test_zones_come_from_the_config_or_from_member_add(deployment):
 
     deployment.set_zones("a", "changed")
     # After the move, members.json has the node's address, and only config.yaml has its zone.
-    deployment.run("member", "move", "node2", f"127.0.0.1:{deployment.base_port + 9}")
+    deployment.run("member", "move", "node2", deployment.endpoint(9))
     until(lambda: deployment.zones() == ["a", "changed", "c"])
 
     deployment.run("down")
     deployment.run("up", "--detach")
     deployment.run("node", "stop", "node3")
-    endpoint = f"127.0.0.1:{deployment.base_port + 1}"
+    endpoint = deployment.endpoint(1)
     assert deployment.zones("--endpoints", endpoint) == ["a", "changed", "c"]
     assert "changed" in deployment.run("member", "list")
 
@@ -67,9 +65,8 @@ def test_the_zone_of_the_host_overrides_the_entry(deployment, monkeypatch):
 @pytest.mark.slow
 def test_a_cluster_grows_and_shrinks_under_load(deployment):
     """The cluster goes from one node to three and back to one, which is not the original node."""
-    deployment.configure(1)
-    deployment.run("up", "--detach")
-    load = TurnoverLoad(0, f"127.0.0.1:{deployment.base_port + 1}")
+    deployment.up(1)
+    load = TurnoverLoad(0, deployment.endpoint(1))
 
     assert deployment.run("member", "add", "node2") == "node2 is a voter\n"
     assert "is a learner" in deployment.run("member", "add", "node3", "--learner")
@@ -81,9 +78,9 @@ def test_a_cluster_grows_and_shrinks_under_load(deployment):
     assert deployment.run("member", "promote", "node3") == "node3 is a voter\n"
     assert deployment.run("member", "transfer", "node3") == "node3 is the leader\n"
     assert deployment.members() == {"node1": "voter", "node2": "voter", "node3": "leader"}
-    taken = f"127.0.0.1:{deployment.base_port + 3}"
+    taken = deployment.endpoint(3)
     assert "port of node3" in deployment.run("member", "move", "node2", taken, code=2)
-    deployment.run("member", "move", "node2", f"127.0.0.1:{deployment.base_port + 9}")
+    deployment.run("member", "move", "node2", deployment.endpoint(9))
     assert deployment.run("member", "replace", "node1", "node4") == "replaced node1 with node4\n"
     for name in ("node2", "node4"):
         assert json.loads(deployment.run("member", "remove", name, "--json"))["done"]
@@ -101,8 +98,7 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(deployment):
 
     The address is in log entries that the node has missed. A wiped node has the same problem.
     """
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     deployment.run("fault", "partition", "node3")
     deployment.run("member", "add", "node4", "--force")
     deployment.run("member", "transfer", "node4")
@@ -122,13 +118,12 @@ def test_a_node_that_missed_an_addition_follows_the_new_leader(deployment):
 
 def test_a_wiped_sole_initial_member_does_not_bootstrap_again(deployment):
     """Its config lists no peers to ask, but the nodes added later still contact it."""
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     for name in ("node2", "node3"):
         deployment.run("member", "add", name)
     deployment.run("member", "transfer", "node2")
     deployment.run("node", "stop", "node1")
-    with Clerk(f"127.0.0.1:{deployment.base_port + 2}") as clerk:
+    with Clerk(deployment.endpoint(2)) as clerk:
         clerk.put("kept", "yes")
     (deployment.directory / "empty").mkdir()
     shutil.copy(deployment.directory / "data/cluster.key", deployment.directory / "empty")
@@ -136,7 +131,7 @@ def test_a_wiped_sole_initial_member_does_not_bootstrap_again(deployment):
     command = [sys.executable, "-m", "kvorum.launcher", "node", "run", "node1", "--data", "empty"]
     with subprocess.Popen(command, cwd=deployment.directory) as node1:
         try:
-            with Clerk(f"127.0.0.1:{deployment.base_port + 1}", timeout=COMMAND_S) as clerk:
+            with Clerk(deployment.endpoint(1), timeout=COMMAND_S) as clerk:
                 assert clerk.get("kept") == b"yes"
             assert deployment.run("member", "promote", "node1") == "node1 is a voter\n"
         finally:
@@ -146,8 +141,7 @@ def test_a_wiped_sole_initial_member_does_not_bootstrap_again(deployment):
 @pytest.mark.slow
 def test_rebuild_returns_once_the_node_has_rejoined(deployment):
     """A status from the old process must not count, and an interrupted rebuild can be resumed."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     deployment.run("member", "transfer", "node1")
 
     deployment.run("member", "rebuild", "node2")
@@ -161,8 +155,7 @@ def test_rebuild_returns_once_the_node_has_rejoined(deployment):
 
 def test_a_rebuild_that_outlasts_its_reservation_does_not_wipe_the_node(deployment, monkeypatch):
     """Meanwhile, the cluster may have accepted a change that relies on the node."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     deployment.wait_for_voters(3)
 
     with monkeypatch.context() as patch:
@@ -175,8 +168,7 @@ def test_a_rebuild_that_outlasts_its_reservation_does_not_wipe_the_node(deployme
 
 def test_a_node_name_takes_precedence_over_an_id(deployment):
     """The node named "1" has ID 2."""
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     deployment.run("member", "add", "1", "--learner")
     deployment.run("member", "remove", "1")
     assert deployment.members() == {"node1": "leader"}
@@ -184,8 +176,7 @@ def test_a_node_name_takes_precedence_over_an_id(deployment):
 
 def test_reject_unhealthy_add(deployment):
     """As in etcd, adding a voter is refused if the new quorum would need every healthy node."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     deployment.run("node", "stop", "node3")
     assert "only 2 of 3 voters are healthy" in deployment.run("member", "add", "node4", code=2)
     assert deployment.run("member", "add", "node4", "--force") == "node4 is a voter\n"
@@ -193,8 +184,7 @@ def test_reject_unhealthy_add(deployment):
 
 def test_reject_unhealthy_remove(deployment):
     """As in etcd, a removal that would break quorum is refused."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     deployment.run("node", "stop", "node3")
     refusal = json.loads(deployment.run("member", "remove", "node2", "--json", code=2))
     assert not refusal["done"] and "not a quorum" in refusal["message"]
@@ -204,8 +194,7 @@ def test_reject_unhealthy_remove(deployment):
 
 def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deployment):
     """Another machine has just been allowed to rebuild node2, which is still running."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
+    deployment.up(3)
     with Clerk(deployment.directory / "config.yaml") as clerk:
         deployment.wait_for_voters(3)
         clerk.call(set_outage(2, active=True, force=True))
@@ -219,17 +208,15 @@ def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deploym
 
 def test_adding_a_node_on_a_full_disk_says_why_it_waits(deployment, monkeypatch):
     monkeypatch.setattr(members_module, "STALL_TIMEOUT_S", 3.0)
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     with mounted(deployment.directory / "data/node2", 4096):
         assert "the disk of node2 is full" in deployment.run("member", "add", "node2", code=1)
 
 
 def test_no_request_fails_during_node_turnover(deployment):
     """One node is killed, wiped and replaced, and then all restart as in an upgrade."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
-    load = TurnoverLoad(0, f"127.0.0.1:{deployment.base_port + 1}")
+    deployment.up(3)
+    load = TurnoverLoad(0, deployment.endpoint(1))
     until(lambda: load.written)
 
     deployment.run("fault", "kill", "node1")
@@ -244,9 +231,8 @@ def test_no_request_fails_during_node_turnover(deployment):
 @pytest.mark.slow
 def test_a_cluster_is_recovered_from_one_of_three_nodes(deployment):
     """The new cluster has the survivor's data, and existing clients keep working with it."""
-    deployment.configure(1, 2, 3)
-    deployment.run("up", "--detach")
-    with Clerk(f"127.0.0.1:{deployment.base_port + 1}", timeout=60) as clerk:
+    deployment.up(3)
+    with Clerk(deployment.endpoint(1), timeout=60) as clerk:
         clerk.put("a", "1")
         seen = clerk.call(op.page("a")).revision
         assert "does not need recovery" in deployment.run("recover", "node1", code=2)
@@ -271,8 +257,7 @@ def test_a_cluster_is_recovered_from_one_of_three_nodes(deployment):
 
 def test_recovery_raises_the_revision_above_the_end_of_the_log(deployment):
     """This holds with authentication enabled and with the state on disk far behind the log."""
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     deployment.run("user", "add", "shop", "--key", "shop.key")
     deployment.run("auth", "enable")
     with Clerk(deployment.directory / "config.yaml") as clerk:
@@ -295,8 +280,7 @@ def test_recovery_raises_the_revision_above_the_end_of_the_log(deployment):
 
 def test_recovery_from_damaged_data_fails_and_its_directory_cannot_be_started(deployment):
     """The error does not suggest `rebuild`, because there is no majority to resync from."""
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     with Clerk(deployment.directory / "config.yaml") as clerk:
         clerk.put("a", "intact")
         deployment.run("node", "restart", "node1")
@@ -319,8 +303,7 @@ def test_recovery_from_damaged_data_fails_and_its_directory_cannot_be_started(de
 
 
 def test_inspecting_a_survivor_finds_damage_that_replaying_its_log_does_not(deployment):
-    deployment.configure(1)
-    deployment.run("up", "--detach")
+    deployment.up(1)
     with Clerk(deployment.directory / "config.yaml") as clerk:
         clerk.put("a", "intact")
     deployment.run("down")

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from random import Random
 
@@ -22,7 +22,7 @@ from kvorum.client import Target
 from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
 from kvorum.cluster.local.handle import ClusterHandle, Selector
-from tests.cluster.members.deployment import COMMAND_S, Deployment
+from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.needs import needs_proc
 from tests.waiting import pause, until
 
@@ -35,14 +35,7 @@ PERIOD_S = 0.1
 
 
 class Site(Deployment):
-    """Three nodes with the default settings, and a sharded space."""
-
-    def up(self) -> None:
-        self.configure(1, 2, 3)
-        self.run("up", "--detach")
-        with self.clerk() as clerk:
-            clerk.create_space("orders", sharded=True)
-            clerk.space("orders").count()
+    """A deployment whose commands can also run as processes of their own."""
 
     def pids(self) -> list[int]:
         reports = ClusterHandle.select(Selector(data=self.directory / "data")).reports()
@@ -70,12 +63,13 @@ class Site(Deployment):
 
 @pytest.fixture
 def site(tmp_path) -> Iterator[Site]:
-    site = Site(tmp_path)
-    try:
+    """Three nodes with the default settings, and a sharded space."""
+    with closing(Site(tmp_path)) as site:
         site.up()
+        with site.clerk() as clerk:
+            clerk.create_space("orders", sharded=True)
+            clerk.space("orders").count()
         yield site
-    finally:
-        site.run("down")
 
 
 def send_signal(pids: list[int], number: signal.Signals) -> None:

@@ -4,8 +4,8 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,8 +20,8 @@ from kvorum.cluster.status import members
 from kvorum.kv.clerk.op.admin import set_member, set_outage
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode
+from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
-from tests.cluster.members.deployment import COMMAND_S, Deployment
 from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -30,13 +30,7 @@ VALUES = {b"%c/%d" % (letter, number): b"%d" % number for letter in b"az" for nu
 
 
 class Sharded(Deployment):
-    """Nodes that move no region unless they have to."""
-
-    def up(self, nodes: int) -> None:
-        self.configure(*range(1, nodes + 1))
-        with (self.directory / "config.yaml").open("a") as config:
-            config.write("regions: {balance: false}\nweb: {access: none}\n")
-        self.run("up", "--detach")
+    """A deployment with helpers for its sharded spaces."""
 
     def fill(self, space: str, replicas: int) -> None:
         with self.clerk() as clerk:
@@ -59,27 +53,14 @@ class Sharded(Deployment):
             self.run("region", "move", str(region["id"]), source, target)
         return str(region["id"])
 
-    @contextmanager
-    def run_unsupervised(self, names: Iterable[str], data: Path) -> Iterator[None]:
-        """Run nodes from another data directory, as a service manager on their own host would."""
-        with ExitStack() as stack:
-            for name in names:
-                words = "node", "run", name, "--config", "config.yaml", "--data", str(data)
-                command = [sys.executable, "-m", "kvorum.launcher", *words]
-                process = stack.enter_context(subprocess.Popen(command, cwd=self.directory))
-                stack.callback(process.kill)
-            yield
-
 
 @pytest.fixture
 def sharded(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Sharded]:
-    deployment = Sharded(tmp_path)
-    try:
-        deployment.up(getattr(request, "param", 3))
+    """Nodes that move no region unless they have to."""
+    nodes = getattr(request, "param", 3)
+    with closing(Sharded(tmp_path)) as deployment:
+        deployment.up(nodes, regions={"balance": False}, web={"access": "none"})
         yield deployment
-    finally:
-        deployment.run("down")
-        deployment.run("down", "--data", str(tmp_path / "data-recovered"))
 
 
 @pytest.mark.slow
@@ -219,9 +200,9 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
 
     # Together, the removed nodes are a majority of the child, and know nothing of the recovery.
     shutil.copy(sharded.directory / "data/cluster.key", old_data)
-    with sharded.run_unsupervised(lost, old_data):
+    with sharded.unsupervised(lost, "--data", str(old_data)):
         for node in (2, 3):
-            until(partial(has_stopped, child, f"127.0.0.1:{sharded.base_port + node}"), COMMAND_S)
+            until(partial(has_stopped, child, sharded.endpoint(node)), COMMAND_S)
 
     with sharded.clerk() as clerk:
         assert clerk.space("orders").put("z/new", "") > lost_revision

@@ -1,21 +1,17 @@
 """Six nodes in three zones, with authentication and under load, lose whole zones."""
 
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 import pytest
-import yaml
 
 from kvorum import Clerk, op
 from kvorum.client import Credentials
-from tests import ROOT
+from tests.cluster.harness.deployment import Deployment
 from tests.cluster.harness.regions import POLL_S, nodes_of, shard
-from tests.ports import reserve_base_port
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
@@ -26,49 +22,27 @@ SHARDS = [shard(number) for number in range(6)]
 RECOVERY_S_MAX = 5
 
 
-class ZonedCluster:
+class ZonedCluster(Deployment):
     """Nodes that each have a loopback address of their own, and so count as separate hosts."""
 
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._base_port = reserve_base_port(len(ZONE_OF))
-        self._processes: dict[int, subprocess.Popen[bytes]] = {}
-        self.endpoints = [f"127.0.{node}.1:{self._base_port + node}" for node in range(1, 7)]
+        super().__init__(directory, len(ZONE_OF))
+        self._running = {zone: ExitStack() for zone in ZONES}
+        self.endpoints = [self.endpoint(node) for node in range(1, 7)]
 
-    def configure(self, zones):
-        nodes = [
-            {
-                "name": f"node{node}",
-                "id": node,
-                "host": f"127.0.{node}.1",
-                "zone": zone,
-                "client_port": self._base_port + node,
-                "peer_port": self._base_port + 100 + node,
-            }
-            for zone in zones
-            for node in ZONES[zone]
-        ]
-        config = {"nodes": nodes, "web": {"access": "none"}}
-        (self._directory / "config.yaml").write_text(yaml.safe_dump(config))
+    def host(self, node):
+        return f"127.0.{node}.1"
 
-    def _command(self, words):
-        config = self._directory / "config.yaml"
-        return [sys.executable, ROOT / "launcher.py", *words.split(), "--config", config]
-
-    def run(self, words):
-        subprocess.run(self._command(words), check=True, timeout=3 * DEADLINE_S)
+    def configure_zones(self, zones):
+        nodes = [node for zone in zones for node in ZONES[zone]]
+        self.configure(*nodes, web={"access": "none"})
+        self.set_zones(*(ZONE_OF[node] for node in nodes))
 
     def start(self, zone):
-        for node in ZONES[zone]:
-            with (self._directory / f"node{node}.log").open("a") as log:
-                command = self._command(f"node run node{node}")
-                self._processes[node] = subprocess.Popen(command, stderr=log)
+        self._running[zone].enter_context(self.unsupervised(f"node{node}" for node in ZONES[zone]))
 
     def kill(self, zone):
-        for node in ZONES[zone]:
-            if process := self._processes.pop(node, None):
-                process.kill()
-                process.wait()
+        self._running[zone].close()
 
     def close(self):
         for zone in ZONES:
@@ -78,8 +52,8 @@ class ZonedCluster:
 @pytest.fixture
 def cluster(tmp_path):
     with closing(ZonedCluster(tmp_path)) as zoned:
-        zoned.configure("abc")
-        zoned.run("key create")
+        zoned.configure_zones("abc")
+        zoned.run("key", "create")
         for zone in "abc":
             zoned.start(zone)
         zoned.run("bootstrap")
@@ -155,10 +129,10 @@ def test_each_zone_can_be_lost_and_one_can_be_replaced(cluster, login):
             if zone != "c":
                 cluster.start(zone)
 
-        cluster.configure("abcd")
+        cluster.configure_zones("abcd")
         cluster.start("d")
-        cluster.run("member replace node5 node7")
-        cluster.run("member replace node6 node8")
+        cluster.run("member", "replace", "node5", "node7")
+        cluster.run("member", "replace", "node6", "node8")
 
         wait_until_spread(clerk, "abd")
         lose_zone(cluster, "a", login)

@@ -1,22 +1,16 @@
 """The web gateway with a real supervisor and real nodes."""
 
 import json
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kvorum import Clerk
-from kvorum.config import local_nodes
-from tests import ROOT
+from tests.cluster.harness.deployment import Deployment
 from tests.gateways.web.page import Page
-from tests.ports import reserve_base_port
 from tests.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -29,28 +23,17 @@ ATTEMPTS = 3
 """Only one attempt must be fast enough, because a busy machine can stall."""
 
 
-def run(*arguments: str) -> str:
-    """Run the launcher and return its output."""
-    command = [sys.executable, str(ROOT / "launcher.py"), *arguments]
-    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
-
-
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, int]]:
-    """A supervised cluster: its data directory and base port."""
-    tmp_path = tmp_path_factory.mktemp("cluster")
-    base = reserve_base_port()
-    options = ("--nodes", str(NODES), "--base-port", str(base), "--data", str(tmp_path))
-    try:
-        assert f"http://127.0.0.1:{base + 201}/" in run("up", "--detach", *options)
-        yield tmp_path, base
-    finally:
-        run("down", "--data", str(tmp_path))
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
+    with closing(Deployment(tmp_path_factory.mktemp("cluster"))) as cluster:
+        options = "--nodes", str(NODES), "--base-port", str(cluster.base_port)
+        assert cluster.page_url(1) in cluster.run("up", "--detach", *options)
+        yield cluster
 
 
 def test_monitoring_needs_no_token_and_explains_unreadiness(cluster):
     """A node without a quorum is healthy but not ready."""
-    data, base = cluster
+    base = cluster.base_port
 
     def request(path: str) -> tuple[int, str]:
         with closing(HTTPConnection("127.0.0.1", base + 201, timeout=30)) as connection:
@@ -63,21 +46,21 @@ def test_monitoring_needs_no_token_and_explains_unreadiness(cluster):
     assert request("/")[0] == 403
 
     for name in ("node2", "node3"):
-        run("fault", "pause", name, "--data", str(data))
+        cluster.run("fault", "pause", name)
     until(lambda: request("/readyz")[0] == 503, what="node1 knows no leader")
     assert "no leader" in request("/readyz")[1]
     assert request("/livez") == (200, "ok\n")
     assert "\nkvorum_ready 0.0\n" in request("/metrics")[1]
     for name in ("node2", "node3"):
-        run("fault", "resume", name, "--data", str(data))
+        cluster.run("fault", "resume", name)
     until(lambda: request("/readyz")[0] == 200, what="node1 is ready again")
 
 
 def test_frames_match_status_and_show_a_failover(cluster):
-    data, base = cluster
-    with Clerk([node.client for node in local_nodes(base, NODES)]) as clerk:
+    base = cluster.base_port
+    with cluster.clerk() as clerk:
         clerk.put("greeting", "hello")
-    status = json.loads(run("status", "--json", "--data", str(data)))
+    status = json.loads(cluster.run("status", "--json"))
     pages = {node["name"]: Page(base + 200 + node["id"]) for node in status["nodes"]}
     frames = pages["node1"].frames()
     expected = {node["name"]: node for node in status["nodes"]}
