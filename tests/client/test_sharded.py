@@ -15,17 +15,11 @@ from kvorum import (
     op,
 )
 from kvorum.client.admin import region_admin
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 
 KEYS = [b"%04d/k" % number for number in range(2_500)]
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(1) as cluster:
-        yield cluster
 
 
 @pytest.fixture

@@ -3,78 +3,36 @@
 import json
 import re
 import time
-from pathlib import Path
-from typing import Any
+from contextlib import closing
 
 import pytest
 
 pytest.importorskip("playwright")
 
-from playwright.sync_api import Browser, ConsoleMessage, Page, expect
+from playwright.sync_api import expect
 
-from kvorum import Clerk
-from kvorum.cli.kvorum import main as launcher
-from tests.gateways.browser import CHROMIUM, chromium
-from tests.ports import reserve_base_port
+from tests.gateways.browser import BrowserCluster, chromium, needs_chromium
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
-]
+pytestmark = [pytest.mark.slow, needs_chromium]
 
-WAIT_MS = 20_000
 HOSTILE = "users/<img src=x onerror=document.title='stolen'>"
 PHONE = {"width": 390, "height": 844}
 FIRST_FRAME = """import("./api.js").then(
   (api) => new Promise((resolve) => api.subscribe("live", {}, resolve))
 )"""
 
-expect.set_options(timeout=WAIT_MS)
-
-
-class BrowserCluster:
-    """A supervised cluster and a browser that opens its pages."""
-
-    def __init__(self, data: Path, browser: Browser) -> None:
-        self.data, self.base_port = data, reserve_base_port()
-        self.browser = browser
-        self.errors: list[str] = []
-
-    def run(self, *arguments: str) -> None:
-        """Run a `kvorum` command on this cluster."""
-        assert launcher.main([*arguments, "--data", str(self.data)]) == 0
-
-    def clerk(self) -> Clerk:
-        """Return a new client."""
-        return Clerk([f"127.0.0.1:{self.base_port + number}" for number in (1, 2, 3)])
-
-    def open(self, node: str = "node1", **options: Any) -> Page:  # noqa: ANN401 - for new_page
-        """Open a node's page and collect its console errors."""
-        page = self.browser.new_page(**options)
-        page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("console", self._on_console)
-        page.goto(f"http://127.0.0.1:{self.base_port + 200 + int(node[4:])}/")
-        return page
-
-    def _on_console(self, message: ConsoleMessage) -> None:
-        if message.type == "error":
-            self.errors.append(message.text)
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three nodes with a few keys, shared because starting takes seconds."""
-    with chromium() as browser:
-        cluster = BrowserCluster(tmp_path_factory.mktemp("page") / "data", browser)
-        cluster.run("up", "--detach", "--nodes", "3", "--base-port", str(cluster.base_port))
-        try:
-            with cluster.clerk() as clerk:
-                clerk.put("users/1", '{"name": "Ada", "plan": "solo"}')
-                clerk.put("users/1", '{"name": "Ada", "plan": "team"}')
-                clerk.put(HOSTILE, "<b>bold</b>")
-            yield cluster
-        finally:
-            cluster.run("down")
+    directory = tmp_path_factory.mktemp("page")
+    with chromium() as browser, closing(BrowserCluster(directory, browser)) as cluster:
+        cluster.up()
+        with cluster.clerk() as clerk:
+            clerk.put("users/1", '{"name": "Ada", "plan": "solo"}')
+            clerk.put("users/1", '{"name": "Ada", "plan": "team"}')
+            clerk.put(HOSTILE, "<b>bold</b>")
+        yield cluster
 
 
 @pytest.fixture(autouse=True)
@@ -85,20 +43,18 @@ def no_script_errors(cluster):
     assert errors == []
 
 
-def cli_status(cluster, capsys):
-    capsys.readouterr()
-    cluster.run("status", "--json")
-    return json.loads(capsys.readouterr().out)
+def cli_status(cluster):
+    return json.loads(cluster.run("status", "--json"))
 
 
 def node_row(page, node):
     return page.locator(f'.row[data-node="{node}"]')
 
 
-def test_the_page_matches_kvorum_status(cluster, capsys):
+def test_the_page_matches_kvorum_status(cluster):
     page = cluster.open()
     expect(page.locator("#status")).to_contain_text("Healthy.")
-    status = cli_status(cluster, capsys)
+    status = cli_status(cluster)
     leader = status["leader"]
     expect(page.locator("#status")).to_contain_text(
         f"{leader} is the leader in term {status['term']}"
@@ -112,9 +68,9 @@ def test_the_page_matches_kvorum_status(cluster, capsys):
     page.close()
 
 
-def test_the_leader_can_be_killed_and_restarted(cluster, capsys):
+def test_the_leader_can_be_killed_and_restarted(cluster):
     """The page shows the failure within a second."""
-    leader = cli_status(cluster, capsys)["leader"]
+    leader = cli_status(cluster)["leader"]
     page = cluster.open("node1" if leader != "node1" else "node2")
     expect(page.locator("#status")).to_contain_text("Healthy.")
     row = node_row(page, leader)
@@ -183,9 +139,8 @@ def test_the_page_fits_a_phone_and_follows_its_colour_scheme(cluster, scheme):
 def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_closed(
     cluster, tmp_path
 ):
-    other = BrowserCluster(tmp_path / "data", cluster.browser)
-    other.run("up", "--detach", "--nodes", "3", "--base-port", str(other.base_port))
-    try:
+    with closing(BrowserCluster(tmp_path, cluster.browser)) as other:
+        other.up()
         with other.open() as page:
             expect(page.locator("#status")).to_contain_text("Healthy.")
         other.run("member", "replace", "node2", "node5")
@@ -197,8 +152,6 @@ def test_a_page_reopened_during_an_outage_shows_what_happened_while_it_was_close
             expect(page.locator("#status")).to_contain_text("1 of 3 nodes is up")
             expect(page.locator(".events")).to_contain_text("node5 was killed")
             frame = page.evaluate(FIRST_FRAME)
-    finally:
-        other.run("down")
 
     assert [node["name"] for node in frame["nodes"]] == ["node1", "node3", "node5"]
     times = {event["text"]: event["at"] for event in frame["events"]}

@@ -1,43 +1,51 @@
 """An in-memory KVServer core, for which the tests act as the Raft peer."""
 
 from collections.abc import Mapping
+from functools import partial
 
 import pytest
 
+from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
+from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.host import LargeReply, Limits
-from kvorum.kv.region.replica import RegionSetup
+from kvorum.kv.region.host import Limits
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.keyspace import Keyspace
 from kvorum.messages.client import (
     ClientRequest,
+    CountersRequest,
     OpenSession,
     OpenWatch,
     ReadRequest,
     SessionOpened,
+    StatusRequest,
     WriteRequest,
 )
 from kvorum.messages.client_codec import encode
 from kvorum.messages.history import KeyRange, Row
 from kvorum.messages.local import (
     Committed,
+    LogStatus,
     Propose,
     Proposed,
     ReadIndexRequest,
     ReadIndexResponse,
     RoleChanged,
 )
-from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry, Membership, Snapshot
+from kvorum.messages.payload import Payload, encode_payload
+from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
+from kvorum.sim.wiring import system_region, unwrapped
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspaces import Keyspaces
 from kvorum.storage.mvcc.tables import Layout
+from tests.kv import requests
 
 LEADER, FOLLOWER = (
     RoleChanged(SYSTEM_REGION, "leader", 1, 3),
@@ -89,8 +97,7 @@ def make_server(
     state, limits=LIMITS, committed=0, info=NODE_INFO, flush_limits=FLUSH_LIMITS, probe=None
 ) -> Server:
     """Create a server that hosts the system region of a three-node cluster."""
-    base = Snapshot(0, 0, Membership((1, 2, 3)))
-    system = RegionSetup(SYSTEM_REGION, info.server_id, state, base, committed)
+    system = system_region(state, info.server_id)._replace(commit_index=committed)
     return Server(info, limits, flush_limits, [system], now_s=0, probe=probe)
 
 
@@ -189,6 +196,12 @@ def model():
 
 
 @pytest.fixture
+def do(model):
+    """Return a function that executes a request in the reference model."""
+    return partial(requests.do, model)
+
+
+@pytest.fixture
 def node():
     """Return a leader."""
     return Node()
@@ -220,11 +233,24 @@ def refusals(replies):
     return [(reply.code, reply.leader) for _, reply in replies]
 
 
-def unwrapped(replies):
-    """Return the responses without their memory reservations, which stay in place."""
-    return [(to, each.reply if isinstance(each, LargeReply) else each) for to, each in replies]
-
-
 def open_watch(request_id, request, credit=10**6):
     """Build the request that watches what a `read_changes` request reads."""
     return OpenWatch(request_id, credit, (encode_operation(request.command),))
+
+
+def status_and_counters(node, raft):
+    node.server.on_frame(b"a", encode(StatusRequest(1)))
+    node.server.on_frame(b"b", encode(CountersRequest(2)))
+    node.turn()
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 0, 1, 0, raft.counters()))
+    (_, status), (_, counters) = node.turn()
+    return status, dict(counters.counters)
+
+
+def apply(node, *requests: Request[bool], level=ZONES_LEVEL):
+    """Commit and apply the requests as an entry that belongs to no session."""
+    operations = tuple(encode_operation(request.command) for request in requests)
+    payload = encode_payload(Payload(level, 0, 0, (), operations=operations))
+    entry = Entry(node.term, COMMAND, payload)
+    node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, (entry,)))
+    node.turn()

@@ -1,10 +1,7 @@
 """The node simulation detects injected bugs, survives known hard cases, and is reproducible."""
 
-import os
-import re
-import subprocess
-import sys
 from copy import deepcopy
+from functools import partial
 from typing import Any
 
 import pytest
@@ -34,35 +31,13 @@ from kvorum.sim.nodes.store import SimulatedStore, StateDisk
 from kvorum.sim.nodes.swarm import draw_nodes
 from kvorum.sim.swarm import without_faults
 from kvorum.sim.transcript import TICK, Transcript
+from tests.sim.seeds import assert_some_seed_detects, override, transcript_digest
 
 pytestmark = pytest.mark.exhaustive
 
 SEEDS_MAX = 100
 
-
-def override(monkeypatch, swarm_fields=(), **plan_fields: Any):  # noqa: ANN401
-    """Fix some settings for every seed."""
-
-    def draw(random):
-        swarm, plan = draw_nodes(random)
-        return swarm._replace(**dict(swarm_fields)), plan._replace(**plan_fields)
-
-    monkeypatch.setattr(simulation_module, "draw_nodes", draw)
-
-
-def assert_detected(pattern):
-    """Assert that some seed reports a violation whose message starts with this regex.
-
-    Only the message is matched, so a patch that merely raises an exception does not pass.
-    """
-    violations = []
-    for seed in range(SEEDS_MAX):
-        failure = runner.run_seed(seed, Transcript(), NodeSimulation).failure
-        if failure:
-            violations.append(failure.partition(f"seed {seed} failed: ")[2].splitlines()[0])
-            if re.match(pattern, violations[-1]):
-                return
-    pytest.fail(f"no violation matches {pattern!r}; the first ones were {violations[:3]}")
+assert_detected = partial(assert_some_seed_detects, NodeSimulation, SEEDS_MAX)
 
 
 def healthy_cluster(monkeypatch, config=None, **plan_fields: Any):  # noqa: ANN401
@@ -352,11 +327,4 @@ def test_command_reports_passing_seeds(capsys):
 
 
 def test_transcript_does_not_depend_on_the_hash_seed():
-    assert len({transcript_digest(0, hash_seed) for hash_seed in "017"}) == 1
-
-
-def transcript_digest(seed, hash_seed, flag="--nodes"):
-    command = [sys.executable, "-m", "kvorum.sim", flag, f"--seed={seed}"]
-    environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-    return process.stdout.split()[-1]
+    assert len({transcript_digest(0, hash_seed, "--nodes") for hash_seed in "017"}) == 1

@@ -6,7 +6,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,6 @@ import yaml
 
 from kvorum.net.keys import FILE, make_key
 from tests import ROOT
-from tests.cluster.harness.cluster import until
 from tests.cluster.harness.containers import (
     ENTRYPOINT,
     GROUP,
@@ -27,21 +25,15 @@ from tests.cluster.harness.containers import (
     Mount,
     Network,
     get,
-    private_network,
     wait_for,
 )
 from tests.cluster.kubernetes.chart import needs_helm, render
+from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 
 DEPLOY = ROOT / "deploy"
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
-
-
-@pytest.fixture
-def network(tmp_path) -> Iterator[Network]:
-    with private_network(tmp_path) as network:
-        yield network
 
 
 def documented(page: str, prefix: str) -> list[list[str]]:

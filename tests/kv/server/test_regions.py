@@ -4,7 +4,7 @@ import pytest
 
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.alarms import SetAlarm
-from kvorum.kv.commands.command import Bound, Command, Key, Name, Signed, Value
+from kvorum.kv.commands.command import Bound, Command, Key, Signed, Value
 from kvorum.kv.commands.delete import Delete, DeleteRange
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append, Put, PutWithOptions
@@ -15,10 +15,8 @@ from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.placement.placement import CONFIRMATION
 from kvorum.kv.placement.reports import HOT_REPORTS
 from kvorum.kv.placement.settings import PlacementSettings
-from kvorum.kv.region.replica import LeaderClock, RegionSetup
+from kvorum.kv.region.replica import LeaderClock
 from kvorum.kv.server.flush import FlushLimits
-from kvorum.kv.server.server import Server
-from kvorum.kv.state.sharded.region_catalog import initial_state
 from kvorum.messages.client import (
     LINEARIZABLE,
     STALE,
@@ -41,7 +39,6 @@ from kvorum.messages.local import (
     FlushState,
     Propose,
     ReadIndexResponse,
-    RoleChanged,
     SnapshotProgress,
     StateFlushed,
 )
@@ -53,22 +50,8 @@ from kvorum.messages.peer import (
     SYSTEM_REGION,
     Entry,
     LimitWrites,
-    Membership,
-    Snapshot,
 )
-from kvorum.messages.regions import (
-    HOT,
-    INDIVISIBLE,
-    RegionCatalog,
-    RegionPeer,
-    RegionRecord,
-    RegionState,
-    ShardedSpace,
-    Sharding,
-    peer_id,
-)
-from kvorum.sim.nodes.store import SimulatedStore, StateDisk
-from kvorum.storage.split import finish
+from kvorum.messages.regions import HOT, INDIVISIBLE, peer_id
 from tests.kv.conftest import (
     FOLLOWER,
     LIMITS,
@@ -80,42 +63,14 @@ from tests.kv.conftest import (
     put,
     values_of,
 )
-
-KEY, SPACE, PEER = Key(b"k"), Name(b"s"), peer_id(1, 1)
-RECORD = RegionRecord(
-    7,
-    SPACE,
-    b"",
-    b"x",
-    RegionState.ACTIVE,
-    1,
-    (RegionPeer(PEER, 1),),
-    (PEER,),
-    1,
-    revision_offset=1,
-)
-ELSEWHERE = RECORD._replace(id=6, start=b"x", end=b"", peers=(RegionPeer(peer_id(2, 2), 2),))
-CATALOG = RegionCatalog(
-    {SPACE: ShardedSpace(SPACE, 99, 1_000, Sharding(b"/"), 1)}, {6: ELSEWHERE, 7: RECORD}, 7, 2
-)
+from tests.kv.server.sharded import CATALOG, KEY, PEER, SPACE, start_leader
 
 
 @pytest.fixture
 def server():
     """Return a server that leads regions 0 and 7."""
-    state = SimulatedStore(StateDisk())
-    finish(state, initial_state(CATALOG, RECORD, ()))
-    base = Snapshot(0, 0, Membership((1, 2, 3)))
-    regions = [
-        RegionSetup(0, 1, SimulatedStore(StateDisk()), base, 0),
-        RegionSetup(7, PEER, state, base, 0),
-    ]
     store = StoreSetup(settings=PlacementSettings(region_bytes_max=100, region_load_max=2))
-    server = Server(NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), regions, now_s=0, store=store)
-    machine = server.system.machine
-    machine.catalog = machine.catalog._replace(regions=CATALOG)
-    for region in server.regions:
-        server.on_raft(RoleChanged(region, "leader", 1, 3))
+    server = start_leader(CATALOG, NODE_INFO, LIMITS, FlushLimits(1_000, 100, 5.0), store)
     confirm(server, 0)
     return server
 
