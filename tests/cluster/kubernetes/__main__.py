@@ -19,11 +19,11 @@ from urllib.request import urlopen
 import yaml
 
 from tests import ROOT
-from tests.cluster.harness.cluster import pause
 from tests.cluster.kubernetes import stale_dns, writer
 from tests.cluster.kubernetes.namespace import Namespace, temporary_namespace
 from tests.cluster.kubernetes.prometheus import Prometheus, running_prometheus
 from tests.ports import reserve_base_port
+from tests.waiting import until
 
 PAUSE_S_MAX = 2.0
 TIMEOUT_S = 300
@@ -56,10 +56,7 @@ def say(text: str) -> None:
 
 def wait_until(condition: Callable[[], object], what: str) -> None:
     """Poll slowly, because most conditions start kubectl."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        pause(1)
+    until(condition, TIMEOUT_S, what, interval_s=1)
 
 
 class Rehearsal:

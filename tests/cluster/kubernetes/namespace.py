@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any
 
 from tests import ROOT
-from tests.cluster.harness.cluster import until
+from tests.waiting import until
 
 COMMAND_TIMEOUT_S = 900
 
