@@ -21,6 +21,7 @@ SMALL_DISK = {
     "election_timeout_ms_min": 500,
     "election_timeout_ms_max": 1000,
 }
+"""The settings of a cluster on such a disk."""
 
 
 @contextmanager
@@ -59,6 +60,7 @@ def fill(ballast: Path, left_bytes: int) -> None:
 
 
 def fill_disk(disk: Path) -> None:
+    """Write until the disk is completely full."""
     with (disk / "ballast").open("wb", buffering=0) as ballast:
         try:
             while ballast.write(bytes(1 << 16)):

@@ -1,4 +1,4 @@
-"""Server certificates with a chosen lifetime."""
+"""Certificates, revocation lists, and TLS handshakes in memory."""
 
 import ssl
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Launches Chromium for the page's tests and screenshots."""
+"""Launches Chromium for the page's tests and screenshots, and opens a cluster's pages in it."""
 
 import os
 import shutil
