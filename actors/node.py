@@ -11,7 +11,6 @@ from pathlib import Path
 from threading import Event
 from zlib import crc32
 
-from msgspec.structs import astuple
 
 from ..config import (
     CLIENT_REQUESTS_MAX,
@@ -462,20 +461,6 @@ class Node:
                 f"{self._cluster_id} {self._directory.member.state.initial_members}".encode()
             ),
         )
-        quotas = config.quotas
-        limits = Limits(
-            config.limits.key_bytes_max,
-            config.limits.value_bytes_max,
-            config.limits.pending_bytes_max,
-            CLIENT_REQUESTS_MAX,
-            config.limits.reads_max,
-            config.storage.history_ms,
-            config.storage.history_bytes,
-            config.storage.quota_bytes,
-            quotas=Quotas(quotas.bytes_per_space, quotas.leases_per_user, quotas.sessions_per_user),
-            watches_per_user=quotas.watches_per_user,
-            reserve_bytes=config.storage.disk_reserve_bytes,
-        )
         saved, data = self._saved, self._directory.path
         system = RegionSetup(
             SYSTEM_REGION,
@@ -495,7 +480,7 @@ class Node:
             states.get,
             partial(self._free_bytes, data),
             self._log.event,
-            PlacementSettings(*astuple(config.regions)),
+            _placement_settings(config),
             {peer: region for region, peer, its in self._peers if not its},
             (*CORRUPTION_ERRORS, Damaged),
             page_cache=self._disk_reads.cache,
@@ -504,11 +489,15 @@ class Node:
             peers_max=map_sizes().regions_max,
         )
         probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
-        flush_at = FlushLimits(
-            config.storage.flush_bytes, config.storage.flush_keys, config.storage.flush_ms / 1000
-        )
         server = Server(
-            info, limits, flush_at, [system, *regions], time.monotonic(), probe, store, time.time
+            info,
+            _limits(config),
+            _flush_limits(config),
+            [system, *regions],
+            time.monotonic(),
+            probe,
+            store,
+            time.time,
         )
         audit_log = AuditLog(
             self._process.path.parent,
@@ -530,3 +519,41 @@ class Node:
             disk_reads=self._disk_reads,
             failed_entry=self._failed_entry,
         )
+
+
+def _limits(config: Config) -> Limits:
+    return Limits(
+        key_bytes_max=config.limits.key_bytes_max,
+        value_bytes_max=config.limits.value_bytes_max,
+        pending_bytes_max=config.limits.pending_bytes_max,
+        client_requests_max=CLIENT_REQUESTS_MAX,
+        reads_max=config.limits.reads_max,
+        history_ms=config.storage.history_ms,
+        history_bytes=config.storage.history_bytes,
+        quota_bytes=config.storage.quota_bytes,
+        quotas=Quotas(
+            bytes_per_space=config.quotas.bytes_per_space,
+            leases_per_user=config.quotas.leases_per_user,
+            sessions_per_user=config.quotas.sessions_per_user,
+        ),
+        watches_per_user=config.quotas.watches_per_user,
+        reserve_bytes=config.storage.disk_reserve_bytes,
+    )
+
+
+def _flush_limits(config: Config) -> FlushLimits:
+    return FlushLimits(
+        bytes_max=config.storage.flush_bytes,
+        keys_max=config.storage.flush_keys,
+        age_s_max=config.storage.flush_ms / 1000,
+    )
+
+
+def _placement_settings(config: Config) -> PlacementSettings:
+    return PlacementSettings(
+        region_bytes_max=config.regions.region_bytes_max,
+        region_load_max=config.regions.region_load_max,
+        store_timeout_ms=config.regions.store_timeout_ms,
+        balance=config.regions.balance,
+        merge_idle_ms=config.regions.merge_idle_ms,
+    )

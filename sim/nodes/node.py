@@ -253,13 +253,13 @@ class SimulatedNode(Process):
             operator_digest=digest_of(OPERATOR_SECRET), zone=plan.zones.get(self.number, "")
         )
         limits = Limits(
-            KEY_BYTES_MAX,
-            VALUE_BYTES_MAX,
-            plan.pending_bytes_max,
-            plan.client_requests_max,
-            plan.reads_max,
-            plan.history_ms,
-            HISTORY_BYTES,
+            key_bytes_max=KEY_BYTES_MAX,
+            value_bytes_max=VALUE_BYTES_MAX,
+            pending_bytes_max=plan.pending_bytes_max,
+            client_requests_max=plan.client_requests_max,
+            reads_max=plan.reads_max,
+            history_ms=plan.history_ms,
+            history_bytes=HISTORY_BYTES,
             slice_steps=plan.slice_steps,
             quotas=plan.quotas if self.number % 2 else NO_QUOTAS,
         )
@@ -286,7 +286,11 @@ class SimulatedNode(Process):
             hash_check_ms=plan.hash_check_ms,
             page_cache=SimulatedPageCache(self.timeline) if plan.has_cold_data else None,
         )
-        flush = FlushLimits(FLUSH_BYTES, plan.flush_keys, plan.flush_ticks * TICK / UNITS_PER_S)
+        flush = FlushLimits(
+            bytes_max=FLUSH_BYTES,
+            keys_max=plan.flush_keys,
+            age_s_max=plan.flush_ticks * TICK / UNITS_PER_S,
+        )
         return Server(info, limits, flush, regions, self._now_s, store=store)
 
     def _machine_factory(self, region: int) -> MachineFactory:
