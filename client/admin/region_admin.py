@@ -21,7 +21,7 @@ from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .recovery import pending_successor, recovery_obstacle, survivors
-from .region_info import CopyTracker, RegionInfo, describe_region, holds_key
+from .region_info import CopyTracker, RegionInfo, describe_region, describe_regions, holds_key, is_current
 from .status import draining_nodes
 
 T = TypeVar("T")
@@ -71,13 +71,8 @@ def list_all(
 ) -> ClientSteps[list[RegionInfo]]:
     spaces, records = yield from read_catalog(space, consistency, timeout)
     reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
-    regions = [describe_region(record, spaces[record.space], reports) for record in records]
-    listed = [
-        each
-        for each in regions
-        if include_sealed or each.is_serving or not (each.parents or each.children)
-    ]
-    return sorted(listed, key=lambda region: (region.space, region.start, region.id))
+    regions = describe_regions(spaces, records, reports)
+    return [each for each in regions if include_sealed or is_current(each)]
 
 
 def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> ClientSteps[bool]:

@@ -7,11 +7,11 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import Literal, NamedTuple
 
+from ...kv.placement.health import RegionHealth, replica_goal
 from ...messages.regions import (
     DAMAGED,
     HOT,
     INDIVISIBLE,
-    LEADS,
     SEALED,
     VOTES,
     Boundary,
@@ -127,6 +127,15 @@ class CopyTracker:
         return len(self._seen) > before
 
 
+def is_current(region: RegionInfo) -> bool:
+    """Return whether a region is responsible for its key range. Lists omit the others by default.
+
+    The first region of a new space is responsible even before it serves.
+    """
+    is_first = region.state == "pending" and not (region.parents or region.children)
+    return region.is_serving or is_first
+
+
 def holds_key(region: RegionInfo, space: bytes, key: bytes) -> bool:
     """Return whether a key of a space is in a region's range."""
     is_in_range = region.start <= key and (not region.end or key < region.end)
@@ -157,7 +166,17 @@ def has_quorum(region: RegionInfo, among: Collection[int] | None = None) -> bool
 
 def is_short_of_replicas(region: RegionInfo, stores: int) -> bool:
     """Return whether a region has fewer running voters than it should on `stores` nodes."""
-    return sum(peer.votes for peer in region.peers) < min(region.replicas, stores)
+    return sum(peer.votes for peer in region.peers) < replica_goal(region.replicas, stores)
+
+
+def describe_regions(
+    spaces: Mapping[bytes, ShardedSpace],
+    records: Iterable[RegionRecord],
+    reports: Mapping[int, PeerReport],
+) -> list[RegionInfo]:
+    """Apply `describe_region` to each record, and order the results by space and key."""
+    regions = (describe_region(record, spaces[record.space], reports) for record in records)
+    return sorted(regions, key=lambda region: (region.space, region.start, region.id))
 
 
 def describe_region(
@@ -167,10 +186,10 @@ def describe_region(
 
     `reports` maps replica IDs to their status reports.
     """
-    own = [reports[peer.id] for peer in record.peers if peer.id in reports]
-    term = max((report.term for report in own), default=0)
-    leader = next((each for each in own if each.flags & LEADS and each.term == term), None)
-    best = leader or max(own, key=lambda each: each.applied_index, default=PeerReport(0, 0, 0))
+    health = RegionHealth(record, reports)
+    leader = health.leader
+    flags = (leader or health.most_current).flags
+    percentages = [each.progress for each in health.reports.values() if each.progress is not None]
     is_merging = record.merge_lag and record.state is RegionState.SPLITTING
     return RegionInfo(
         record.id,
@@ -180,18 +199,18 @@ def describe_region(
         "merging" if is_merging else record.state.name.lower(),
         leader.leader if leader else 0,
         record.preferred_leader,
-        tuple(_describe_peer(peer, reports.get(peer.id)) for peer in record.peers),
+        tuple(_describe_peer(peer, health) for peer in record.peers),
         space.replicas,
-        best.size,
-        best.keys,
-        best.load,
-        bool(best.flags & HOT),
-        bool(best.flags & INDIVISIBLE),
+        health.most_current.size,
+        health.most_current.keys,
+        health.load,
+        bool(flags & HOT),
+        bool(flags & INDIVISIBLE),
         record.parents,
         record.children,
         record.merge_lag is not None,
         record.boundary is Boundary.CHOSEN,
-        min((each.progress for each in own if each.progress is not None), default=None),
+        min(percentages, default=None),
     )
 
 
@@ -225,11 +244,12 @@ def describe_unlisted(
     return regions
 
 
-def _describe_peer(peer: RegionPeer, report: PeerReport | None) -> PeerInfo:
+def _describe_peer(peer: RegionPeer, health: RegionHealth) -> PeerInfo:
+    report = health.reports.get(peer.id)
     if report is None:
         return PeerInfo(peer.node, "down")
-    if report.flags & DAMAGED:
+    if health.is_damaged(peer):
         return PeerInfo(peer.node, "damaged")
-    votes = bool(report.flags & VOTES)
+    votes = health.votes(peer)
     state: PeerState = "leaving" if peer.is_leaving else "voter" if votes else "joining"
     return PeerInfo(peer.node, state, report.term, report.applied_index, votes)

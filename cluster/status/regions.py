@@ -15,7 +15,8 @@ from ...client.admin.region_info import (
     CopyTracker,
     PeerInfo,
     RegionInfo,
-    describe_region,
+    describe_regions,
+    is_current,
     is_running,
     is_short_of_replicas,
     quorum,
@@ -67,11 +68,8 @@ class RegionMap(NamedTuple):
 
     @property
     def serving(self) -> list[RegionInfo]:
-        """The regions that are currently responsible for a key range.
-
-        This includes the first region of a newly created keyspace, even before its replicas start.
-        """
-        return [each for each in self.regions if each.is_serving or not _is_related(each)]
+        """The regions that are responsible for a key range; see `is_current`."""
+        return list(filter(is_current, self.regions))
 
     @property
     def leaderless(self) -> list[RegionInfo]:
@@ -140,10 +138,6 @@ class RegionMap(NamedTuple):
             name=self.name,
             is_empty=is_empty,
         )
-
-
-def _is_related(region: RegionInfo) -> bool:
-    return bool(region.parents or region.children or region.state == "sealed")
 
 
 def name_regions(regions: Collection[RegionInfo]) -> str:
@@ -215,8 +209,7 @@ class RegionReader:
             return RegionMap(members, error=NO_ACCESS)
         reports, silent = self._read_peers(clerk, members)
         by_peer = {report.peer: report for each in reports.values() for report in each}
-        regions = [describe_region(each, spaces[each.space], by_peer) for each in records]
-        regions.sort(key=lambda region: (region.space, region.start, region.id))
+        regions = describe_regions(spaces, records, by_peer)
         return RegionMap(members, tuple(regions), frozenset(reports), is_stale, silent=silent)
 
     def read_steady(self, members: ClusterStatus) -> RegionMap:

@@ -37,8 +37,10 @@ from ..commands.regions import (
 )
 from .controller import Controller
 from .exposure import Voters
+from .health import replica_goal
+from .observer import RecentReports
 from .sizing import size_bounds
-from .view import DOWN_REPORTS, Cluster
+from .view import Cluster
 
 DROPPING = "its space is being dropped"
 
@@ -72,16 +74,8 @@ class ClusterReports:
         self._settings = controller.settings
         self._merging = controller.merging
         self._cramped = controller.cramped
-        oldest_ms = now_ms - DOWN_REPORTS * controller.settings.report_ms
-        up = {store: each for store, (each, ms) in controller.statuses.items() if ms > oldest_ms}
-        self._up = set(up)
-        self._free_bytes = {node_of(store): status.free_bytes for store, status in up.items()}
-        self._reports = {
-            report.peer: report
-            for store, status in up.items()
-            for report in status.peers
-            if node_of(report.peer) == node_of(store)
-        }
+        self._reports = RecentReports(controller.statuses, controller.settings.report_ms, now_ms)
+        self._up = set(self._reports.up)
 
     @property
     def is_complete(self) -> bool:
@@ -99,15 +93,16 @@ class ClusterReports:
         for record in catalog.regions.values():
             if record.state not in SERVING:
                 continue
+            health = self._reports.health(record)
             voting = set()
             down = set()
             for peer in record.peers:
-                report = self._reports.get(peer.id)
-                if report is None and record.is_changing and peer.store in self._up:
+                has_reported = peer.id in health.reports
+                if not has_reported and record.is_changing and peer.store in self._up:
                     continue  # a move has not created it yet
-                if report is None or report.flags & DAMAGED:
+                if not has_reported or health.is_damaged(peer):
                     down.add(peer.node)
-                elif report.flags & VOTES:
+                elif health.votes(peer):
                     voting.add(peer.node)
             replicas = catalog.spaces[record.space].replicas
             yield Voters(frozenset(voting | down), frozenset(down), replicas)
@@ -115,15 +110,14 @@ class ClusterReports:
     def gauges(self) -> CounterList:
         """Count the regions that have no leader, too few replicas, or no room for a copy."""
         catalog = self._cluster.catalog
-        nodes = set(map(node_of, self._cluster.servers)).difference(self._cluster.draining)
+        nodes = len(self._cluster.staying_nodes)
         leaderless = short = 0
         for record in catalog.regions.values():
             if record.state in SERVING:
-                reports = self._reports_of(record)
-                term = max((each.term for each in reports), default=0)
-                leaderless += not any(each.flags & LEADS and each.term == term for each in reports)
-                voters = sum(bool(each.flags & VOTES) for each in reports)
-                short += voters < min(catalog.spaces[record.space].replicas, len(nodes))
+                health = self._reports.health(record)
+                goal = replica_goal(catalog.spaces[record.space].replicas, nodes)
+                leaderless += health.leader is None
+                short += health.running_voters < goal
         return (
             ("regions_without_leader", leaderless),
             ("regions_short_of_replicas", short),
@@ -133,7 +127,8 @@ class ClusterReports:
     def repairs_without_room(self) -> int:
         """Count the regions that need another peer, which only a lack of disk space prevents."""
         catalog = self._cluster.catalog
-        nodes = self._free_bytes.keys() - set(self._cluster.draining)
+        free_bytes = {node_of(store): each.free_bytes for store, each in self._reports.up.items()}
+        nodes = free_bytes.keys() - set(self._cluster.draining)
         count = 0
         for record in catalog.regions.values():
             healthy = {
@@ -142,13 +137,14 @@ class ClusterReports:
             targets = nodes - healthy
             is_short = len(healthy) < catalog.spaces[record.space].replicas
             if record.state is RegionState.ACTIVE and is_short and targets:
-                size = max((each.size for each in self._reports_of(record)), default=0)
-                count += all(self._free_bytes[node] <= size for node in targets)
+                size = self._reports.health(record).most_current.size
+                count += all(free_bytes[node] <= size for node in targets)
         return count
 
     def peer_flags(self) -> PeerFlags:
         """Return the health of each peer, for the quorum check of a membership change."""
-        return tuple((peer, each.flags & (VOTES | DAMAGED)) for peer, each in self._reports.items())
+        reports = self._reports.by_peer
+        return tuple((peer, each.flags & (VOTES | DAMAGED)) for peer, each in reports.items())
 
     def describe(self, command: Command) -> Change:
         """Return `(region ID, action, reason)`, to log a decision of the placement controller.
@@ -185,9 +181,6 @@ class ClusterReports:
             return []
         return self._cluster.catalog.partners(self._cluster.catalog.regions[command.region])
 
-    def _reports_of(self, record: RegionRecord) -> list[PeerReport]:
-        return [self._reports[peer.id] for peer in record.peers if peer.id in self._reports]
-
     def _describe_step(self, command: Command, record: RegionRecord) -> tuple[str, str | None]:
         if isinstance(command, PlaceRegion):
             return f"create it on nodes {_join(sorted(command.nodes))}", "its space is new"
@@ -220,7 +213,7 @@ class ClusterReports:
             (record.id, report)
             for record in self._cluster.catalog.regions.values()
             if record.space == command.name and record.state is RegionState.ACTIVE
-            for report in self._reports_of(record)
+            for report in self._reports.health(record).reports.values()
             if report.split_key == command.key
         )
         bounds = size_bounds(self._settings, self._cluster.feature_level)
@@ -285,7 +278,7 @@ class ClusterReports:
                 return f"node {node} has lost its data"
             if peer.store not in self._up:
                 return f"node {node} is down"
-            if peer.id in self._reports and self._reports[peer.id].flags & DAMAGED:
+            if self._reports.health(record).is_damaged(peer):
                 return f"the replica on node {node} is damaged"
         return ""
 

@@ -5,25 +5,22 @@ All of the controller's timers are here, and none depends on what a policy decid
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
-from operator import attrgetter
 from typing import Generic, TypeVar
 
 from ...messages.hello import node_of
 from ...messages.regions import (
     CRAMPED,
-    DAMAGED,
     GAINING,
-    LEADS,
     PREPARED,
     SERVING,
     Boundary,
-    PeerReport,
     RegionPeer,
     RegionRecord,
     RegionState,
     StoreStatus,
 )
 from .balance import StoreLoad
+from .health import RegionHealth
 from .settings import PlacementSettings
 from .sizing import SIZING_LEVEL, SpaceShape, size_bounds
 from .view import DOWN_REPORTS, Cluster, Copy, CopyPhase, ObservedPeer, ObservedRegion, View
@@ -54,6 +51,34 @@ class _Stopwatch(Generic[K]):
         """Return the durations of the subjects for which it holds now, and forget the others."""
         self._since_ms = {each: self._since_ms.get(each, now_ms) for each in subjects}
         return {each: now_ms - since_ms for each, since_ms in self._since_ms.items()}
+
+
+class RecentReports:
+    """The reports of the stores that are up, given each store's last status and its arrival time.
+
+    Attributes:
+        up: The status of each store that has reported recently.
+        by_peer: The reports in those statuses, by peer ID.
+    """
+
+    def __init__(
+        self, statuses: Mapping[int, tuple[StoreStatus, int]], report_ms: int, now_ms: int
+    ) -> None:
+        self.up = {
+            store: status
+            for store, (status, arrived_ms) in statuses.items()
+            if now_ms - arrived_ms < DOWN_REPORTS * report_ms
+        }
+        self.by_peer = {
+            report.peer: report
+            for store, status in self.up.items()
+            for report in status.peers
+            if node_of(report.peer) == node_of(store)
+        }
+
+    def health(self, record: RegionRecord) -> RegionHealth:
+        """Return a region's health according to these reports."""
+        return RegionHealth(record, self.by_peer)
 
 
 class Observer:
@@ -101,17 +126,20 @@ class Observer:
         statuses: Mapping[int, tuple[StoreStatus, int]],
         now_ms: int,
     ) -> View:
-        up: dict[int, StoreStatus] = {}
-        report_age_ms = {}
-        for store, (status, arrived_ms) in statuses.items():
-            if now_ms - arrived_ms < DOWN_REPORTS * settings.report_ms:
-                up[store] = status
-                report_age_ms[node_of(store)] = now_ms - arrived_ms
+        reports = RecentReports(statuses, settings.report_ms, now_ms)
+        up = reports.up
+        report_age_ms = {
+            node_of(store): now_ms - arrived_ms
+            for store, (_, arrived_ms) in statuses.items()
+            if store in up
+        }
         silent_ms = self._silent.update(set(cluster.servers).difference(up), now_ms)
         timed_out = {store for store, ms in silent_ms.items() if ms >= settings.store_timeout_ms}
         unheard_ms = [ms for store, ms in silent_ms.items() if store not in statuses]
-        reports = _Reports(cluster, up, timed_out)
-        regions = {each.id: reports.region(each) for each in cluster.catalog.regions.values()}
+        regions = {
+            record.id: _observe_region(cluster, record, reports, timed_out)
+            for record in cluster.catalog.regions.values()
+        }
         repairable = [
             each.record for each in regions.values() if each.state in SERVING and each.leader
         ]
@@ -180,43 +208,16 @@ class Observer:
         return {region: idle_ms[boundary] for boundary, region in boundaries.items()}
 
 
-class _Reports:
-    """Joins the catalog's records with the reports of the stores that are up."""
+def _observe_region(
+    cluster: Cluster, record: RegionRecord, reports: RecentReports, timed_out: set[int]
+) -> ObservedRegion:
+    health = reports.health(record)
 
-    def __init__(
-        self, cluster: Cluster, up: Mapping[int, StoreStatus], timed_out: set[int]
-    ) -> None:
-        self._cluster = cluster
-        self._up = up
-        self._timed_out = timed_out
-        self._by_peer = {
-            report.peer: report
-            for store, status in up.items()
-            for report in status.peers
-            if node_of(report.peer) == node_of(store)
-        }
-
-    def region(self, record: RegionRecord) -> ObservedRegion:
-        reports = [self._by_peer[peer.id] for peer in record.peers if peer.id in self._by_peer]
-        removed = {peer for report in reports for peer in report.removed}
-        if record.is_recovering:
-            removed.clear()  # a recovery may start from a removed peer
-        return ObservedRegion(
-            record,
-            tuple(map(self._peer, record.peers)),
-            leader=_leader(reports),
-            size=max(reports, key=attrgetter("applied_index")).size if reports else 0,
-            load=max((report.load for report in reports), default=0),
-            departed=tuple(peer.id for peer in record.peers if peer.id in removed),
-            has_committed=any(report.applied_index > 1 for report in reports),
-        )
-
-    def _peer(self, peer: RegionPeer) -> ObservedPeer:
-        report = self._by_peer.get(peer.id)
-        status = self._up.get(peer.store)
-        is_damaged = report is not None and bool(report.flags & DAMAGED)
-        is_gone = is_damaged or peer.store not in self._cluster.servers
-        is_draining = peer.node in self._cluster.draining
+    def observe_peer(peer: RegionPeer) -> ObservedPeer:
+        report = health.reports.get(peer.id)
+        status = reports.up.get(peer.store)
+        is_gone = health.is_damaged(peer) or peer.store not in cluster.servers
+        is_draining = peer.node in cluster.draining
         return ObservedPeer(
             peer.id,
             peer.node,
@@ -225,13 +226,21 @@ class _Reports:
             is_up=status is not None,
             is_disk_full=status is not None and not status.free_bytes,
             is_gone=is_gone,
-            must_leave=is_gone or is_draining or peer.store in self._timed_out,
+            must_leave=is_gone or is_draining or peer.store in timed_out,
         )
 
-
-def _leader(reports: list[PeerReport]) -> PeerReport | None:
-    term = max((each.term for each in reports), default=0)
-    return next((each for each in reports if each.flags & LEADS and each.term == term), None)
+    removed = {peer for report in health.reports.values() for peer in report.removed}
+    if record.is_recovering:
+        removed.clear()  # a recovery may start from a removed peer
+    return ObservedRegion(
+        record,
+        tuple(map(observe_peer, record.peers)),
+        leader=health.leader,
+        size=health.most_current.size,
+        load=health.load,
+        departed=tuple(peer.id for peer in record.peers if peer.id in removed),
+        has_committed=health.most_current.applied_index > 1,
+    )
 
 
 def _usable_stores(

@@ -8,6 +8,7 @@ from ..commands.command import Command
 from ..commands.regions import CancelMove, DropPeer, MovePeer, PlaceRegion, SetRegionLeader
 from .balance import best_store
 from .capacity import Capacity
+from .health import replica_goal
 from .view import DOWN_REPORTS, ObservedPeer, ObservedRegion, View
 
 
@@ -31,8 +32,8 @@ def repair(
 
 
 def _replicas(view: View, region: ObservedRegion) -> int:
-    space = region.record.space
-    return min(view.cluster.catalog.spaces[space].replicas, len(view.cluster.staying_nodes))
+    space = view.cluster.catalog.spaces[region.record.space]
+    return replica_goal(space.replicas, len(view.cluster.staying_nodes))
 
 
 def _best_node(

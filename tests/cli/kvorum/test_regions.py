@@ -9,6 +9,7 @@ from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.cli.kvorum.region import _fields, _row
+from kvorum.client.admin import region_admin
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
 from kvorum.client.admin.region_info import (
     PeerInfo,
@@ -107,6 +108,25 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
     maps = iter([unknown, unknown._replace(error="")])
     assert wait_for_regions(maps, "node1", lambda _: [], lambda *_: None) == ""
     assert list(maps) == []
+
+
+@pytest.mark.parametrize("state", RegionState)
+@pytest.mark.parametrize("parents", [(), (6,)])
+def test_the_client_and_the_status_list_the_same_regions(monkeypatch, state, parents):
+    record = RegionRecord(7, b"orders", b"", b"", state, parents=parents)
+
+    def returning(result):
+        yield from ()
+        return result
+
+    catalog = {SPACE.name: SPACE}, [record]
+    monkeypatch.setattr(region_admin, "read_catalog", lambda *_: returning(catalog))
+    monkeypatch.setattr(region_admin, "peer_reports", lambda _: returning({}))
+    with pytest.raises(StopIteration) as listed:
+        next(region_admin.list_all(include_sealed=False))
+
+    assert listed.value.value == cluster_with(describe_region(record, SPACE, {})).serving
+    assert state is not RegionState.SEALED or listed.value.value == []
 
 
 def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
