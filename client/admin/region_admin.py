@@ -20,8 +20,9 @@ from ...messages.regions import Boundary, RegionRecord, ShardedSpace
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
+from .progress import ProgressWait
 from .recovery import pending_successor, recovery_obstacle, survivors
-from .region_info import CopyTracker, RegionInfo, describe_region, describe_regions, holds_key, is_current
+from .region_info import RegionInfo, copy_milestones, describe_region, describe_regions, holds_key, is_current
 from .status import draining_nodes
 
 T = TypeVar("T")
@@ -32,33 +33,45 @@ REGION_TIMEOUT_S = 600.0
 PROGRESS_POLL_S = 1.0
 
 
-class _Wait:
-    """Lasts for `timeout` seconds or, without one, while a copy of an affected region advances."""
+class _Change:
+    """Requests a change of the regions that `is_affected` selects, and paces the checks on it.
 
-    def __init__(self, timeout: float | None, is_affected: Callable[[RegionInfo], bool]) -> None:
-        self._timeout = timeout
+    `name`, such as "the split", is for errors.
+    """
+
+    def __init__(
+        self, name: str, timeout: float | None, is_affected: Callable[[RegionInfo], bool]
+    ) -> None:
+        self._name = name
         self._is_affected = is_affected
+        self._needs_progress = timeout is None
+        self._wait = ProgressWait(timeout)
         self._polled_at = time.monotonic()
-        self._deadline = self._polled_at + (REGION_TIMEOUT_S if timeout is None else timeout)
-        self._copies = CopyTracker()
 
-    @property
-    def is_over(self) -> bool:
-        return time.monotonic() >= self._deadline
+    def request(self, request: Request[T]) -> ClientSteps[T]:
+        """Send a request, and repeat it while the region is busy with another change."""
+        while True:
+            try:
+                return (yield from call(request))
+            except RegionBusy:
+                if self._wait.is_over(REGION_TIMEOUT_S):
+                    raise
+            yield from self._sleep()
 
-    def pause(self, change: str) -> ClientSteps[None]:
-        """Sleep until the next attempt, or raise `OutcomeUnknown` if the wait is over."""
-        if self.is_over:
-            raise OutcomeUnknown(f"{change} is still in progress; see `kvorum region list --all`")
-        yield from self.sleep()
+    def pause(self) -> ClientSteps[None]:
+        """Sleep until the next check, or raise `OutcomeUnknown` if the wait is over."""
+        if self._wait.is_over(REGION_TIMEOUT_S):
+            raise OutcomeUnknown(
+                f"{self._name} is still in progress; see `kvorum region list --all`"
+            )
+        yield from self._sleep()
 
-    def sleep(self) -> ClientSteps[None]:
+    def _sleep(self) -> ClientSteps[None]:
         yield Sleep(POLL_S)
-        if self._timeout is None and time.monotonic() - self._polled_at >= PROGRESS_POLL_S:
+        if self._needs_progress and time.monotonic() - self._polled_at >= PROGRESS_POLL_S:
             with suppress(NotApplied):  # it says nothing about the change
                 regions = yield from list_all(consistency="stale")
-                if self._copies.has_advanced(filter(self._is_affected, regions)):
-                    self._deadline = time.monotonic() + REGION_TIMEOUT_S
+                self._wait.record(copy_milestones(filter(self._is_affected, regions)))
             self._polled_at = time.monotonic()
 
 
@@ -78,10 +91,10 @@ def list_all(
 def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> ClientSteps[bool]:
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
-    wait = _Wait(timeout, lambda each: holds_key(each, name, command.key))
+    change = _Change("the split", timeout, lambda each: holds_key(each, name, command.key))
     is_new = False
     while True:  # a split is abandoned if a peer fails before the region is sealed
-        is_new |= yield from _change_region(Request(command), wait)
+        is_new |= yield from change.request(Request(command))
         spaces = (yield from call(list_regions(name))).spaces
         if not spaces:
             raise NoSuchSpace(
@@ -91,14 +104,14 @@ def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -
         regions = yield from list_all(name)
         if any(each.start == start and each.is_serving and each.leader for each in regions):
             return is_new
-        yield from wait.pause("the split")
+        yield from change.pause()
 
 
 def merge(first: int, second: int, *, timeout: float | None) -> ClientSteps[int]:
-    wait = _Wait(timeout, lambda each: each.id in (first, second))
+    change = _Change("the merge", timeout, lambda each: each.id in (first, second))
     _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
-    key: bytes = yield from _change_region(Request(MergeRegions(first, second)), wait)
+    key: bytes = yield from change.request(Request(MergeRegions(first, second)))
     while True:
         _, records = yield from read_catalog(space)
         newer = (each for each in records if each.id > max(first, second))
@@ -110,15 +123,15 @@ def merge(first: int, second: int, *, timeout: float | None) -> ClientSteps[int]
                 return merged.id
         elif all(each.boundary is not Boundary.UNWANTED for each in records if each.start == key):
             raise NotApplied("the merge was cancelled by a split, or its space was dropped")
-        yield from wait.pause("the merge")
+        yield from change.pause()
 
 
 def move(region: int, source: Node, target: Node, *, timeout: float | None) -> ClientSteps[bool]:
-    wait = _Wait(timeout, lambda each: each.id == region)
+    change = _Change("the move", timeout, lambda each: each.id == region)
     source_id = yield from node_id(source)
     target_id = yield from node_id(target)
     command = MovePeer(region, 0, source_id, target_id)
-    is_new: bool = yield from _change_region(Request(command), wait)
+    is_new: bool = yield from change.request(Request(command))
     while True:
         page = yield from call(list_regions(after=region - 1))
         record = next((each for each in page.regions if each.id == region), None)
@@ -128,7 +141,7 @@ def move(region: int, source: Node, target: Node, *, timeout: float | None) -> C
         # As long as any peer is leaving, even a cancelled move may still finish.
         if command.source not in nodes or not any(peer.is_leaving for peer in record.peers):
             break
-        yield from wait.pause("the move")
+        yield from change.pause()
     if command.source in nodes:
         raise NotApplied(
             f"the move to node {target} was cancelled because a node failed or is being"
@@ -143,10 +156,10 @@ def move(region: int, source: Node, target: Node, *, timeout: float | None) -> C
 
 
 def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[None]:
-    wait = _Wait(timeout, lambda each: each.id == region)
+    change = _Change("the transfer", timeout, lambda each: each.id == region)
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
-    yield from _change_region(Request(command), wait)
+    yield from change.request(Request(command))
     info = yield from _region(region)
     while info and info.leader != command.node:
         if info.preferred_leader != command.node:
@@ -154,7 +167,7 @@ def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[N
                 f"the cluster has chosen another leader for region {region} instead of node"
                 f" {node}; check that the node is running, and retry"
             )
-        yield from wait.pause("the transfer")
+        yield from change.pause()
         info = yield from _region(region)
     if info is None:
         raise OutcomeUnknown(f"region {region} was split or deleted; see `kvorum region list`")
@@ -163,7 +176,7 @@ def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[N
 def recover(
     region: int, node: Node, *, empty: bool = False, timeout: float | None
 ) -> ClientSteps[int]:
-    wait = _Wait(timeout, lambda each: each.id == region)
+    change = _Change("the recovery", timeout, lambda each: each.id == region)
     survivor_id = yield from node_id(node)
     command = RecoverRegion(region, survivor_id, int(empty))
     regions = yield from list_all(include_sealed=True)
@@ -181,10 +194,10 @@ def recover(
         obstacle = recovery_obstacle(regions, info, command.node, running, removed, is_empty=empty)
         if obstacle:
             raise NotApplied(f"{obstacle}; see `kvorum region list`")
-    successor = successor or (yield from _change_region(Request(command), wait))
+    successor = successor or (yield from change.request(Request(command)))
     info = yield from _region(successor)
     while info and not (info.is_serving and info.leader):
-        yield from wait.pause("the recovery")
+        yield from change.pause()
         info = yield from _region(successor)
     return successor
 
@@ -204,16 +217,6 @@ def read_catalog(
         records += page.regions
         has_more = page.has_more
     return spaces, records
-
-
-def _change_region(request: Request[T], wait: _Wait) -> ClientSteps[T]:
-    while True:
-        try:
-            return (yield from call(request))
-        except RegionBusy:
-            if wait.is_over:
-                raise
-        yield from wait.sleep()
 
 
 def _region(region: int) -> ClientSteps[RegionInfo | None]:

@@ -4,7 +4,7 @@ It combines the cluster's list of regions (the catalog) with each node's report 
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from ...kv.placement.health import RegionHealth, replica_goal
@@ -111,20 +111,13 @@ class RegionInfo(NamedTuple):
         return self.state == "active" and self.leader != 0 and are_voters
 
 
-class CopyTracker:
-    """Tells whether copies of regions advance. One that only keeps starting over does not."""
-
-    def __init__(self) -> None:
-        self._seen: set[tuple[int, frozenset[int], int]] = set()
-
-    def has_advanced(self, regions: Iterable[RegionInfo]) -> bool:
-        """Record the regions' progress, and return whether any has reached a new percentage."""
-        before = len(self._seen)
-        for region in regions:
-            if region.progress is not None:
-                nodes = frozenset(peer.node for peer in region.peers)
-                self._seen.add((region.id, nodes, region.progress))
-        return len(self._seen) > before
+def copy_milestones(regions: Iterable[RegionInfo]) -> list[Hashable]:
+    """Return how far the copies of these regions have come, for a `ProgressWait`."""
+    return [
+        (region.id, frozenset(peer.node for peer in region.peers), region.progress)
+        for region in regions
+        if region.progress is not None
+    ]
 
 
 def is_current(region: RegionInfo) -> bool:

@@ -12,6 +12,7 @@ from ...client.admin.monitor import (
     identify,
 )
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
+from ...client.admin.progress import ProgressWait
 from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
@@ -91,25 +92,24 @@ class LocalMonitor(ClusterMonitor):
         applied = 0
         received = 0
         self.obstacle = ""
-        progressed_at = checked_at = time.monotonic()
-        while (now := time.monotonic()) - progressed_at < STALL_TIMEOUT_S:
+        checked_at = time.monotonic()
+        wait = ProgressWait()
+        while not wait.is_over(STALL_TIMEOUT_S):
             snapshot = self.poll()
             if condition(snapshot):
                 return True
-            before = (applied, received)
             status = snapshot.statuses.get(node.node_id)
             if status:
                 applied = status.applied_index
-            if now - checked_at >= SNAPSHOT_CHECK_S:
-                checked_at = now
+            if time.monotonic() - checked_at >= SNAPSHOT_CHECK_S:
+                checked_at = time.monotonic()
                 self._check_started(node)
                 received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
                 previous = self.obstacle
                 self.obstacle = self._full_disk(node, snapshot)
                 if self.obstacle and self.obstacle != previous:
                     on_notice(f"waiting for {node.name}, because {self.obstacle}")
-            if (applied, received) != before:
-                progressed_at = now
+            wait.record([(applied, received)])
             amount = f"{applied:,} of {snapshot.commit_index:,} entries"
             if received and not applied:
                 amount = f"{received / 1e6:,.1f} MB of the snapshot"

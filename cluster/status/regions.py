@@ -1,7 +1,7 @@
 """Reads the status of the regions of sharded spaces, and waits for repairs and moves."""
 
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple, Self
 
@@ -9,12 +9,13 @@ from ...client import Clerk, NotApplied, PermissionDenied, Target
 from ...client._sync.link import perform
 from ...client.admin.monitor import ClusterStatus, describe_silence
 from ...client.admin.nodes import ask_all, read_statuses
+from ...client.admin.progress import ProgressWait
 from ...client.admin.recovery import recovery_obstacle
 from ...client.admin.region_admin import REGION_TIMEOUT_S, read_catalog
 from ...client.admin.region_info import (
-    CopyTracker,
     PeerInfo,
     RegionInfo,
+    copy_milestones,
     describe_regions,
     is_current,
     is_running,
@@ -25,6 +26,7 @@ from ...client.target import TIMEOUT_S
 from ...config import ConfigError
 from ...messages.client import PeerList, PeersRequest
 from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace, decode_row
 from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
 
@@ -88,9 +90,35 @@ class RegionMap(NamedTuple):
         names = (source[node].name for source in sources if node in source)
         return next(filter(None, names), str(node))
 
+    def node_id(self, name: str) -> int:
+        """Return the ID of the member with this name or ID, or raise `ConfigError`."""
+        members = list(filter(self.members.is_member, self.members.listed))
+        for key in (self.name, str):
+            if matches := [node for node in members if key(node) == name]:
+                return matches[0]
+        raise ConfigError(
+            f"unknown node {name}: the members are {', '.join(map(self.name, members))}"
+        )
+
     def find(self, region: int) -> RegionInfo | None:
         """Return the region with this ID, if there is one."""
         return next((each for each in self.regions if each.id == region), None)
+
+    def serving_region(self, region: int, system_hint: str) -> RegionInfo:
+        """Return the region with this ID, or raise `ConfigError` unless it serves a sharded space.
+
+        `system_hint` tells the operator what to do instead for the system region.
+        """
+        if region == SYSTEM_REGION:
+            raise ConfigError(f"region 0 is the system region: {system_hint}")
+        info = self.find(region)
+        if info is None:
+            raise ConfigError(f"there is no region {region}: see `kvorum region list`")
+        if not info.is_serving:
+            raise ConfigError(
+                f"region {region} is not serving (it is {info.state}): see `kvorum region list`"
+            )
+        return info
 
     def hosted_by(self, node: int) -> list[RegionInfo]:
         """Return the regions, in any state, that have a peer on a node."""
@@ -299,9 +327,9 @@ def wait_for_regions(
     Returns:
         "" on success. Otherwise, why the remaining regions make no progress, and what to do.
     """
-    total, seen, progressed_at = 0, None, time.monotonic()
-    copies = CopyTracker()
-    copying_at = progressed_at
+    total = 0
+    wait = ProgressWait()
+    copying_at = time.monotonic()
     for regions in maps:
         pending = find_pending(regions)
         if not (pending or regions.error):
@@ -309,20 +337,24 @@ def wait_for_regions(
         total = max(total, len(pending))
         done = total - len(pending)
         on_progress(f"{name}: {done:,} of {total:,} regions{describe_copies(pending)}", done, total)
-        now = time.monotonic()
-        # A voter's index does not count as progress, because any write advances it.
-        peers = [peer[:2] if peer.votes else peer for each in pending for peer in each.peers]
-        if copies.has_advanced(pending) or peers != seen:
-            seen, progressed_at = peers, now
+        wait.record([len(pending), *map(_membership, pending), *copy_milestones(pending)])
         stuck = list(filter(regions.has_lost_quorum, pending))
         is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)
         # One percent of a large region may take long, and so may the copies that are ahead in line.
+        now = time.monotonic()
         if any(each.progress is not None for each in regions.regions):
             copying_at = now
         patience_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
-        if now - progressed_at >= (GRACE_S if is_stuck else patience_s):
+        if wait.is_over(GRACE_S if is_stuck else patience_s):
             return regions.error or _explain_stall(regions, pending, stuck)
     return ""
+
+
+def _membership(region: RegionInfo) -> Hashable:
+    """Return the states of a region's peers, and how far those that do not vote have caught up."""
+    # A voter's index does not count as progress, because any write advances it.
+    peers = tuple((peer.node, peer.state) if peer.votes else peer for peer in region.peers)
+    return region.id, peers
 
 
 def _explain_stall(regions: RegionMap, pending: list[RegionInfo], stuck: list[RegionInfo]) -> str:

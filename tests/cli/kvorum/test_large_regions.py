@@ -26,7 +26,7 @@ def copy_that_keeps_starting_over(clock):
 
 def test_a_member_command_waits_as_long_as_a_copy_advances(monkeypatch):
     clock = Mock(return_value=0)
-    monkeypatch.setattr("kvorum.cluster.status.regions.time", Mock(monotonic=clock))
+    monkeypatch.setattr("time.monotonic", clock)
     maps = map(cluster_with, copy_that_keeps_starting_over(clock))
     on_progress = Mock()
 
@@ -40,8 +40,8 @@ def test_a_member_command_waits_as_long_as_a_copy_advances(monkeypatch):
 @pytest.mark.parametrize(("timeout", "ends_at"), [(None, 5_880 + 600), (900, 900)])
 def test_a_call_without_a_timeout_waits_as_long_as_a_copy_advances(monkeypatch, timeout, ends_at):
     clock = Mock(return_value=0)
-    monkeypatch.setattr(region_admin, "time", Mock(monotonic=clock))
-    wait = region_admin._Wait(timeout, lambda each: each.id == 7)
+    monkeypatch.setattr("time.monotonic", clock)
+    change = region_admin._Change("the move", timeout, lambda each: each.id == 7)
     current = [MOVING]
 
     def list_all(**_: object):
@@ -51,7 +51,7 @@ def test_a_call_without_a_timeout_waits_as_long_as_a_copy_advances(monkeypatch, 
     def keep_waiting():
         for info in copy_that_keeps_starting_over(clock):
             current[0] = info
-            list(wait.pause("the move"))
+            list(change.pause())
 
     monkeypatch.setattr(region_admin, "list_all", list_all)
     with pytest.raises(OutcomeUnknown):

@@ -1,0 +1,32 @@
+"""Decides how long to wait for work whose duration is unknown, such as the copy of a region."""
+
+import time
+from collections.abc import Hashable, Iterable
+
+
+class ProgressWait:
+    """A wait that lasts for as long as some work advances.
+
+    The work advances when it reaches a *milestone*, such as a log index or a percentage, that it
+    has not reached before. A copy that keeps starting over therefore does not advance.
+
+    Args:
+        timeout: If given, the wait lasts for this many seconds instead, whatever the progress.
+    """
+
+    def __init__(self, timeout: float | None = None) -> None:
+        self._timeout = timeout
+        self._started_at = self._advanced_at = time.monotonic()
+        self._reached: set[Hashable] = set()
+
+    def record(self, milestones: Iterable[Hashable]) -> None:
+        """Note the milestones at which the work is now."""
+        if new := set(milestones) - self._reached:
+            self._reached |= new
+            self._advanced_at = time.monotonic()
+
+    def is_over(self, patience_s: float) -> bool:
+        """Return whether the timeout has passed or, without one, `patience_s` without progress."""
+        if self._timeout is not None:
+            return time.monotonic() - self._started_at >= self._timeout
+        return time.monotonic() - self._advanced_at >= patience_s
