@@ -1,7 +1,6 @@
 """`kvorum region`: list, split, merge, move and recover the regions of sharded spaces."""
 
 import os
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import wraps
@@ -11,16 +10,12 @@ import click
 
 from ...client import Clerk
 from ...client.admin.monitor import SILENT, ClusterMonitor, describe_silence
-from ...client.admin.recovery import needs_recovery, surviving_ancestor, survivors
-from ...client.admin.region_admin import REGION_TIMEOUT_S
 from ...client.admin.region_info import PeerInfo, RegionInfo
 from ...client.target import TIMEOUT_S
 from ...cluster.local.handle import OperationError, Selector
-from ...cluster.recovery.region import describe_fencing, describe_loss, log_ends
-from ...cluster.status.members import GRACE_S
+from ...cluster.recovery.region import AlreadyRecovered, plan_recovery, wait_for_successor
 from ...cluster.status.regions import (
     LOST_QUORUM_ADVICE,
-    READ_INTERVAL_S,
     RegionMap,
     RegionReader,
     describe_copies,
@@ -204,7 +199,7 @@ def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> N
     """
     regions = cluster.read_to_change()
     if not any(sorted(each.parents) == sorted((first, second)) for each in regions.regions):
-        pair = [_serving_region(regions, each, "it cannot be merged") for each in (first, second)]
+        pair = [regions.serving_region(each, "it cannot be merged") for each in (first, second)]
         left, right = sorted(pair, key=lambda info: info.start)
         if left.space != right.space or not left.end or left.end != right.start:
             raise ConfigError(
@@ -231,8 +226,8 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
     region alone for ten minutes.
     """
     regions = cluster.read_to_change()
-    info = _serving_region(regions, region_id, "every member has a replica of it")
-    old, new = _node_id(regions, source), _node_id(regions, target)
+    info = regions.serving_region(region_id, "every member has a replica of it")
+    old, new = regions.node_id(source), regions.node_id(target)
     staying = {peer.node for peer in info.peers if peer.state == "voter"}
     nodes = {peer.node for peer in info.peers}
     if old == new or {old, new} <= staying:
@@ -260,8 +255,8 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None)
     Automatic balancing then leaves the region alone for ten minutes.
     """
     regions = cluster.read_to_change()
-    info = _serving_region(regions, region_id, "use `kvorum member transfer`")
-    node = _node_id(regions, name)
+    info = regions.serving_region(region_id, "use `kvorum member transfer`")
+    node = regions.node_id(name)
     if all(peer.node != node for peer in info.peers):
         raise ConfigError(f"{name} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(regions, info)
@@ -294,83 +289,28 @@ def recover(
     had not received are lost. The nodes of the other replicas must have been removed or wiped.
     Stop the removed nodes first: while partitioned, they can accept writes that are then lost.
     """
-    deadline = time.monotonic() + GRACE_S
-    while True:  # a node that has just started may not run its peers yet
-        regions = cluster.read_to_change()
-        node = _node_id(regions, name)
-        ancestors = filter(
-            None, (surviving_ancestor(regions.regions, each) for each in regions.serving)
-        )
-        ancestor = next((each for each in ancestors if each.id == region_id), None)
-        has_lost_children = ancestor is not None and needs_recovery(regions.regions, ancestor)
-        if not has_lost_children and (successor := _successor(regions, region_id)):
-            _wait_for_leader(cluster, successor, timeout)
-            report(f"region {region_id} was recovered as region {successor}", region=successor)
-            return
-        info = ancestor or _serving_region(regions, region_id, "use `kvorum recover`")
-        if obstacle := regions.recovery_obstacle(info, node, is_empty=empty):
-            raise ConfigError(obstacle)
-        if not yes or time.monotonic() >= deadline:
-            break
-        time.sleep(READ_INTERVAL_S)
-    loss = describe_loss(regions, info, node, log_ends(cluster.clerk.admin, regions, info))
-    if fencing := describe_fencing(regions, info):
-        warn(fencing)
-    if not yes:
-        raise ConfigError(f"{loss}. Add --yes to recover it on {name}")
-    warn(loss)
-    with cluster.spinner(f"Recovering region {region_id}", region_id):
-        successor = cluster.clerk.admin.recover_region(
-            region_id, node, empty=empty, timeout=timeout
-        )
-    report(f"recovered region {region_id} as region {successor} on {name}", region=successor)
-
-
-def _node_id(regions: RegionMap, name: str) -> int:
-    members = list(filter(regions.members.is_member, regions.members.listed))
-    for key in (regions.name, str):
-        if matches := [node for node in members if key(node) == name]:
-            return matches[0]
-    raise ConfigError(
-        f"unknown node {name}: the members are {', '.join(map(regions.name, members))}"
+    admin = cluster.clerk.admin
+    plan = plan_recovery(
+        admin, cluster.read_to_change, region_id, name, is_empty=empty, is_confirmed=yes
     )
-
-
-def _serving_region(regions: RegionMap, region_id: int, system_hint: str) -> RegionInfo:
-    if region_id == SYSTEM_REGION:
-        raise ConfigError(f"region 0 is the system region: {system_hint}")
-    info = regions.find(region_id)
-    if info is None:
-        raise ConfigError(f"there is no region {region_id}: see `kvorum region list`")
-    if not info.is_serving:
-        raise ConfigError(
-            f"region {region_id} is not serving (it is {info.state}): see `kvorum region list`"
-        )
-    return info
+    if isinstance(plan, AlreadyRecovered):
+        successor = plan.successor
+        wait_for_successor(cluster.read, region_id, successor, timeout)
+        report(f"region {region_id} was recovered as region {successor}", region=successor)
+        return
+    if plan.fencing:
+        warn(plan.fencing)
+    if not yes:
+        raise ConfigError(f"{plan.loss}. Add --yes to recover it on {name}")
+    warn(plan.loss)
+    with cluster.spinner(f"Recovering region {region_id}", region_id):
+        successor = admin.recover_region(region_id, plan.node, empty=empty, timeout=timeout)
+    report(f"recovered region {region_id} as region {successor} on {name}", region=successor)
 
 
 def _region_with(regions: RegionMap, space: str, key: bytes) -> RegionInfo | None:
     before = [each for each in regions.serving if each.space == space and each.start <= key]
     return before[-1] if before else None
-
-
-def _successor(regions: RegionMap, region_id: int) -> int:
-    """Return the ID of the region that replaces `region_id` after `kvorum region recover`.
-
-    Returns 0 if there is no such region.
-    """
-    info = regions.find(region_id)
-    if info is None or len(info.children) != 1 or info.is_merged:  # a split has two
-        return 0
-    return info.children[0] if info.state == "sealed" or survivors(info) else 0
-
-
-def _wait_for_leader(cluster: Regions, region_id: int, timeout: float | None) -> None:
-    deadline = time.monotonic() + (timeout or REGION_TIMEOUT_S)
-    while (info := cluster.read().find(region_id)) and not (info.leader or info.children):
-        if time.monotonic() >= deadline:
-            raise OperationError(f"region {region_id} has no leader: see `kvorum region list`")
-        time.sleep(READ_INTERVAL_S)
 
 
 def _where(regions: RegionMap, info: RegionInfo) -> str:

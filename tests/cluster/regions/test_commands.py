@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, MembershipRejected, Unavailable, op
-from kvorum.cli.kvorum import region as region_command
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.nodes import read_peers
+from kvorum.cluster.recovery import region as region_recovery
 from kvorum.cluster.status import members
 from kvorum.kv.clerk.op.admin import set_member, set_outage
 from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadRequest, WriteRequest
@@ -173,7 +173,7 @@ def test_regions_without_a_quorum_are_reported_and_recovered(sharded, monkeypatc
     assert "draining" in sharded.run("member", "list")
     assert "being removed" in sharded.run("member", "rebuild", "node3", code=2)
 
-    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    monkeypatch.setattr(region_recovery, "GRACE_S", 0)
     assert "Add --yes" in sharded.run("region", "recover", pair, "node1", code=2)
     sharded.run("region", "recover", pair, "node1", "--yes")
     assert "was recovered" in sharded.run("region", "recover", pair, "node1", "--yes")
@@ -211,7 +211,7 @@ def test_a_survivor_that_missed_a_split_is_recovered_and_removed_nodes_stay_out(
             COMMAND_S,
         )
 
-    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    monkeypatch.setattr(region_recovery, "GRACE_S", 0)
     refusal = sharded.run("region", "recover", str(child), "node1", "--empty", "--yes", code=2)
     assert f"in region {parent}" in refusal
     sharded.run("region", "recover", parent, "node1", "--yes")
@@ -234,7 +234,7 @@ def test_children_that_moved_and_were_lost_are_recovered_from_their_parent(shard
     sharded.fill("single", replicas=1)
     parent = sharded.place("single", "node1")
     sharded.run("region", "split", "single", "m/")
-    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    monkeypatch.setattr(region_recovery, "GRACE_S", 0)
 
     for lost in ("node2", "node3"):  # the second time, the recovered region is lost
         children = [str(each["id"]) for each in sharded.regions("single")]
@@ -319,6 +319,6 @@ def test_recovered_cluster_keeps_the_survivors_regions_and_names_the_others(shar
         lambda: [each["peer_states"] for each in sharded.regions("orders")] == [["voter"] * 3] * 2,
         COMMAND_S,
     )
-    monkeypatch.setattr(region_command, "GRACE_S", 0)
+    monkeypatch.setattr(region_recovery, "GRACE_S", 0)
     sharded.run("region", "recover", single, "node1", "--empty", "--yes")
     assert sharded.read("single") == {}
