@@ -8,6 +8,10 @@ On every node:
 placement.py       connects the other parts to the node's replica of the system region
 peers.py           makes the node's replicas match the catalog
 reports.py         measures them for the controller
+copy_rounds.py     makes the copy for a split or a merge catch up with the writes
+courier.py         carries the notices with which regions finish transactions
+zones.py           gets the node's zone into the catalog
+settings.py        has the thresholds, which the controller also uses
 
 On the system region's leader:
 
@@ -17,5 +21,11 @@ change_policy.py   continues the moves, splits, merges and deletions that have b
 repair_policy.py   places new regions, and replaces failed peers
 size_policy.py     starts splits and merges, with the limits in sizing.py
 balance_policy.py  spreads leaders and peers, with the algorithms in balance.py
-capacity.py        tracks what each node can still take on during one run
+capacity.py        tracks what each node can still take on during one run, and what must wait
+monitor.py         describes the regions and the decisions, for the metrics and the log
+exposure.py        counts the zones and hosts whose loss would stop a region
+
+There, and in clients:
+
+health.py          defines a region's leader, size and health, given its peers' reports
 """

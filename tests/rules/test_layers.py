@@ -250,6 +250,17 @@ def test_declared_dependencies_are_those_imported():
         assert distributions(set(imports(package))) - required == declared
 
 
+def test_a_map_of_a_package_lists_every_module():
+    """A package's docstring is a map if it names most of the modules, not only where to start."""
+    omitted = []
+    for init in (file for file in files(*MAY_IMPORT) if file.stem == "__init__"):
+        modules = {file.name for file in init.parent.glob("[!_]*.py")}
+        unnamed = modules - set(re.findall(r"\w+\.py", init.read_text()))
+        if len(modules) > 5 and 2 * len(unnamed) < len(modules):
+            omitted += [init.with_name(name) for name in unnamed]
+    assert omitted == []
+
+
 def test_links_and_referenced_files_exist():
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
     broken = [
