@@ -11,7 +11,6 @@ from pathlib import Path
 from threading import Event
 from zlib import crc32
 
-
 from ..config import (
     CLIENT_REQUESTS_MAX,
     OLDER,

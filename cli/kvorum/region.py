@@ -140,7 +140,8 @@ def list_regions(
 ) -> None:
     """List the regions, with their ranges, leaders, replicas and sizes.
 
-    Region 0 is the system region, which holds everything except the sharded spaces.
+    Region 0 is the system region, which holds everything except the sharded spaces. If a region is
+    due to split, merge or be repaired but has not begun, its row ends with the reason.
     """
     with _connect(selector, connection, timeout) as cluster:
         regions = cluster.read()
@@ -386,6 +387,7 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
     notes = ["hot"] * info.is_hot + ["too large, but one shard key"] * info.is_indivisible
     if info.progress is not None:
         notes.append(f"{info.progress}% copied")
+    notes += [f"{wait.change} waits: {wait.explanation}" for wait in regions.waits(info)]
     return (
         str(info.id),
         "(system)" if info.id == SYSTEM_REGION else _cell(info.space.encode()),
@@ -396,7 +398,7 @@ def _row(regions: RegionMap, info: RegionInfo) -> tuple[object, ...]:
         ",".join(peers) or "-",
         info.keys if _is_measured(info) else "-",
         format_bytes(info.size) if _is_measured(info) else "-",
-        ", ".join(notes),
+        "; ".join(notes),
     )
 
 
@@ -427,4 +429,8 @@ def _fields(regions: RegionMap, info: RegionInfo) -> dict[str, object]:
         "state": info.state,
         "progress": info.progress,
         "peer_states": [_peer_state(regions, info, peer) for peer in peers],
+        "waiting": [
+            {"change": wait.change, "reason": wait.reason, "message": wait.explanation}
+            for wait in regions.waits(info)
+        ],
     }

@@ -22,7 +22,14 @@ from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .progress import ProgressWait
 from .recovery import pending_successor, recovery_obstacle, survivors
-from .region_info import RegionInfo, copy_milestones, describe_region, describe_regions, holds_key, is_current
+from .region_info import (
+    RegionInfo,
+    copy_milestones,
+    describe_region,
+    describe_regions,
+    holds_key,
+    is_current,
+)
 from .status import draining_nodes
 
 T = TypeVar("T")

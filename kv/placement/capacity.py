@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from ...messages.hello import node_of
+from ...messages.region_waits import Change, Wait
 from ...messages.regions import CRAMPED, STORE_PEERS_MAX, VOTES, RegionState
 from .view import ObservedRegion, View
 
@@ -20,11 +21,13 @@ class Capacity:
     Attributes:
         stores: Like `View.stores`.
         cramped: By node, the regions that it should split or merge, but lacks the disk space for.
+        waits: Why each change that is due does not begin, by region and kind of change.
     """
 
     def __init__(self, view: View) -> None:
         self.stores = dict(view.stores)
         self.cramped: defaultdict[int, set[int]] = defaultdict(set)
+        self.waits: dict[tuple[int, Change], Wait] = {}
         self._settings = view.settings
         self._copies = Counter[int]()  # by node
         self._incoming_repairs = Counter[int]()  # by node
@@ -101,6 +104,11 @@ class Capacity:
             for node in nodes
             if node in reported or self.stores[node].free_bytes <= needed_bytes
         }
+
+    def note_wait(self, regions: Iterable[ObservedRegion], change: Change, reason: Wait) -> None:
+        """Record for `kvorum region list` why a change that is due does not begin."""
+        for region in regions:
+            self.waits[region.id, change] = reason
 
     def note_cramped(self, parents: Sequence[ObservedRegion], nodes: Iterable[int]) -> None:
         """Record for `kvorum doctor` that a copy waits for disk space on these nodes."""

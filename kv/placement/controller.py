@@ -11,6 +11,7 @@ of the catalog record that it was based on, and has no effect if that record has
 
 from typing import NamedTuple
 
+from ...messages.region_waits import Waits
 from ...messages.regions import RegionState, StoreStatus
 from ..commands.command import Command
 from . import balance_policy, change_policy, repair_policy, size_policy
@@ -29,6 +30,7 @@ class Plan(NamedTuple):
     commands: list[Command]
     merging: set[int]  # the regions that should merge
     cramped: dict[int, set[int]]  # by node, the regions that it has no room to copy
+    waits: Waits
 
 
 def make_plan(view: View) -> Plan:
@@ -48,7 +50,7 @@ def make_plan(view: View) -> Plan:
         required += commands
 
     # 2. Merge, and then split, on nodes that neither send nor receive a repair.
-    pairs = size_policy.pairs_to_merge(view)
+    pairs = size_policy.pairs_to_merge(view, capacity)
     optional = size_policy.merge(view, pairs, capacity, copies_max=CHANGES_PER_STORE_MAX)
     optional += size_policy.split(view, untouched, capacity, copies_max=CHANGES_PER_STORE_MAX)
 
@@ -59,7 +61,7 @@ def make_plan(view: View) -> Plan:
         optional = balance_policy.rebalance(view, merging, capacity, copies_max=1)
 
     quotas = size_policy.check_quotas(view)
-    return Plan([*required, *quotas, *optional], merging, dict(capacity.cramped))
+    return Plan([*required, *quotas, *optional], merging, dict(capacity.cramped), capacity.waits)
 
 
 class Controller:
@@ -71,6 +73,7 @@ class Controller:
         self._observer = Observer()
         self.merging: set[int] = set()  # the regions that the last decision wanted to merge
         self.cramped: dict[int, set[int]] = {}  # by node, the regions that it has no room to copy
+        self.waits: Waits = {}
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
         """Record a store's report, and return whether it changed enough to run `decide` now."""
@@ -84,6 +87,7 @@ class Controller:
         plan = make_plan(self._observer.observe(cluster, self.settings, self.statuses, now_ms))
         self.merging = plan.merging
         self.cramped = plan.cramped
+        self.waits = plan.waits
         return plan.commands
 
 

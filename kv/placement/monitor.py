@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from ...messages.client import CounterList
 from ...messages.hello import node_of
 from ...messages.payload import PeerFlags
+from ...messages.region_waits import wait_counters
 from ...messages.regions import (
     CRAMPED_PREFIX,
     DAMAGED,
@@ -74,6 +75,7 @@ class ClusterReports:
         self._settings = controller.settings
         self._merging = controller.merging
         self._cramped = controller.cramped
+        self._waits = controller.waits
         self._reports = RecentReports(controller.statuses, controller.settings.report_ms, now_ms)
         self._up = set(self._reports.up)
 
@@ -123,6 +125,10 @@ class ClusterReports:
             ("regions_short_of_replicas", short),
             *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._cramped.items()),
         )
+
+    def waits(self) -> CounterList:
+        """Name the splits, merges and repairs that are due but have not begun, and the reasons."""
+        return wait_counters(self._waits)
 
     def repairs_without_room(self) -> int:
         """Count the regions that need another peer, which only a lack of disk space prevents."""

@@ -141,6 +141,7 @@ class Placement:
         return (
             *counters,
             *reports.gauges(),
+            *reports.waits(),
             ("stores_reporting", reports.stores_reporting),
             ("repairs_without_room", reports.repairs_without_room()),
         )

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 
 from ...messages.hello import node_of
+from ...messages.region_waits import Wait
 from ...messages.regions import SEALED, STORE_PEERS_MAX, VOTES, RegionState
 from ..commands.command import Command
 from ..commands.regions import CancelMove, DropPeer, MovePeer, PlaceRegion, SetRegionLeader
@@ -21,12 +22,14 @@ def repair(
     if region.state is RegionState.ACTIVE:
         return _repair_group(view, region, capacity, repairs_max)
     if region.state is not RegionState.SEALED:
+        _note_wait(view, region, capacity, Wait.SPLIT_OR_MERGE_RUNNING)
         return []  # the peers of a split or a merge cannot change
     if any(peer.is_gone for peer in region.peers):
         return [DropPeer(region.id, peer.id) for peer in region.peers if peer.is_gone]
     if region.id in view.stranded_for_ms:
         return _abandon(view, region)
     if view.is_needed_by_children(region):
+        _note_wait(view, region, capacity, Wait.SPLIT_OR_MERGE_RUNNING)
         return []
     return _repair_group(view, region, capacity, repairs_max)
 
@@ -36,28 +39,47 @@ def _replicas(view: View, region: ObservedRegion) -> int:
     return replica_goal(space.replicas, len(view.cluster.staying_nodes))
 
 
+def _note_wait(view: View, region: ObservedRegion, capacity: Capacity, reason: Wait) -> None:
+    """Record why a region is not being repaired, unless it needs no repair."""
+    desired = region.desired_peers
+    has_failed_peer = any(peer.must_leave or not peer.is_up for peer in desired)
+    if has_failed_peer or 0 < len(desired) < _replicas(view, region):
+        capacity.note_wait([region], "repair", reason)
+
+
 def _best_node(
     view: View,
     region: ObservedRegion,
     capacity: Capacity,
     others: Collection[int],
     occupied: Collection[int] = (),
-) -> int | None:
-    """Choose the node for a new peer, given the nodes of the `others` that the region will have."""
-    candidates = [
+) -> int | Wait:
+    """Choose the node for a new peer, given the nodes of the `others` that the region will have.
+
+    Returns the reason instead if no node can take it.
+    """
+    spare = [
         store
         for node, store in capacity.stores.items()
         if node not in others and node not in occupied
-        if store.peers < STORE_PEERS_MAX and store.free_bytes > region.size
     ]
+    if not spare:
+        return Wait.NO_SPARE_NODE
+    with_room = [store for store in spare if store.free_bytes > region.size]
+    if not with_room:
+        return Wait.NO_DISK_SPACE
+    candidates = [store for store in with_room if store.peers < STORE_PEERS_MAX]
     best = best_store(candidates, [view.cluster.location(node) for node in others])
-    return best.node if best else None
+    return best.node if best else Wait.TOO_MANY_PEERS
 
 
 def _place(view: View, region: ObservedRegion, capacity: Capacity) -> list[Command]:
     replicas = _replicas(view, region)
     nodes: list[int] = []
-    while len(nodes) < replicas and (node := _best_node(view, region, capacity, nodes)):
+    while len(nodes) < replicas:
+        node = _best_node(view, region, capacity, nodes)
+        if isinstance(node, Wait):
+            break
         capacity.add_peer(region, node)
         nodes.append(node)
     # Without a peer to spare, a store that died after its last report would cost the quorum.
@@ -76,6 +98,8 @@ def _repair_group(
 ) -> list[Command]:
     """Replace, add or remove one peer. Otherwise, replace a preferred leader that is down."""
     if region.leader is None or view.awaits_reports:
+        reason = Wait.REPORTS_MISSING if view.awaits_reports else Wait.NO_LEADER
+        _note_wait(view, region, capacity, reason)
         return []
     desired = region.desired_peers
     # Lost peers come first, then those that may be learners, which hold up all other changes.
@@ -84,8 +108,10 @@ def _repair_group(
         key=lambda peer: (not peer.is_gone, peer.has(VOTES), -peer.id),
         default=None,
     )
-    if command := _replace_peer(view, region, failed, capacity, repairs_max):
-        return [command]
+    step = _replace_peer(view, region, failed, capacity, repairs_max)
+    if not isinstance(step, Wait):
+        return [step]
+    _note_wait(view, region, capacity, step)
     leader = node_of(region.leader.peer)
     is_preferred_up = any(
         peer.node == region.record.preferred_leader and peer.is_up for peer in desired
@@ -101,19 +127,22 @@ def _replace_peer(
     failed: ObservedPeer | None,
     capacity: Capacity,
     repairs_max: int,
-) -> Command | None:
-    """Return a command that replaces `failed` or adds a missing peer, if one is possible."""
+) -> Command | Wait:
+    """Return a command that replaces `failed` or adds a missing peer, or else why there is none."""
     generation = region.record.generation
     others = [peer.node for peer in region.desired_peers if peer != failed]
     if len(others) >= _replicas(view, region):
-        return MovePeer(region.id, generation, failed.node, 0) if failed and others else None
+        if failed is None:
+            return Wait.NOT_TIMED_OUT
+        return MovePeer(region.id, generation, failed.node, 0) if others else Wait.NO_SPARE_NODE
     # A store runs one peer per region, so a node can replace only a peer whose data is gone.
     occupied = {peer.node for peer in region.peers if not peer.is_gone}
     target = _best_node(view, region, capacity, others, occupied)
-    if target is None:
-        return _unblock_move(view, region, failed) if failed else None
+    if isinstance(target, Wait):
+        unblocking = _unblock_move(view, region, failed) if failed else None
+        return unblocking or target
     if not capacity.can_repair(target, repairs_max):
-        return None
+        return Wait.REPAIR_RUNNING
     capacity.add_peer(region, target)
     capacity.mark_as_repair(region, target)
     return MovePeer(region.id, generation, failed.node if failed else 0, target)

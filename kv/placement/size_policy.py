@@ -1,14 +1,14 @@
 """Starts splits and merges, and marks the spaces that exceed their quota.
 
-`why_not_split` says why a split has not begun. Once it has, `CopyPhase` says what it waits for.
+A `Wait` says why a split or a merge has not begun. Once it has, `CopyPhase` says what it waits for.
 """
 
 from collections.abc import Iterable
-from enum import Enum, auto
 from itertools import product
 
 from ...messages.hello import node_of
-from ...messages.regions import DIVIDES_LOAD, STORE_PEERS_MAX, Boundary, RegionState
+from ...messages.region_waits import Wait
+from ...messages.regions import DIVIDES_LOAD, HOT, STORE_PEERS_MAX, Boundary, RegionState
 from ..commands.command import Command, Key, Name, Signed
 from ..commands.regions import MovePeer, SetSpaceFull, SplitRegion, StartMerge
 from .capacity import SPLIT_PEERS_MAX, Capacity
@@ -19,23 +19,6 @@ SEALED_PEERS_MAX = 16
 """Beyond SPLIT_PEERS_MAX, merges pause while a store has this many sealed peers."""
 
 Pair = tuple[ObservedRegion, ObservedRegion]
-
-
-class Wait(Enum):
-    """Why a region does not split now."""
-
-    UNHEALTHY_OR_CHANGING = auto()  # one of its own replicas is down, moving or being repaired
-    NO_SPLIT_KEY = auto()  # it is small and not hot, or all of its keys must stay together
-    SMALL_ENOUGH = auto()
-    NO_NODE_TO_SHARE_LOAD = auto()  # or balancing is off, or a copy is running anywhere
-    NODE_DOWN = auto()  # a node that holds other regions
-    RESTORE_RUNNING = auto()
-    SPACE_SIZE_UNKNOWN = auto()
-    TRANSACTION_STUCK = auto()
-    REPAIR_RUNNING = auto()
-    OTHER_COPIES = auto()
-    NO_DISK_SPACE = auto()
-    TOO_MANY_PEERS = auto()
 
 
 def why_not_split(
@@ -106,6 +89,8 @@ def split(
     for region in sorted(regions, key=lambda each: -each.size):
         space = region.record.space
         reason = why_not_split(view, region, shapes[space], capacity, copies_max)
+        if reason and _needs_split(view, region, shapes[space]):
+            capacity.note_wait([region], "split", reason)
         if reason is Wait.NO_DISK_SPACE:
             capacity.note_cramped([region], capacity.find_cramped([region], region.nodes))
         elif reason is None:
@@ -117,24 +102,29 @@ def split(
     return commands
 
 
-def pairs_to_merge(view: View) -> list[Pair]:
+def _needs_split(view: View, region: ObservedRegion, shape: SpaceShape) -> bool:
+    """Return whether a region is too large or too busy, whatever keeps it from splitting."""
+    sharding = view.cluster.catalog.spaces[region.record.space].sharding
+    if region.state is not RegionState.ACTIVE or not sharding.splittable:
+        return False
+    return region.size > shape.size_limit or any(peer.has(HOT) for peer in region.peers)
+
+
+def pairs_to_merge(view: View, capacity: Capacity) -> list[Pair]:
     """Return the neighbors that should merge next. No region is in two pairs."""
-    active = [
-        pair for pair in view.neighbors() if all(each.state is RegionState.ACTIVE for each in pair)
-    ]
     # The oldest go first, or one region would be copied again for each of its neighbors.
-    active.sort(key=lambda pair: max(each.id for each in pair))
-    wanted = [pair for pair in active if _is_requested_or_idle(view, *pair)]
-    for space, lasted_ms in view.too_many_regions_for_ms.items():
-        if _is_merge_due(view, lasted_ms) and _why_not_reshape(view, space) is None:
-            own = [(left, right) for left, right in active if left.record.space == space]
-            wanted += [pair for pair in own if _is_surplus(view, *pair)][:1]
+    neighbors = sorted(view.neighbors(), key=lambda pair: max(each.id for each in pair))
+    wanted = _requested_or_idle_pairs(view, neighbors, capacity)
+    wanted += _surplus_pairs(view, neighbors, capacity)
     pairs = []
     taken: set[int] = set()
-    for left, right in wanted:
-        if taken.isdisjoint((left.id, right.id)):
-            taken.update((left.id, right.id))
-            pairs.append((left, right))
+    for pair in wanted:
+        free = [each for each in pair if each.state is RegionState.ACTIVE and each.id not in taken]
+        if len(free) == len(pair):
+            taken.update(each.id for each in pair)
+            pairs.append(pair)
+        else:
+            capacity.note_wait(free, "merge", Wait.NEIGHBOR_CHANGING)
     return pairs
 
 
@@ -142,11 +132,38 @@ def _is_merge_due(view: View, lasted_ms: int) -> bool:
     return 0 < view.settings.merge_idle_ms <= lasted_ms
 
 
-def _is_requested_or_idle(view: View, left: ObservedRegion, right: ObservedRegion) -> bool:
-    if right.record.boundary is Boundary.UNWANTED:
-        return True
-    is_held = left.id in view.held or right.id in view.held
-    return not is_held and _is_merge_due(view, view.idle_for_ms.get(right.id, 0))
+def _are_active(pair: Pair) -> bool:
+    return all(each.state is RegionState.ACTIVE for each in pair)
+
+
+def _requested_or_idle_pairs(view: View, neighbors: list[Pair], capacity: Capacity) -> list[Pair]:
+    pairs = []
+    for pair in neighbors:
+        left, right = pair
+        is_idle = _is_merge_due(view, view.idle_for_ms.get(right.id, 0))
+        is_held = left.id in view.held or right.id in view.held
+        if right.record.boundary is Boundary.UNWANTED or (is_idle and not is_held):
+            pairs.append(pair)
+        elif is_idle and _are_active(pair):
+            capacity.note_wait(pair, "merge", Wait.PLACED_BY_HAND)
+    return pairs
+
+
+def _surplus_pairs(view: View, neighbors: list[Pair], capacity: Capacity) -> list[Pair]:
+    """Return one pair for each space that has had too many regions for long enough."""
+    pairs = []
+    for space, lasted_ms in view.too_many_regions_for_ms.items():
+        if not _is_merge_due(view, lasted_ms):
+            continue
+        own = [pair for pair in neighbors if pair[0].record.space == space and _are_active(pair)]
+        surplus = next((pair for pair in own if _is_surplus(view, *pair)), None)
+        if surplus is None:
+            continue
+        if reason := _why_not_reshape(view, space):
+            capacity.note_wait(surplus, "merge", reason)
+        else:
+            pairs.append(surplus)
+    return pairs
 
 
 def _is_surplus(view: View, left: ObservedRegion, right: ObservedRegion) -> bool:
@@ -163,27 +180,35 @@ def _is_surplus(view: View, left: ObservedRegion, right: ObservedRegion) -> bool
 
 def merge(view: View, pairs: Iterable[Pair], capacity: Capacity, copies_max: int) -> list[Command]:
     """Return the commands that start merges, or that first bring a pair onto the same stores."""
-    steps = (_merge_step(view, pair, capacity, copies_max) for pair in pairs)
-    return [command for command in steps if command is not None]
+    commands = []
+    for pair in pairs:
+        step = _merge_step(view, pair, capacity, copies_max)
+        if isinstance(step, Wait):
+            capacity.note_wait(pair, "merge", step)
+        else:
+            commands.append(step)
+    return commands
 
 
-def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> Command | None:
-    if not all(view.is_settled(each) and view.can_drain(each) for each in pair):
-        return None
+def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> Command | Wait:
     crowding = view.cluster.crowding
     # The region that is spread better stays where it is, or else the larger one.
     staying, moving = sorted(pair, key=lambda each: (crowding(each.nodes), -each.size))
     sources = moving.nodes
     targets = staying.nodes
-    if len(sources) != len(targets):
-        return None
+    if not all(map(view.is_settled, pair)) or len(sources) != len(targets):
+        return Wait.UNHEALTHY_OR_CHANGING
+    if not all(map(view.can_drain, pair)):
+        return Wait.TRANSACTION_STUCK
     if cramped := capacity.find_cramped(pair, targets):
         capacity.note_cramped(pair, cramped)
-        return None
-    if capacity.is_repairing(sources | targets) or not capacity.can_copy(targets, copies_max):
-        return None
+        return Wait.NO_DISK_SPACE
+    if capacity.is_repairing(sources | targets):
+        return Wait.REPAIR_RUNNING
+    if not capacity.can_copy(targets, copies_max):
+        return Wait.OTHER_COPIES
     if not all(_can_host_merged_peer(view, capacity, node) for node in targets):
-        return None
+        return Wait.TOO_MANY_PEERS
     if sources == targets:
         capacity.add_copy(targets)
         return _start_merge(view, *pair)

@@ -10,6 +10,7 @@ from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.cli.kvorum.region import _fields, _row
 from kvorum.client.admin import region_admin
+from kvorum.client.admin.monitor import ClusterStatus
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
 from kvorum.client.admin.region_info import (
     PeerInfo,
@@ -23,6 +24,7 @@ from kvorum.cluster.recovery.region import (
     describe_loss,
 )
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
+from kvorum.messages.region_waits import Wait, wait_counters
 from kvorum.messages.regions import (
     PeerReport,
     RegionPeer,
@@ -265,6 +267,17 @@ def test_the_list_shows_the_progress_of_the_slowest_copy():
 
     assert _row(cluster_with(info), info)[-1] == "40% copied"
     assert _fields(cluster_with(info), info)["progress"] == 40
+
+
+def test_the_list_shows_why_a_change_waits_even_for_a_reason_of_a_later_version(monkeypatch):
+    counters = dict(wait_counters({(7, "split"): Wait.NODE_DOWN, (70, "merge"): Wait.NODE_DOWN}))
+    counters["region_waiting 7 repair later_reason"] = 1
+    monkeypatch.setattr(ClusterStatus, "counters", lambda *_: counters)
+    regions = cluster_with(LAST)
+
+    notes = f"split waits: {Wait.NODE_DOWN.value}; repair waits: later reason"
+    assert _row(regions, LAST)[-1] == notes
+    assert _fields(regions, LAST)["waiting"][0]["reason"] == "node_down"
 
 
 @pytest.mark.slow

@@ -16,12 +16,14 @@ from kvorum.kv.placement.change_policy import advance
 from kvorum.kv.placement.controller import make_plan
 from kvorum.kv.placement.repair_policy import repair
 from kvorum.kv.placement.settings import PlacementSettings
-from kvorum.kv.placement.size_policy import Wait, why_not_split
+from kvorum.kv.placement.size_policy import why_not_split
 from kvorum.kv.placement.sizing import SizeBounds, SpaceShape
 from kvorum.kv.placement.view import Cluster, Copy, CopyPhase, ObservedPeer, ObservedRegion, View
+from kvorum.messages.region_waits import Wait
 from kvorum.messages.regions import (
     DIVIDES_LOAD,
     DRAINED,
+    HOT,
     LEADS,
     VOTES,
     WAITING,
@@ -110,6 +112,52 @@ def test_a_split_that_waits_has_a_reason(view, reason):
     assert why_not_split(view, view.regions[1], view.shapes[SPACE], Capacity(view), 2) is reason
 
 
+SMALL = region(size=0)
+BROKEN = region(1, 2, lost(3), size=1)
+DOWN = ObservedPeer(3, 3, is_up=False)
+BUSY = region(voter(1)._replace(flags=VOTES | HOT), 2, 3, size=0)
+
+
+def idle(*regions: ObservedRegion, **options: int):
+    """Return a view in which the first two regions are due to merge."""
+    return view_of(*regions, **options)._replace(idle_for_ms={2: 120_000})
+
+
+@pytest.mark.parametrize(
+    ("view", "waits"),
+    [
+        (view_of(region()), {}),
+        (view_of(SMALL, free=0), {}),
+        (view_of(SPLITTING), {}),
+        (view_of(region(), free=GIB), {"split": Wait.NO_DISK_SPACE}),
+        (view_of(BUSY), {"split": Wait.SMALL_ENOUGH}),
+        (view_of(MOVING_TO_3), {"split": Wait.UNHEALTHY_OR_CHANGING}),
+        (idle(SMALL, SMALL), {}),
+        (idle(SPLITTING, SPLITTING), {}),
+        (idle(SMALL, SPLITTING), {"merge": Wait.NEIGHBOR_CHANGING}),
+        (idle(SMALL, SMALL)._replace(held={2}), {"merge": Wait.PLACED_BY_HAND}),
+        (idle(SMALL, MOVING_TO_3), {"merge": Wait.UNHEALTHY_OR_CHANGING}),
+        (idle(SMALL, region(flags=WAITING)), {"merge": Wait.TRANSACTION_STUCK}),
+        (idle(SMALL, SMALL, free=0), {"merge": Wait.NO_DISK_SPACE}),
+        (idle(SMALL, SMALL, REPAIRING_ON_3), {"merge": Wait.REPAIR_RUNNING}),
+        (idle(SMALL, SMALL, SPLITTING, SPLITTING), {"merge": Wait.OTHER_COPIES}),
+        (idle(SMALL, SMALL, peers=256), {"merge": Wait.TOO_MANY_PEERS}),
+        (view_of(BROKEN), {}),
+        (view_of(region(1, 2, DOWN, size=0)), {"repair": Wait.NOT_TIMED_OUT}),
+        (view_of(BROKEN._replace(leader=None)), {"repair": Wait.NO_LEADER}),
+        (view_of(BROKEN)._replace(awaits_reports=True), {"repair": Wait.REPORTS_MISSING}),
+        (view_of(region(1, DOWN, state=SPLITTING.state)), {"repair": Wait.SPLIT_OR_MERGE_RUNNING}),
+        (view_of(BROKEN)._replace(stores={}), {"repair": Wait.NO_SPARE_NODE}),
+        (view_of(BROKEN, free=0), {"repair": Wait.NO_DISK_SPACE}),
+        (view_of(BROKEN, peers=256), {"repair": Wait.TOO_MANY_PEERS}),
+    ],
+)
+def test_the_plan_explains_only_the_changes_that_are_due_and_do_not_begin(view, waits):
+    noted = make_plan(view).waits
+
+    assert {change: reason for (number, change), reason in noted.items() if number == 1} == waits
+
+
 @pytest.mark.parametrize(
     ("others", "starts"),
     [
@@ -174,9 +222,6 @@ def test_balancing_waits_for_repairs_unless_they_lack_room(view, kinds):
     ("third", "kinds"), [(3, [StartMerge, SplitRegion]), (lost(3), [MovePeer])]
 )
 def test_a_repair_takes_its_nodes_before_a_merge_or_a_split_can(third, kinds):
-    small = region(size=0)
-    view = view_of(small, small, region(), region(1, 2, third, size=0))
-
-    plan = make_plan(view._replace(idle_for_ms={2: 120_000}))
+    plan = make_plan(idle(SMALL, SMALL, region(), region(1, 2, third, size=0)))
 
     assert list(map(type, plan.commands)) == kinds
