@@ -107,7 +107,9 @@ def _needs_split(view: View, region: ObservedRegion, shape: SpaceShape) -> bool:
     sharding = view.cluster.catalog.spaces[region.record.space].sharding
     if region.state is not RegionState.ACTIVE or not sharding.splittable:
         return False
-    return region.size > shape.size_limit or any(peer.has(HOT) for peer in region.peers)
+    if region.leader is None:
+        return region.size > shape.size_limit
+    return region.leader.size > shape.size_limit or bool(region.leader.flags & HOT)
 
 
 def pairs_to_merge(view: View, capacity: Capacity) -> list[Pair]:

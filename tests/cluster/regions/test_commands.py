@@ -121,6 +121,7 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
                 clerk.call(request)
             assert (error.value.code, error.value.limit) == (ErrorCode.REGION_AT_RISK, region)
         clerk.call(set_outage(3, active=True))  # it hosts no peer
+    until(lambda: "repair waits: a node is down" in sharded.run("region", "list"), COMMAND_S)
 
 
 def test_a_stop_does_not_count_on_a_node_that_is_about_to_stop(sharded):

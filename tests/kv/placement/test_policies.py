@@ -115,7 +115,6 @@ def test_a_split_that_waits_has_a_reason(view, reason):
 SMALL = region(size=0)
 BROKEN = region(1, 2, lost(3), size=1)
 DOWN = ObservedPeer(3, 3, is_up=False)
-BUSY = region(voter(1)._replace(flags=VOTES | HOT), 2, 3, size=0)
 
 
 def idle(*regions: ObservedRegion, **options: int):
@@ -130,7 +129,7 @@ def idle(*regions: ObservedRegion, **options: int):
         (view_of(SMALL, free=0), {}),
         (view_of(SPLITTING), {}),
         (view_of(region(), free=GIB), {"split": Wait.NO_DISK_SPACE}),
-        (view_of(BUSY), {"split": Wait.SMALL_ENOUGH}),
+        (view_of(region(size=0, flags=HOT)), {"split": Wait.SMALL_ENOUGH}),
         (view_of(MOVING_TO_3), {"split": Wait.UNHEALTHY_OR_CHANGING}),
         (idle(SMALL, SMALL), {}),
         (idle(SPLITTING, SPLITTING), {}),
