@@ -222,13 +222,13 @@ def test_a_region_change_fails_if_its_space_is_dropped_meanwhile(clerk, monkeypa
     clerk.space("sharded").put("k", "")
     admin = clerk.admin
     (region,) = admin.regions("sharded")
-    submit = region_admin._change_region
+    submit = region_admin._Change.request
 
-    def submit_and_drop(request, deadline):
-        result = yield from submit(request, deadline)
+    def submit_and_drop(self, request):
+        result = yield from submit(self, request)
         clerk.drop_space("sharded")
         return result
 
-    monkeypatch.setattr(region_admin, "_change_region", submit_and_drop)
+    monkeypatch.setattr(region_admin._Change, "request", submit_and_drop)
     with pytest.raises(error):
         change(admin, region.id)

@@ -277,7 +277,7 @@ def test_the_list_shows_why_a_change_waits_even_for_a_reason_of_a_later_version(
 
     notes = f"split waits: {Wait.NODE_DOWN.value}; repair waits: later reason"
     assert _row(regions, LAST)[-1] == notes
-    assert _fields(regions, LAST)["waiting"][0]["reason"] == "node_down"
+    assert '"change": "split", "reason": "node_down"' in json.dumps(_fields(regions, LAST))
 
 
 @pytest.mark.slow
