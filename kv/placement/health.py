@@ -50,14 +50,12 @@ class RegionHealth:
 
     def votes(self, peer: RegionPeer) -> bool:
         """Return whether a peer is running, and counts toward a quorum."""
-        return self._has(peer, VOTES) and not self.is_damaged(peer)
+        flags = self.reports.get(peer.id, NO_REPORT).flags
+        return bool(flags & VOTES) and not self.is_damaged(peer)
 
     def is_damaged(self, peer: RegionPeer) -> bool:
         """Return whether a peer has reported that its data is corrupt."""
-        return self._has(peer, DAMAGED)
-
-    def _has(self, peer: RegionPeer, flag: int) -> bool:
-        return bool(self.reports.get(peer.id, NO_REPORT).flags & flag)
+        return peer.id in self.reports and bool(self.reports[peer.id].flags & DAMAGED)
 
 
 def replica_goal(replicas: int, nodes: int) -> int:

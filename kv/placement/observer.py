@@ -212,6 +212,7 @@ def _observe_region(
     cluster: Cluster, record: RegionRecord, reports: RecentReports, timed_out: set[int]
 ) -> ObservedRegion:
     health = reports.health(record)
+    most_current = health.most_current
 
     def observe_peer(peer: RegionPeer) -> ObservedPeer:
         report = health.reports.get(peer.id)
@@ -236,10 +237,10 @@ def _observe_region(
         record,
         tuple(map(observe_peer, record.peers)),
         leader=health.leader,
-        size=health.most_current.size,
+        size=most_current.size,
         load=health.load,
         departed=tuple(peer.id for peer in record.peers if peer.id in removed),
-        has_committed=health.most_current.applied_index > 1,
+        has_committed=most_current.applied_index > 1,
     )
 
 

@@ -109,9 +109,10 @@ def _repair_group(
         default=None,
     )
     step = _replace_peer(view, region, failed, capacity, repairs_max)
-    if not isinstance(step, Wait):
+    if isinstance(step, Wait):
+        capacity.note_wait([region], "repair", step)
+    elif step is not None:
         return [step]
-    _note_wait(view, region, capacity, step)
     leader = node_of(region.leader.peer)
     is_preferred_up = any(
         peer.node == region.record.preferred_leader and peer.is_up for peer in desired
@@ -127,13 +128,17 @@ def _replace_peer(
     failed: ObservedPeer | None,
     capacity: Capacity,
     repairs_max: int,
-) -> Command | Wait:
-    """Return a command that replaces `failed` or adds a missing peer, or else why there is none."""
+) -> Command | Wait | None:
+    """Return a command that replaces `failed` or adds a missing peer, or else why that must wait.
+
+    Returns None if the region needs neither.
+    """
     generation = region.record.generation
-    others = [peer.node for peer in region.desired_peers if peer != failed]
+    desired = region.desired_peers
+    others = [peer.node for peer in desired if peer != failed]
     if len(others) >= _replicas(view, region):
         if failed is None:
-            return Wait.NOT_TIMED_OUT
+            return None if all(peer.is_up for peer in desired) else Wait.NOT_TIMED_OUT
         return MovePeer(region.id, generation, failed.node, 0) if others else Wait.NO_SPARE_NODE
     # A store runs one peer per region, so a node can replace only a peer whose data is gone.
     occupied = {peer.node for peer in region.peers if not peer.is_gone}
