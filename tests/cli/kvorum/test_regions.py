@@ -9,11 +9,14 @@ from kvorum import Cluster
 from kvorum.cli.kvorum import region_status
 from kvorum.cli.kvorum.main import main
 from kvorum.cli.kvorum.region import _fields, _row
+from kvorum.client.admin import region_admin
+from kvorum.client.admin.monitor import ClusterStatus
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
 from kvorum.client.admin.region_info import PeerInfo, RegionInfo, describe_region
 from kvorum.cluster.admin import safety
 from kvorum.cluster.recovery.region import describe_fencing, describe_loss
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
+from kvorum.messages.region_waits import Wait, wait_counters
 from kvorum.messages.regions import PeerReport, RegionPeer, RegionRecord, RegionState
 from tests.cli.kvorum.statuses import SPACE, cluster_with, region, snapshot, with_statuses
 
@@ -72,6 +75,25 @@ def test_unknown_regions_are_never_taken_for_healthy_ones():
     maps = iter([unknown, unknown._replace(error="")])
     assert wait_for_regions(maps, "node1", lambda _: [], lambda *_: None) == ""
     assert list(maps) == []
+
+
+@pytest.mark.parametrize("state", RegionState)
+@pytest.mark.parametrize("parents", [(), (6,)])
+def test_the_client_and_the_status_list_the_same_regions(monkeypatch, state, parents):
+    record = RegionRecord(7, b"orders", b"", b"", state, parents=parents)
+
+    def returning(result):
+        yield from ()
+        return result
+
+    catalog = {SPACE.name: SPACE}, [record]
+    monkeypatch.setattr(region_admin, "read_catalog", lambda *_: returning(catalog))
+    monkeypatch.setattr(region_admin, "peer_reports", lambda _: returning({}))
+    with pytest.raises(StopIteration) as listed:
+        next(region_admin.list_all(include_sealed=False))
+
+    assert listed.value.value == cluster_with(describe_region(record, SPACE, {})).serving
+    assert state is not RegionState.SEALED or listed.value.value == []
 
 
 def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
@@ -210,6 +232,17 @@ def test_the_list_shows_the_progress_of_the_slowest_copy():
 
     assert _row(cluster_with(info), info)[-1] == "40% copied"
     assert _fields(cluster_with(info), info)["progress"] == 40
+
+
+def test_the_list_shows_why_a_change_waits_even_for_a_reason_of_a_later_version(monkeypatch):
+    counters = dict(wait_counters({(7, "split"): Wait.NODE_DOWN, (70, "merge"): Wait.NODE_DOWN}))
+    counters["region_waiting 7 repair later_reason"] = 1
+    monkeypatch.setattr(ClusterStatus, "counters", lambda *_: counters)
+    regions = cluster_with(LAST)
+
+    notes = f"split waits: {Wait.NODE_DOWN.value}; repair waits: later reason"
+    assert _row(regions, LAST)[-1] == notes
+    assert '"change": "split", "reason": "node_down"' in json.dumps(_fields(regions, LAST))
 
 
 @pytest.mark.slow
