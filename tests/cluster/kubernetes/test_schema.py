@@ -24,7 +24,8 @@ def expected_schema(annotation: type) -> dict[str, Any]:
     schema = msgspec.json.schema(annotation, schema_hook=lambda _path: {"type": "string"})
     if "enum" in schema:
         return {"enum": [*schema["enum"], None]}
-    types, limits = [], {}
+    types = []
+    limits: dict[str, Any] = {}
     for option in schema.get("anyOf", [schema]):
         types.append(option.pop("type", "string"))
         option.pop("description", None)
