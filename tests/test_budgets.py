@@ -4,11 +4,12 @@ After an optimization, lower the budgets to what `python -m kvorum.bench.work` p
 cause of an increase, compare its output with `--functions 100` before and after the change.
 """
 
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+
 import pytest
 
-from kvorum.bench.scale_out import counted
-from kvorum.bench.scale_out.counted import Counts
-from kvorum.bench.scale_out.loads import LOADS, Layout
+from kvorum.bench.scale_out.counted import Counts, count_gets_and_puts
 from kvorum.bench.work import ROWS, Work, measure
 
 pytestmark = pytest.mark.slow
@@ -55,11 +56,12 @@ def test_work_per_operation_stays_within_its_budget(row):
 
 @pytest.mark.parametrize("layout", ["3x12", pytest.param("9x9", marks=pytest.mark.exhaustive)])
 def test_the_busiest_node_and_the_client_of_a_sharded_space_stay_within_their_budgets(layout):
-    with counted.loaded_cluster(Layout.parse(layout)) as world:
-        for load, budget in SHARDED_BUDGETS[layout].items():
-            counts, _ = counted.measure(world, LOADS[load])
+    with ProcessPoolExecutor(1, get_context("spawn")) as process:
+        measured = process.submit(count_gets_and_puts, layout).result()
 
-            assert 0 < counts.calls <= TOLERANCE * budget.calls, load
-            assert 0 < counts.messages <= TOLERANCE * budget.messages, load
-            assert counts.syncs <= TOLERANCE * budget.syncs + SPARE_SYNCS, load
-            assert 0 < counts.client_calls <= TOLERANCE * budget.client_calls, load
+    for load, budget in SHARDED_BUDGETS[layout].items():
+        counts, _ = measured[load]
+        assert 0 < counts.calls <= TOLERANCE * budget.calls, load
+        assert 0 < counts.messages <= TOLERANCE * budget.messages, load
+        assert counts.syncs <= TOLERANCE * budget.syncs + SPARE_SYNCS, load
+        assert 0 < counts.client_calls <= TOLERANCE * budget.client_calls, load

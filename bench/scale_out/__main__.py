@@ -85,13 +85,11 @@ def _notes(plan: timed.Plan) -> str:
 
 def _print_counts(functions: int) -> None:
     for layout in counted.LAYOUTS:
-        with counted.loaded_cluster(Layout.parse(layout)) as world:
-            for name in ("get", "put"):
-                counts, profile = counted.measure(world, LOADS[name])
-                print(layout, name, counts, flush=True)
-                for where, calls in zip(("node", "client"), profile, strict=True):
-                    for function, count in calls.most_common(functions):
-                        print(f"  {where} {count / counted.OPERATIONS:.2f} {function}")
+        for name, (counts, profile) in counted.count_gets_and_puts(layout).items():
+            print(layout, name, counts, flush=True)
+            for where, calls in zip(("node", "client"), profile, strict=True):
+                for function, count in calls.most_common(functions):
+                    print(f"  {where} {count / counted.OPERATIONS:.2f} {function}")
 
 
 def _save(report: str, timings: list[Timing], page: Path) -> None:

@@ -14,6 +14,7 @@ from ...kv.commands.regions import SplitRegion
 from ...storage.lmdb_env import Disk
 from .loads import (
     KEYS,
+    LOADS,
     POLL_S,
     REST_S,
     SPACE,
@@ -46,6 +47,16 @@ class Profile(NamedTuple):
 
     busiest_node: Counter[str]
     clients: Counter[str]
+
+
+def count_gets_and_puts(layout: str) -> dict[str, tuple[Counts, Profile]]:
+    """Measure both loads on a new cluster.
+
+    Call this in a new process. A warm cache, or a library's hook in the garbage collector, changes
+    the number of calls, which shifts all later batches.
+    """
+    with loaded_cluster(Layout.parse(layout)) as world:
+        return {name: measure(world, LOADS[name]) for name in ("get", "put")}
 
 
 @contextmanager
