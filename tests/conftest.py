@@ -1,6 +1,8 @@
 """Command-line options, test tiers, and isolation from a cluster that the developer is running."""
 
+import asyncio
 import gc
+import inspect
 import os
 import signal
 import sys
@@ -146,6 +148,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_collection_finish() -> None:
     """Keep the garbage collector from traversing the collected tests again and again."""
     gc.freeze()
+
+
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Run an `async def` test in a new event loop, and leave other tests to pytest."""
+    test = pyfuncitem.obj
+    if not inspect.iscoroutinefunction(test):
+        return None
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
+    asyncio.run(test(**arguments))
+    return True
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -65,21 +65,18 @@ def test_async_methods_are_coroutines():
     assert plain == NOT_COROUTINES
 
 
-def test_create_task_and_task_groups_accept_async_methods(cluster):
-    async def main() -> None:
-        clerk = AsyncClerk(cluster.endpoints, timeout=30)
-        await asyncio.create_task(clerk.put("task", "1"))
-        async with asyncio.TaskGroup() as group:
-            value, lease = group.create_task(clerk.get("task")), group.create_task(clerk.lease(30))
-        assert value.result() == b"1" and await lease.result().revoke()
-        async with clerk.lease(30) as held:
-            assert not held.is_lost
-        assert held.is_lost
-        await clerk.aclose()
-        with pytest.raises(kvorum.ClerkClosed):
-            await clerk.get("task")
-
-    asyncio.run(main())
+async def test_create_task_and_task_groups_accept_async_methods(cluster):
+    clerk = AsyncClerk(cluster.endpoints, timeout=30)
+    await asyncio.create_task(clerk.put("task", "1"))
+    async with asyncio.TaskGroup() as group:
+        value, lease = group.create_task(clerk.get("task")), group.create_task(clerk.lease(30))
+    assert value.result() == b"1" and await lease.result().revoke()
+    async with clerk.lease(30) as held:
+        assert not held.is_lost
+    assert held.is_lost
+    await clerk.aclose()
+    with pytest.raises(kvorum.ClerkClosed):
+        await clerk.get("task")
 
 
 @pytest.mark.parametrize("name", kvorum.__all__)

@@ -64,21 +64,18 @@ def test_a_late_renewal_does_not_extend_the_time_limit():
 
 
 @pytest.mark.parametrize("has_loop", [False, True])
-def test_another_thread_can_forget_an_async_lease(cluster, has_loop):
+async def test_another_thread_can_forget_an_async_lease(cluster, has_loop):
     async def forget(lease) -> None:
         lease.forget()
 
-    async def main() -> None:
-        async with cluster.async_clerk(30) as clerk, asyncio.timeout(10):
-            lease = await clerk.lease(TTL_S)
-            (renewer,) = asyncio.all_tasks() - {asyncio.current_task()}
-            if has_loop:
-                await asyncio.to_thread(asyncio.run, forget(lease))
-            else:
-                await asyncio.to_thread(lease.forget)
-            await renewer
-
-    asyncio.run(main())
+    async with cluster.async_clerk(30) as clerk, asyncio.timeout(10):
+        lease = await clerk.lease(TTL_S)
+        (renewer,) = asyncio.all_tasks() - {asyncio.current_task()}
+        if has_loop:
+            await asyncio.to_thread(asyncio.run, forget(lease))
+        else:
+            await asyncio.to_thread(lease.forget)
+        await renewer
 
 
 def test_a_failed_revocation_does_not_replace_the_exception_of_the_block(cluster, clerk):

@@ -1,6 +1,5 @@
 """Passing clerks to other processes."""
 
-import asyncio
 import multiprocessing
 import pickle
 from operator import methodcaller
@@ -46,13 +45,10 @@ def test_copies_share_one_connection_and_outlive_the_original(cluster):
     first._link.close()
 
 
-def test_async_clerk_can_be_pickled(cluster):
-    async def main():
-        async with cluster.async_clerk(30) as db:
-            await pickle.loads(pickle.dumps(db.with_codec("json"))).put("key", [1])
-            assert await db.get("key") == b"[1]"
-
-    asyncio.run(main())
+async def test_async_clerk_can_be_pickled(cluster):
+    async with cluster.async_clerk(30) as db:
+        await pickle.loads(pickle.dumps(db.with_codec("json"))).put("key", [1])
+        assert await db.get("key") == b"[1]"
 
 
 def test_objects_of_one_process_say_what_to_pass_instead(clerk):

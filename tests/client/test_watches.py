@@ -59,47 +59,39 @@ def test_closing_a_watch_ends_its_iteration(clerk):
     assert list(watch) == []
 
 
-def test_request_progress_and_close_wake_a_waiting_task(cluster):
-
-    async def main():
-        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
-            received = asyncio.Queue[Event]()
-            async with clerk.watch(key="marked").each(received.put) as watch:
-                await clerk.put("marked", "1")
-                assert (await received.get()).value == b"1"
-                revision = await clerk.put("marked too", "")
-                watch.request_progress()
-                notification = await received.get()
-                assert (
-                    notification.is_progress
-                    and not notification.is_delete
-                    and notification.revision >= revision
-                )
-                await clerk.delete("marked")
-                assert (await received.get()).is_delete
-            await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == THREAD_NAME))
-            timed = clerk.watch(key="marked", progress=0.01)
-            assert (await anext(timed)).is_progress and (await anext(timed)).is_progress
-
-    asyncio.run(main())
+async def test_request_progress_and_close_wake_a_waiting_task(cluster):
+    async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+        received = asyncio.Queue[Event]()
+        async with clerk.watch(key="marked").each(received.put) as watch:
+            await clerk.put("marked", "1")
+            assert (await received.get()).value == b"1"
+            revision = await clerk.put("marked too", "")
+            watch.request_progress()
+            notification = await received.get()
+            assert (
+                notification.is_progress
+                and not notification.is_delete
+                and notification.revision >= revision
+            )
+            await clerk.delete("marked")
+            assert (await received.get()).is_delete
+        await asyncio.gather(*(t for t in asyncio.all_tasks() if t.get_name() == THREAD_NAME))
+        timed = clerk.watch(key="marked", progress=0.01)
+        assert (await anext(timed)).is_progress and (await anext(timed)).is_progress
 
 
-def test_cancelling_or_closing_a_watch_does_not_affect_identical_ones(cluster):
-
-    async def main():
-        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
-            after = await clerk.put("shared", "0")
-            watches = [clerk.watch(key="shared", after=after - 1) for _ in range(3)]
-            assert [(await anext(watch)).value for watch in watches] == [b"0"] * 3
-            tasks = [asyncio.ensure_future(anext(watch, None)) for watch in watches]
-            await clerk.get("shared")
-            tasks[0].cancel()
-            watches[1].close()
-            await clerk.put("shared", "1")
-            received = await anext(watches[0])
-            assert received.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, received]
-
-    asyncio.run(main())
+async def test_cancelling_or_closing_a_watch_does_not_affect_identical_ones(cluster):
+    async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+        after = await clerk.put("shared", "0")
+        watches = [clerk.watch(key="shared", after=after - 1) for _ in range(3)]
+        assert [(await anext(watch)).value for watch in watches] == [b"0"] * 3
+        tasks = [asyncio.ensure_future(anext(watch, None)) for watch in watches]
+        await clerk.get("shared")
+        tasks[0].cancel()
+        watches[1].close()
+        await clerk.put("shared", "1")
+        received = await anext(watches[0])
+        assert received.value == b"1" and await asyncio.gather(*tasks[1:]) == [None, received]
 
 
 def test_a_watch_does_not_join_a_call_from_a_closed_event_loop(cluster, clerk):
@@ -153,17 +145,13 @@ def test_an_abandoned_watch_is_closed_on_the_server(cluster, clerk):
     asyncio.run(main())
 
 
-def test_one_clerk_watches_thousands_of_keys(cluster):
+async def test_one_clerk_watches_thousands_of_keys(cluster):
     """All requests are sent in one turn, and exceed a socket's default queue."""
-
-    async def main():
-        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
-            after = await clerk.put("many", "")
-            watches = [clerk.watch(key=f"many{number}", after=after) for number in range(10_000)]
-            await clerk.put("many9999", "last")
-            assert (await anext(watches[-1])).value == b"last"
-
-    asyncio.run(main())
+    async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+        after = await clerk.put("many", "")
+        watches = [clerk.watch(key=f"many{number}", after=after) for number in range(10_000)]
+        await clerk.put("many9999", "last")
+        assert (await anext(watches[-1])).value == b"last"
 
 
 def test_an_exception_in_a_callback_is_logged_and_the_watch_continues(cluster, clerk, caplog):
@@ -293,17 +281,13 @@ def test_a_watch_that_always_has_events_still_reports_progress(cluster):
     assert asyncio.run(main())
 
 
-def test_a_progress_request_that_waits_behind_another_is_answered(cluster):
-
-    async def main():
-        async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
-            watch = await clerk.watch(key="quiet")
-            watch.request_progress()
-            assert await watch.poll(0) is None
-            watch.request_progress()
-            return [(await anext(watch)).is_progress for _ in range(2)]
-
-    assert asyncio.run(main()) == [True, True]
+async def test_a_progress_request_that_waits_behind_another_is_answered(cluster):
+    async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:
+        watch = await clerk.watch(key="quiet")
+        watch.request_progress()
+        assert await watch.poll(0) is None
+        watch.request_progress()
+        assert [(await anext(watch)).is_progress for _ in range(2)] == [True, True]
 
 
 def test_an_interrupted_poll_loses_no_event(clerk, monkeypatch):

@@ -220,23 +220,20 @@ def test_a_stopping_scheduler_gives_back_an_unconfirmed_claim(start, node, db, s
     assert claim(start(paused=True), due).id == "job"
 
 
-def test_an_outage_is_coalesced_and_does_not_block_the_event_loop(node, db, events):
+async def test_an_outage_is_coalesced_and_does_not_block_the_event_loop(node, db, events):
     store = KvorumJobStore(db)
 
-    async def main():
-        scheduler = AsyncIOScheduler(jobstores={"default": store})
-        scheduler.add_listener(events.append, EVENT_JOB_EXECUTED)
-        scheduler.add_job(work, "interval", seconds=0.2, misfire_grace_time=None)
-        scheduler.start(paused=True)
-        until(lambda: store._entries())
-        node.pause("node1")
-        scheduler.resume()
-        await asyncio.to_thread(until, lambda: store._claims)
-        end = datetime.now(UTC) + timedelta(seconds=1.1)
-        await asyncio.to_thread(until, lambda: datetime.now(UTC) > end)
-        node.resume("node1")
-        await asyncio.to_thread(until, lambda: events)
-        scheduler.shutdown()
-        assert events[0].scheduled_run_time >= end - timedelta(seconds=0.2)
-
-    asyncio.run(main())
+    scheduler = AsyncIOScheduler(jobstores={"default": store})
+    scheduler.add_listener(events.append, EVENT_JOB_EXECUTED)
+    scheduler.add_job(work, "interval", seconds=0.2, misfire_grace_time=None)
+    scheduler.start(paused=True)
+    until(lambda: store._entries())
+    node.pause("node1")
+    scheduler.resume()
+    await asyncio.to_thread(until, lambda: store._claims)
+    end = datetime.now(UTC) + timedelta(seconds=1.1)
+    await asyncio.to_thread(until, lambda: datetime.now(UTC) > end)
+    node.resume("node1")
+    await asyncio.to_thread(until, lambda: events)
+    scheduler.shutdown()
+    assert events[0].scheduled_run_time >= end - timedelta(seconds=0.2)

@@ -71,32 +71,28 @@ def test_requests_are_served_in_order_until_one_is_rejected(sent: bytes, expecte
 
 
 @pytest.mark.parametrize("pipelined", [b"", LAST], ids=["alone", "with a pipelined request"])
-def test_a_streaming_body_is_closed_when_the_client_disconnects(pipelined):
+async def test_a_streaming_body_is_closed_when_the_client_disconnects(pipelined):
+    ended = asyncio.Event()
 
-    async def run() -> None:
-        ended = asyncio.Event()
+    async def chunks() -> AsyncGenerator[bytes, None]:
+        try:
+            yield b"first"
+            await asyncio.Event().wait()
+        finally:
+            ended.set()
 
-        async def chunks() -> AsyncGenerator[bytes, None]:
-            try:
-                yield b"first"
-                await asyncio.Event().wait()
-            finally:
-                ended.set()
+    async def stream(_: HttpRequest) -> HttpResponse:
+        return HttpResponse(200, "text/plain", chunks())
 
-        async def stream(_: HttpRequest) -> HttpResponse:
-            return HttpResponse(200, "text/plain", chunks())
-
-        server = HttpServer(stream, BODY_BYTES_MAX)
-        async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
-            reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
-            writer.write(LAST)
-            assert await reader.readuntil(b"first")
-            writer.write(pipelined)
-            writer.close()
-            async with asyncio.timeout(10):
-                await ended.wait()
-
-    asyncio.run(run())
+    server = HttpServer(stream, BODY_BYTES_MAX)
+    async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
+        reader, writer = await asyncio.open_connection(*listening.sockets[0].getsockname())
+        writer.write(LAST)
+        assert await reader.readuntil(b"first")
+        writer.write(pipelined)
+        writer.close()
+        async with asyncio.timeout(10):
+            await ended.wait()
 
 
 def test_too_much_pipelined_data_closes_the_connection():
@@ -108,28 +104,25 @@ def test_too_much_pipelined_data_closes_the_connection():
     assert asyncio.run(asyncio.wait_for(flood, 10)) == b""
 
 
-def test_a_full_server_evicts_the_connection_that_has_been_idle_longest(monkeypatch):
+async def test_a_full_server_evicts_the_connection_that_has_been_idle_longest(monkeypatch):
     monkeypatch.setattr(http, "CONNECTIONS_MAX", 3)
     request = LAST.replace(b"close", b"keep-alive")
 
-    async def run() -> None:
-        server = HttpServer(echo, BODY_BYTES_MAX)
-        async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
-            address = listening.sockets[0].getsockname()
-            idle = [await asyncio.open_connection(*address) for _ in range(3)]
-            for number, (reader, writer) in enumerate([idle[0], *idle]):
-                writer.write(request)
-                assert await reader.readuntil(b"/last {} 0"), number
-            reader, writer = await asyncio.open_connection(*address)
+    server = HttpServer(echo, BODY_BYTES_MAX)
+    async with await asyncio.start_server(server.serve, "127.0.0.1", 0) as listening:
+        address = listening.sockets[0].getsockname()
+        idle = [await asyncio.open_connection(*address) for _ in range(3)]
+        for number, (reader, writer) in enumerate([idle[0], *idle]):
             writer.write(request)
-            async with asyncio.timeout(10):
-                assert await reader.readuntil(b"/last {} 0")
-                with suppress(ConnectionError):
-                    assert await idle[0][0].read() == b""
-            for _, each in [*idle, (reader, writer)]:
-                each.close()
-
-    asyncio.run(run())
+            assert await reader.readuntil(b"/last {} 0"), number
+        reader, writer = await asyncio.open_connection(*address)
+        writer.write(request)
+        async with asyncio.timeout(10):
+            assert await reader.readuntil(b"/last {} 0")
+            with suppress(ConnectionError):
+                assert await idle[0][0].read() == b""
+        for _, each in [*idle, (reader, writer)]:
+            each.close()
 
 
 def test_request_bodies_count_towards_the_memory_budget():

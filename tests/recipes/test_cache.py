@@ -1,6 +1,5 @@
 """The cache recipe."""
 
-import asyncio
 import os
 
 import pytest
@@ -62,18 +61,14 @@ def test_cache_that_is_not_following_raises_instead_of_serving_old_data(cluster,
     until(lambda: fails(cache.__len__))
 
 
-def test_async_cache_is_read_without_await(cluster):
-
-    async def main() -> None:
-        async with cluster.async_clerk(timeout=30) as clerk, clerk.cache("async/") as cache:
-            await clerk.put("async/key", "value")
-            await cache.refresh()
-            assert cache["async/key"] == b"value"
-            await clerk.delete("async/key")
-            while cache:
-                await clerk.get("async/key")
-
-    asyncio.run(main())
+async def test_async_cache_is_read_without_await(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk, clerk.cache("async/") as cache:
+        await clerk.put("async/key", "value")
+        await cache.refresh()
+        assert cache["async/key"] == b"value"
+        await clerk.delete("async/key")
+        while cache:
+            await clerk.get("async/key")
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -30,27 +30,23 @@ def test_another_candidate_takes_over_wherever_the_leader_fails(clerk, run, faul
             assert election.leader() == b"still"
 
 
-def test_observer_sees_each_leader_across_a_cluster_failover(cluster):
+async def test_observer_sees_each_leader_across_a_cluster_failover(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk:
+        first, second = (clerk.election("observed", name) for name in ("first", "second"))
+        assert await first.leader() is None
+        observed = first.observe()
+        await first.campaign()
+        assert await anext(observed) == b"first"
+        next_leader = asyncio.ensure_future(second.campaign())
+        await first.proclaim("changed")
+        assert await anext(observed) == b"changed"
 
-    async def main() -> None:
-        async with cluster.async_clerk(timeout=30) as clerk:
-            first, second = (clerk.election("observed", name) for name in ("first", "second"))
-            assert await first.leader() is None
-            observed = first.observe()
-            await first.campaign()
-            assert await anext(observed) == b"first"
-            next_leader = asyncio.ensure_future(second.campaign())
-            await first.proclaim("changed")
-            assert await anext(observed) == b"changed"
-
-            leader = cluster.leader()
-            cluster.kill(leader)
-            await first.resign()
-            assert await anext(observed) == b"second"
-            assert await next_leader > first.token
-            cluster.start(leader)
-            with pytest.raises(LeaseExpired):
-                await first.proclaim("too late")
-            assert await first.leader() == b"second"
-
-    asyncio.run(main())
+        leader = cluster.leader()
+        cluster.kill(leader)
+        await first.resign()
+        assert await anext(observed) == b"second"
+        assert await next_leader > first.token
+        cluster.start(leader)
+        with pytest.raises(LeaseExpired):
+            await first.proclaim("too late")
+        assert await first.leader() == b"second"

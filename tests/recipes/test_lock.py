@@ -89,7 +89,7 @@ def test_no_increment_is_lost_while_holders_and_the_leader_fail(cluster, clerk, 
         assert tokens == sorted(set(tokens))
 
 
-def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
+async def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
     order: list[int] = []
 
     async def use(waiter: "CountingClerk", number: int, release: asyncio.Event) -> None:
@@ -97,28 +97,25 @@ def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
             order.append(number)
             await release.wait()
 
-    async def main() -> None:
-        release = asyncio.Event()
-        waiters = [CountingClerk(cluster.endpoints) for _ in range(5)]
-        async with cluster.async_clerk(timeout=30) as clerk:
-            async with clerk.lock("order"):
-                tasks = []
-                for number, waiter in enumerate(waiters):
-                    tasks.append(asyncio.create_task(use(waiter, number, release)))
-                    while await clerk.count("order//") < number + 2:
-                        pass
-            while not order:
-                await clerk.get("order")
-            assert [waiter.transactions for waiter in waiters] == [2, 1, 1, 1, 1]
+    release = asyncio.Event()
+    waiters = [CountingClerk(cluster.endpoints) for _ in range(5)]
+    async with cluster.async_clerk(timeout=30) as clerk:
+        async with clerk.lock("order"):
+            tasks = []
+            for number, waiter in enumerate(waiters):
+                tasks.append(asyncio.create_task(use(waiter, number, release)))
+                while await clerk.count("order//") < number + 2:
+                    pass
+        while not order:
+            await clerk.get("order")
+        assert [waiter.transactions for waiter in waiters] == [2, 1, 1, 1, 1]
 
-            tasks[2].cancel()
-            release.set()
-            await asyncio.wait(tasks)
-            assert order == [0, 1, 3, 4]
-        for waiter in waiters:
-            waiter.close()
-
-    asyncio.run(main())
+        tasks[2].cancel()
+        release.set()
+        await asyncio.wait(tasks)
+        assert order == [0, 1, 3, 4]
+    for waiter in waiters:
+        waiter.close()
 
 
 def test_timeout_and_exception_both_leave_the_queue(clerk):

@@ -91,15 +91,12 @@ def test_woken_waiter_whose_lease_was_reissued_does_not_get_the_lock(clerk, spac
     until(lambda: not db.count("cost//"))
 
 
-def test_acquire_that_is_cancelled_during_its_write_leaves_nothing(cluster, writes):
-    async def main():
-        async with cluster.async_clerk(30) as db:
-            acquiring = asyncio.create_task(db.lock("cost", ttl=TTL_S).acquire())
-            while not writes:  # noqa: ASYNC110 - cancel in the very next iteration
-                await asyncio.sleep(0)
-            acquiring.cancel()
-            await asyncio.wait([acquiring])
-            assert acquiring.cancelled() and writes == ["Transaction", "Revoke"]
-            assert not await db.count("cost//") and not await db.leases()
-
-    asyncio.run(main())
+async def test_acquire_that_is_cancelled_during_its_write_leaves_nothing(cluster, writes):
+    async with cluster.async_clerk(30) as db:
+        acquiring = asyncio.create_task(db.lock("cost", ttl=TTL_S).acquire())
+        while not writes:  # noqa: ASYNC110 - cancel in the very next iteration
+            await asyncio.sleep(0)
+        acquiring.cancel()
+        await asyncio.wait([acquiring])
+        assert acquiring.cancelled() and writes == ["Transaction", "Revoke"]
+        assert not await db.count("cost//") and not await db.leases()

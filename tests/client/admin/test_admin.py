@@ -1,7 +1,5 @@
 """`clerk.admin`, and the status poller that shares its transport."""
 
-import asyncio
-
 import pytest
 
 from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavailable
@@ -29,21 +27,18 @@ def test_a_node_is_identified_by_address_name_or_id(cluster, clerk):
     assert [(member.name, member.client) for member in admin.members()] == [("node1", endpoint)]
 
 
-def test_monitoring_calls_work_with_the_async_clerk(cluster):
-    async def main() -> None:
-        async with AsyncClerk(cluster.endpoints, timeout=TIMEOUT_S) as clerk:
-            admin, (node,) = clerk.admin, cluster.endpoints
-            revision = await clerk.put("monitored", "1")
-            assert (await admin.counters(node, timeout=TIMEOUT_S))["revision"] == revision
-            assert (await async_link.perform(admin, read_raft_view(node, timeout=TIMEOUT_S))).state
-            assert (await async_link.perform(admin, read_clients(node, timeout=TIMEOUT_S))).sessions
-            assert isinstance(
-                await async_link.perform(admin, read_samples(node, timeout=TIMEOUT_S)), tuple
-            )
-            statuses = await admin.statuses([node, "127.0.0.1:1"], timeout=2)
-            assert [status is not None for status in statuses.values()] == [True, False]
-
-    asyncio.run(main())
+async def test_monitoring_calls_work_with_the_async_clerk(cluster):
+    async with AsyncClerk(cluster.endpoints, timeout=TIMEOUT_S) as clerk:
+        admin, (node,) = clerk.admin, cluster.endpoints
+        revision = await clerk.put("monitored", "1")
+        assert (await admin.counters(node, timeout=TIMEOUT_S))["revision"] == revision
+        assert (await async_link.perform(admin, read_raft_view(node, timeout=TIMEOUT_S))).state
+        assert (await async_link.perform(admin, read_clients(node, timeout=TIMEOUT_S))).sessions
+        assert isinstance(
+            await async_link.perform(admin, read_samples(node, timeout=TIMEOUT_S)), tuple
+        )
+        statuses = await admin.statuses([node, "127.0.0.1:1"], timeout=2)
+        assert [status is not None for status in statuses.values()] == [True, False]
 
 
 def test_a_node_that_does_not_respond_is_named():

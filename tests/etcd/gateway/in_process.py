@@ -1,8 +1,10 @@
 """Calls the gateway's services directly, without a transport, on a real single-node cluster."""
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -83,6 +85,21 @@ def run(
 
     with Cluster(1, config=config) as cluster:
         uvloop.run(main(cluster))
+
+
+def with_gateway(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Decorate a test that takes a `Gateway` before its fixtures.
+
+    A test that patches something before the gateway starts calls `run` instead.
+    """
+
+    @wraps(test)
+    def run_test(**fixtures: object) -> None:
+        run(partial(test, **fixtures))
+
+    _, *parameters = inspect.signature(test).parameters.values()
+    run_test.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+    return run_test
 
 
 async def fetch(request: HttpRequest, api: JsonApi) -> tuple[int, str]:

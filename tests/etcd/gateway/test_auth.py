@@ -14,7 +14,7 @@ from kvorum.gateways.etcd.services import callers, tokens
 from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import read_key
-from tests.etcd.gateway.in_process import Gateway, run
+from tests.etcd.gateway.in_process import Gateway, run, with_gateway
 from tests.waiting import POLL_INTERVAL_S, pause
 
 pytestmark = pytest.mark.slow
@@ -201,17 +201,17 @@ def test_evicted_token_falls_back_to_its_issue_time(monkeypatch):
     assert [issuer.use(token, IDLE_S + 1) for token in (busy, idle, new)] == ["a", None, "c"]
 
 
-def test_granting_root_does_not_promote_the_holders_of_a_native_role_of_that_name():
-    async def scenario(gateway: Gateway) -> None:
-        admin, grant = gateway.clerk.admin, pb.AuthUserGrantRoleRequest(user="ann", role="root")
-        await admin.add_role("root")
-        await admin.add_user("eve", roles=["root"])
-        await admin.add_user("ann")
-        assert "revoke the unprivileged role" in await gateway.error(grant)
-        await admin.revoke_role("eve", "root")
-        await gateway.call(grant)
-
-    run(scenario)
+@with_gateway
+async def test_granting_root_does_not_promote_the_holders_of_a_native_role_of_that_name(
+    gateway: Gateway,
+):
+    admin, grant = gateway.clerk.admin, pb.AuthUserGrantRoleRequest(user="ann", role="root")
+    await admin.add_role("root")
+    await admin.add_user("eve", roles=["root"])
+    await admin.add_user("ann")
+    assert "revoke the unprivileged role" in await gateway.error(grant)
+    await admin.revoke_role("eve", "root")
+    await gateway.call(grant)
 
 
 def test_more_users_than_idle_clerks_can_have_calls_in_progress(monkeypatch):
@@ -235,27 +235,25 @@ def test_more_users_than_idle_clerks_can_have_calls_in_progress(monkeypatch):
     run(scenario)
 
 
-def test_permission_of_an_unknown_type_is_refused():
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.admin.add_role("one")
-        grant = pb.AuthRoleGrantPermissionRequest(name="one", perm={"permType": 3, "key": b"a"})
-        assert await gateway.error(grant) == "invalid auth management"
-
-    run(scenario)
+@with_gateway
+async def test_permission_of_an_unknown_type_is_refused(gateway: Gateway):
+    await gateway.clerk.admin.add_role("one")
+    grant = pb.AuthRoleGrantPermissionRequest(name="one", perm={"permType": 3, "key": b"a"})
+    assert await gateway.error(grant) == "invalid auth management"
 
 
-def test_large_transaction_is_counted_and_its_caller_checked_before_it_is_translated(monkeypatch):
+@with_gateway
+async def test_large_transaction_is_counted_and_its_caller_checked_before_it_is_translated(
+    gateway: Gateway, monkeypatch
+):
     def tree(fanout: int) -> pb.TxnRequest:
         txn = pb.TxnRequest(compare=[pb.Compare(key=b"a")] * fanout)
         for _ in range(2):
             txn = pb.TxnRequest(success=[pb.RequestOp(request_txn=txn)] * fanout)
         return txn
 
-    async def scenario(gateway: Gateway) -> None:
-        assert (await gateway.call(tree(13))).succeeded
-        monkeypatch.delattr(service, "translate")
-        assert await gateway.error(tree(46)) == "too many operations in txn request"
-        await gateway.clerk.admin.enable_auth()
-        assert await gateway.error(tree(13)) == "user name is empty"
-
-    run(scenario)
+    assert (await gateway.call(tree(13))).succeeded
+    monkeypatch.delattr(service, "translate")
+    assert await gateway.error(tree(46)) == "too many operations in txn request"
+    await gateway.clerk.admin.enable_auth()
+    assert await gateway.error(tree(13)) == "user name is empty"

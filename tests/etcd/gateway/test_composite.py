@@ -64,22 +64,19 @@ def test_parts_beyond_the_memory_limit_go_to_files_and_are_released_with_the_res
     assert (spool.memory_bytes, sum(file.size for file in spool._files)) == (0, 0)
 
 
-def test_new_responses_wait_while_the_spool_is_full_but_admitted_ones_continue(monkeypatch):
+async def test_new_responses_wait_while_the_spool_is_full_but_admitted_ones_continue(monkeypatch):
     for name, value in {"MEMORY_BYTES_MAX": 0, "FILE_BYTES": 1, "FILES_MAX": 1}.items():
         monkeypatch.setattr(spooling, name, value)
 
-    async def run() -> None:
-        spool = Spool()
-        async with AsyncExitStack() as stack, asyncio.timeout(20):
-            await stack.enter_async_context(spool.admission())
-            chunks = [spool.store(b"a"), spool.store(b"b")]
-            waiting = asyncio.ensure_future(stack.enter_async_context(spool.admission()))
-            await asyncio.sleep(0)
-            assert not waiting.done()
-            chunks.clear()
-            await waiting
-
-    asyncio.run(run())
+    spool = Spool()
+    async with AsyncExitStack() as stack, asyncio.timeout(20):
+        await stack.enter_async_context(spool.admission())
+        chunks = [spool.store(b"a"), spool.store(b"b")]
+        waiting = asyncio.ensure_future(stack.enter_async_context(spool.admission()))
+        await asyncio.sleep(0)
+        assert not waiting.done()
+        chunks.clear()
+        await waiting
 
 
 def test_unwritable_directory_fails_only_responses_that_need_a_file(monkeypatch, tmp_path):

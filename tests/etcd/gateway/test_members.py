@@ -14,7 +14,7 @@ from kvorum.client import ListedMember
 from kvorum.config import PEER_PORT_OFFSET, local_nodes
 from kvorum.gateways.etcd.services.cluster import register_node
 from tests import ROOT
-from tests.etcd.gateway.in_process import Gateway, run
+from tests.etcd.gateway.in_process import Gateway, with_gateway
 from tests.etcd.gateway.process import call, free_port
 from tests.waiting import until
 
@@ -91,24 +91,22 @@ class StaleView:
         return True
 
 
-def test_registering_does_not_undo_a_change_that_the_gateway_has_not_seen():
-    async def scenario(gateway: Gateway) -> None:
-        admin, (_, *nodes) = gateway.clerk.admin, local_nodes(1, 4)
-        promoted, moved, removed = nodes
-        for node in nodes:
-            await admin.set_member(node.node_id, "", "", node.peer, learner=True, new=True)
-        _, *stale = await admin.members()
-        await admin.set_member(promoted.node_id, "", "", promoted.peer)
-        await admin.set_member(moved.node_id, "", "", "127.0.0.1:1", learner=True)
-        await admin.remove_member(removed.node_id)
+@with_gateway
+async def test_registering_does_not_undo_a_change_that_the_gateway_has_not_seen(gateway: Gateway):
+    admin, (_, *nodes) = gateway.clerk.admin, local_nodes(1, 4)
+    promoted, moved, removed = nodes
+    for node in nodes:
+        await admin.set_member(node.node_id, "", "", node.peer, learner=True, new=True)
+    _, *stale = await admin.members()
+    await admin.set_member(promoted.node_id, "", "", promoted.peer)
+    await admin.set_member(moved.node_id, "", "", "127.0.0.1:1", learner=True)
+    await admin.remove_member(removed.node_id)
 
-        for node, record in zip(nodes, stale, strict=True):
-            with pytest.raises(asyncio.CancelledError):
-                await register_node(gateway.clerk, StaleView(record), node)  # type: ignore[arg-type]
+    for node, record in zip(nodes, stale, strict=True):
+        with pytest.raises(asyncio.CancelledError):
+            await register_node(gateway.clerk, StaleView(record), node)  # type: ignore[arg-type]
 
-        assert (await admin.members())[1:] == [
-            ListedMember(2, "joining", promoted.name, promoted.client, promoted.peer),
-            ListedMember(3, "learner", moved.name, moved.client, "127.0.0.1:1"),
-        ]
-
-    run(scenario)
+    assert (await admin.members())[1:] == [
+        ListedMember(2, "joining", promoted.name, promoted.client, promoted.peer),
+        ListedMember(3, "learner", moved.name, moved.client, "127.0.0.1:1"),
+    ]

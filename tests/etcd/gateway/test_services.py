@@ -30,7 +30,7 @@ from kvorum.kv.commands.validate import SizeLimits
 from kvorum.messages.client import STALE
 from tests.etcd import transactions
 from tests.etcd.gateway.bbolt_reader import read_buckets
-from tests.etcd.gateway.in_process import Gateway, fetch, run
+from tests.etcd.gateway.in_process import Gateway, fetch, run, with_gateway
 
 
 def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
@@ -38,38 +38,36 @@ def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
     assert (error.code, error.message) == (StatusCode.UNAVAILABLE, "etcdserver: unhealthy cluster")
 
 
-def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(monkeypatch):
+@with_gateway
+async def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(
+    gateway: Gateway, monkeypatch
+):
     call = AsyncClerk.call
 
     async def only_stale_reads(clerk, request):
         return await (call(clerk, request) if request.consistency == STALE else asyncio.Future())
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.put("a", "1")
-        monkeypatch.setattr(service, "CATCH_UP_S", 0)
-        monkeypatch.setattr(Callers, "revision", 100)
-        monkeypatch.setattr(AsyncClerk, "call", only_stale_reads)
+    await gateway.clerk.put("a", "1")
+    monkeypatch.setattr(service, "CATCH_UP_S", 0)
+    monkeypatch.setattr(Callers, "revision", 100)
+    monkeypatch.setattr(AsyncClerk, "call", only_stale_reads)
 
-        assert (await gateway.call(pb.RangeRequest(key=b"a", serializable=True))).count == 1
-
-    run(scenario)
+    assert (await gateway.call(pb.RangeRequest(key=b"a", serializable=True))).count == 1
 
 
-def test_paginated_list_is_counted_only_once(monkeypatch):
+@with_gateway
+async def test_paginated_list_is_counted_only_once(gateway: Gateway, monkeypatch):
     """Counting it for every page would take quadratic time."""
 
-    async def scenario(gateway: Gateway) -> None:
-        async def count_from(key: bytes) -> int:
-            response = await gateway.call(pb.RangeRequest(key=key, range_end=b"z", limit=2))
-            return int(response.count)
+    async def count_from(key: bytes) -> int:
+        response = await gateway.call(pb.RangeRequest(key=key, range_end=b"z", limit=2))
+        return int(response.count)
 
-        await gateway.clerk.put_many(dict.fromkeys("abcdefghi", "1"))
-        assert await count_from(b"a") == 9
-        monkeypatch.delattr(op, "count")
+    await gateway.clerk.put_many(dict.fromkeys("abcdefghi", "1"))
+    assert await count_from(b"a") == 9
+    monkeypatch.delattr(op, "count")
 
-        assert [await count_from(b"b\0"), await count_from(b"d\0")] == [7, 5]
-
-    run(scenario)
+    assert [await count_from(b"b\0"), await count_from(b"d\0")] == [7, 5]
 
 
 def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
@@ -90,110 +88,106 @@ def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
     run(scenario)
 
 
-def test_waiting_range_reads_drop_their_first_page_and_read_it_again(monkeypatch):
+@with_gateway
+async def test_waiting_range_reads_drop_their_first_page_and_read_it_again(
+    gateway: Gateway, monkeypatch
+):
     monkeypatch.setattr(ranges, "FIRST_PAGES_MAX", 0)
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.batch([op.put(key, "x" * 300_000) for key in "abcde"])
-        for options, keys in (
-            ({}, b"abcde"),
-            ({"limit": 1}, b"a"),
-            ({"limit": 3, "sort_order": "DESCEND"}, b"edc"),
-        ):
-            response = await gateway.call(pb.RangeRequest(key=b"a", range_end=b"z", **options))
-            assert (b"".join(kv.key for kv in response.kvs), response.count) == (keys, 5)
-
-    run(scenario)
+    await gateway.clerk.batch([op.put(key, "x" * 300_000) for key in "abcde"])
+    for options, keys in (
+        ({}, b"abcde"),
+        ({"limit": 1}, b"a"),
+        ({"limit": 3, "sort_order": "DESCEND"}, b"edc"),
+    ):
+        response = await gateway.call(pb.RangeRequest(key=b"a", range_end=b"z", **options))
+        assert (b"".join(kv.key for kv in response.kvs), response.count) == (keys, 5)
 
 
-def test_transaction_that_repeats_large_reads_does_not_hold_them_in_memory():
+@with_gateway
+async def test_transaction_that_repeats_large_reads_does_not_hold_them_in_memory(gateway: Gateway):
     old, new = b"o" * 300_000, b"n" * 300_000
     reads = [{"request_range": {"key": b"a", "range_end": end}} for end in (b"", b"b")] * 15
     put = {"request_put": {"key": b"a", "value": new, "prev_kv": True}}
     request = pb.TxnRequest(success=[{"request_txn": {"success": reads}}, put, *reads])
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.put("a", old)
-        (txn,) = (each for each in gateway.api.methods if each.request is pb.TxnRequest)
-        assert isinstance(txn, UnaryMethod)
-        tracemalloc.start()
-        try:
-            response: Any = await txn.handler(request, Context({}, ""))
-            _, peak = tracemalloc.get_traced_memory()
-        finally:
-            tracemalloc.stop()
-        assert peak < len(response) / 3
-        before, replaced, *after = parsed(response).responses
-        assert {each.response_range.kvs[0].value for each in before.response_txn.responses} == {old}
-        assert replaced.response_put.prev_kv.value == old
-        assert {each.response_range.kvs[0].value for each in after} == {new}
-
-    run(scenario)
+    await gateway.clerk.put("a", old)
+    (txn,) = (each for each in gateway.api.methods if each.request is pb.TxnRequest)
+    assert isinstance(txn, UnaryMethod)
+    tracemalloc.start()
+    try:
+        response: Any = await txn.handler(request, Context({}, ""))
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < len(response) / 3
+    before, replaced, *after = parsed(response).responses
+    assert {each.response_range.kvs[0].value for each in before.response_txn.responses} == {old}
+    assert replaced.response_put.prev_kv.value == old
+    assert {each.response_range.kvs[0].value for each in after} == {new}
 
 
-def test_transaction_stops_reading_once_its_response_cannot_be_sent(monkeypatch):
+@with_gateway
+async def test_transaction_stops_reading_once_its_response_cannot_be_sent(
+    gateway: Gateway, monkeypatch
+):
     monkeypatch.setattr("kvorum.gateways.etcd.kv.responses.RESPONSE_BYTES_MAX", 1_000_000)
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.put("a", bytes(300_000))
-        request = pb.TxnRequest(success=[{"request_range": {"key": b"a"}}] * 4)
-        assert "response is larger" in await gateway.error(request)
-        request.success.add(request_put={"key": b"b"})
-        assert await gateway.error(request) == "request timed out"
-
-    run(scenario)
+    await gateway.clerk.put("a", bytes(300_000))
+    request = pb.TxnRequest(success=[{"request_range": {"key": b"a"}}] * 4)
+    assert "response is larger" in await gateway.error(request)
+    request.success.add(request_put={"key": b"b"})
+    assert await gateway.error(request) == "request timed out"
 
 
-def test_range_of_the_current_state_survives_a_compaction_between_its_pages(monkeypatch):
+@with_gateway
+async def test_range_of_the_current_state_survives_a_compaction_between_its_pages(
+    gateway: Gateway, monkeypatch
+):
     finish, values = ranges.RangeReader.finish, list[str]()
 
-    async def scenario(gateway: Gateway) -> None:
-        async def compact_first(*args: Any):  # noqa: ANN401
-            if values:
-                await gateway.clerk.admin.compact(await gateway.clerk.put("b", values.pop()))
-            return await finish(*args)
+    async def compact_first(*args: Any):  # noqa: ANN401
+        if values:
+            await gateway.clerk.admin.compact(await gateway.clerk.put("b", values.pop()))
+        return await finish(*args)
 
-        monkeypatch.setattr(ranges.RangeReader, "finish", compact_first)
-        await gateway.clerk.batch([op.put("a", "x" * 600_000), op.put("b", "1")])
-        request = pb.RangeRequest(key=b"a", range_end=b"z")
-        values.append("2")
-        response = await gateway.call(request)
-        assert response.kvs[1].value == b"2"
-        values.append("3")
-        request.revision = response.header.revision
-        assert "compacted" in await gateway.error(request)
-
-    run(scenario)
+    monkeypatch.setattr(ranges.RangeReader, "finish", compact_first)
+    await gateway.clerk.batch([op.put("a", "x" * 600_000), op.put("b", "1")])
+    request = pb.RangeRequest(key=b"a", range_end=b"z")
+    values.append("2")
+    response = await gateway.call(request)
+    assert response.kvs[1].value == b"2"
+    values.append("3")
+    request.revision = response.header.revision
+    assert "compacted" in await gateway.error(request)
 
 
-def test_merged_range_stream_equals_the_range():
+@with_gateway
+async def test_merged_range_stream_equals_the_range(gateway: Gateway):
     async def streamed(gateway: Gateway, request: pb.RangeRequest) -> list[pb.RangeResponse]:
         async with gateway.stream(pb.RangeRequest) as (send, responses):
             send(request)
             return [response.range_response async for response in responses]
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.batch([op.put(key, "x" * 600_000) for key in "abc"])
-        for options, messages in (
-            ({}, 3),
-            ({"limit": 2}, 2),
-            ({"limit": 1}, 1),
-            ({"count_only": True}, 1),
-            ({"keys_only": True}, 1),
-        ):
-            request, merged = pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse()
-            request.MergeFrom(pb.RangeRequest(**options))
-            parts = await streamed(gateway, request)
-            for part in parts:
-                merged.MergeFrom(part)
-            assert merged == await gateway.call(request)
-            assert [part.HasField("header") for part in parts] == [False] * (messages - 1) + [True]
-            assert parts[-1].kvs[-1:] == merged.kvs[-1:]
-        with pytest.raises(CallFailed) as failure:
-            await streamed(gateway, pb.RangeRequest(key=b"a", min_mod_revision=1))
-        assert failure.value.code == StatusCode.UNIMPLEMENTED
-
-    run(scenario)
+    await gateway.clerk.batch([op.put(key, "x" * 600_000) for key in "abc"])
+    for options, messages in (
+        ({}, 3),
+        ({"limit": 2}, 2),
+        ({"limit": 1}, 1),
+        ({"count_only": True}, 1),
+        ({"keys_only": True}, 1),
+    ):
+        request, merged = pb.RangeRequest(key=b"a", range_end=b"z"), pb.RangeResponse()
+        request.MergeFrom(pb.RangeRequest(**options))
+        parts = await streamed(gateway, request)
+        for part in parts:
+            merged.MergeFrom(part)
+        assert merged == await gateway.call(request)
+        assert [part.HasField("header") for part in parts] == [False] * (messages - 1) + [True]
+        assert parts[-1].kvs[-1:] == merged.kvs[-1:]
+    with pytest.raises(CallFailed) as failure:
+        await streamed(gateway, pb.RangeRequest(key=b"a", min_mod_revision=1))
+    assert failure.value.code == StatusCode.UNIMPLEMENTED
 
 
 def test_request_size_limit_follows_the_clusters_setting(tmp_path):
@@ -210,113 +204,105 @@ def test_request_size_limit_follows_the_clusters_setting(tmp_path):
     run(scenario, config=config)
 
 
-def test_renewals_share_a_request_and_are_answered_in_order(monkeypatch):
+@with_gateway
+async def test_renewals_share_a_request_and_are_answered_in_order(gateway: Gateway, monkeypatch):
     requests = []
 
     def record(*leases: int):
         requests.append(leases)
         return renew_leases(*leases)
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
-        monkeypatch.setattr("kvorum.gateways.etcd.services.lease.renew_leases", record)
-        async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
-            for lease in (3, 2, 1):
-                send(pb.LeaseKeepAliveRequest(ID=lease))
-            received = [await anext(responses) for _ in range(3)]
-        assert requests == [(3, 2, 1)]
-        assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
-
-    run(scenario)
+    await gateway.clerk.batch([op.grant(100, lease=1), op.grant(300, lease=3)])
+    monkeypatch.setattr("kvorum.gateways.etcd.services.lease.renew_leases", record)
+    async with gateway.stream(pb.LeaseKeepAliveRequest) as (send, responses):
+        for lease in (3, 2, 1):
+            send(pb.LeaseKeepAliveRequest(ID=lease))
+        received = [await anext(responses) for _ in range(3)]
+    assert requests == [(3, 2, 1)]
+    assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
 
 
-def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_in_order(monkeypatch):
+@with_gateway
+async def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_in_order(
+    gateway: Gateway, monkeypatch
+):
     monkeypatch.setattr("kvorum.gateways.etcd.services.lease.RENEWALS_IN_FLIGHT_MAX", 2)
 
-    async def scenario(gateway: Gateway) -> None:
-        unread = [5, 4, 3, 2, 1]
+    unread = [5, 4, 3, 2, 1]
 
-        async def requests():
-            while unread:
-                yield pb.LeaseKeepAliveRequest(ID=unread.pop())
-            raise CallFailed(StatusCode.INTERNAL, "malformed")
+    async def requests():
+        while unread:
+            yield pb.LeaseKeepAliveRequest(ID=unread.pop())
+        raise CallFailed(StatusCode.INTERNAL, "malformed")
 
-        method: Any = next(each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
-        responses = method.handler(requests(), Context({}, ""))
-        for lease in range(1, 6):
-            response = parsed(await anext(responses))
-            await gateway.clerk.get("a")  # gives the stream time to read on
-            assert (response.ID, len(unread)) == (lease, max(0, 3 - lease))
-        with pytest.raises(CallFailed, match="malformed"):
-            await anext(responses)
-
-    run(scenario)
+    method: Any = next(each for each in gateway.api.methods if each.path.endswith("KeepAlive"))
+    responses = method.handler(requests(), Context({}, ""))
+    for lease in range(1, 6):
+        response = parsed(await anext(responses))
+        await gateway.clerk.get("a")  # gives the stream time to read on
+        assert (response.ID, len(unread)) == (lease, max(0, 3 - lease))
+    with pytest.raises(CallFailed, match="malformed"):
+        await anext(responses)
 
 
-def test_a_denied_renewal_does_not_fail_the_others_in_its_request():
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.admin.grant_permission("admins", "admin")
-        await gateway.clerk.admin.add_user("root", roles=["admins"])
-        login = Credentials("ann", secret=await gateway.clerk.admin.add_user("ann"))
-        await gateway.clerk.admin.enable_auth()
-        async with gateway.clerk.as_user(login) as ann:
-            foreign, own = await gateway.clerk.call(op.grant(100)), await ann.call(op.grant(200))
-            batcher, done = RenewalBatcher(), Wakeup()
-            denied, allowed = Renewal(foreign, done.notify), Renewal(own, done.notify)
-            batcher.renew(ann, denied)
-            batcher.renew(ann, allowed)
-            while not (denied.outcome and allowed.outcome):
-                await done.wait()
+@with_gateway
+async def test_a_denied_renewal_does_not_fail_the_others_in_its_request(gateway: Gateway):
+    await gateway.clerk.admin.grant_permission("admins", "admin")
+    await gateway.clerk.admin.add_user("root", roles=["admins"])
+    login = Credentials("ann", secret=await gateway.clerk.admin.add_user("ann"))
+    await gateway.clerk.admin.enable_auth()
+    async with gateway.clerk.as_user(login) as ann:
+        foreign, own = await gateway.clerk.call(op.grant(100)), await ann.call(op.grant(200))
+        batcher, done = RenewalBatcher(), Wakeup()
+        denied, allowed = Renewal(foreign, done.notify), Renewal(own, done.notify)
+        batcher.renew(ann, denied)
+        batcher.renew(ann, allowed)
+        while not (denied.outcome and allowed.outcome):
+            await done.wait()
 
-            assert "permission denied" in str(denied.outcome)
-            assert allowed.outcome == (ann.revision, 200)
-
-    run(scenario)
+        assert "permission denied" in str(denied.outcome)
+        assert allowed.outcome == (ann.revision, 200)
 
 
-def test_health_service_knows_only_the_empty_service_name():
-    async def scenario(gateway: Gateway) -> None:
-        assert (await gateway.call(HealthCheckRequest())).status == HealthCheckResponse.SERVING
-        assert await gateway.error(HealthCheckRequest(service="other")) == "unknown service"
-        for name, status in (("", "SERVING"), ("other", "SERVICE_UNKNOWN")):
-            async with gateway.stream(HealthCheckRequest) as (send, responses):
-                send(HealthCheckRequest(service=name))
-                assert await anext(responses) == HealthCheckResponse(status=status)
-
-    run(scenario)
+@with_gateway
+async def test_health_service_knows_only_the_empty_service_name(gateway: Gateway):
+    assert (await gateway.call(HealthCheckRequest())).status == HealthCheckResponse.SERVING
+    assert await gateway.error(HealthCheckRequest(service="other")) == "unknown service"
+    for name, status in (("", "SERVING"), ("other", "SERVICE_UNKNOWN")):
+        async with gateway.stream(HealthCheckRequest) as (send, responses):
+            send(HealthCheckRequest(service=name))
+            assert await anext(responses) == HealthCheckResponse(status=status)
 
 
-def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces():
+@with_gateway
+async def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces(gateway: Gateway):
     member = 2**64 - 2
     put = pb.PutRequest(key=b"k", value=b"v")
 
     def alarm(action: pb.AlarmRequest.AlarmAction) -> pb.AlarmRequest:
         return pb.AlarmRequest(action=action, memberID=member, alarm=pb.NOSPACE)
 
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.create_space("etcd-alarm-history")
-        await gateway.clerk.put("old", "a longer value")
-        lease = await gateway.clerk.grant(600)
-        await gateway.call(alarm(pb.AlarmRequest.ACTIVATE))
+    await gateway.clerk.create_space("etcd-alarm-history")
+    await gateway.clerk.put("old", "a longer value")
+    lease = await gateway.clerk.grant(600)
+    await gateway.call(alarm(pb.AlarmRequest.ACTIVATE))
 
-        active = (await gateway.call(pb.AlarmRequest())).alarms
-        assert list(active) == [pb.AlarmMember(memberID=member, alarm=pb.NOSPACE)]
-        delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"old"))
-        for request in (
-            put,
-            pb.PutRequest(key=b"k", lease=lease),
-            pb.TxnRequest(success=[delete, pb.RequestOp(request_put=put)]),
-            pb.LeaseGrantRequest(TTL=10),
-        ):
-            assert await gateway.error(request) == "mvcc: database space exceeded"
-        assert len(await gateway.clerk.admin.alarms()) == 1
-        assert [space.name for space in await gateway.clerk.spaces()] == ["etcd-alarm-history"]
+    active = (await gateway.call(pb.AlarmRequest())).alarms
+    assert list(active) == [pb.AlarmMember(memberID=member, alarm=pb.NOSPACE)]
+    delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"old"))
+    for request in (
+        put,
+        pb.PutRequest(key=b"k", lease=lease),
+        pb.TxnRequest(success=[delete, pb.RequestOp(request_put=put)]),
+        pb.LeaseGrantRequest(TTL=10),
+    ):
+        assert await gateway.error(request) == "mvcc: database space exceeded"
+    assert len(await gateway.clerk.admin.alarms()) == 1
+    assert [space.name for space in await gateway.clerk.spaces()] == ["etcd-alarm-history"]
 
-        await gateway.call(alarm(pb.AlarmRequest.DEACTIVATE))
-        assert not (await gateway.call(pb.AlarmRequest())).alarms
-        await gateway.call(put)
-
-    run(scenario)
+    await gateway.call(alarm(pb.AlarmRequest.DEACTIVATE))
+    assert not (await gateway.call(pb.AlarmRequest())).alarms
+    await gateway.call(put)
 
 
 def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
@@ -347,111 +333,97 @@ def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
 
 
 @pytest.mark.slow
-def test_defragment_returns_the_space_that_a_compaction_has_just_freed():
-    async def scenario(gateway: Gateway) -> None:
-        (file,) = gateway.directory.glob("*/state/data.mdb")
-        for number in range(30):
-            await gateway.call(pb.PutRequest(key=b"k%d" % number, value=bytes(1_000_000)))
-        await gateway.call(pb.DefragmentRequest())
-        full_bytes = file.stat().st_size
+@with_gateway
+async def test_defragment_returns_the_space_that_a_compaction_has_just_freed(gateway: Gateway):
+    (file,) = gateway.directory.glob("*/state/data.mdb")
+    for number in range(30):
+        await gateway.call(pb.PutRequest(key=b"k%d" % number, value=bytes(1_000_000)))
+    await gateway.call(pb.DefragmentRequest())
+    full_bytes = file.stat().st_size
 
-        deleted = await gateway.call(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
-        await gateway.call(pb.CompactionRequest(revision=deleted.header.revision))
-        await gateway.call(pb.DefragmentRequest())
+    deleted = await gateway.call(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+    await gateway.call(pb.CompactionRequest(revision=deleted.header.revision))
+    await gateway.call(pb.DefragmentRequest())
 
-        assert file.stat().st_size < full_bytes - 29_000_000
-
-    run(scenario)
+    assert file.stat().st_size < full_bytes - 29_000_000
 
 
-def test_status_and_health_report_active_alarms():
-    async def scenario(gateway: Gateway) -> None:
-        async def health(**query: str) -> tuple[int, str]:
-            request = HttpRequest("GET", "/health", query, {}, b"")
-            return await fetch(request, JsonApi(gateway.api.methods))
+@with_gateway
+async def test_status_and_health_report_active_alarms(gateway: Gateway):
+    async def health(**query: str) -> tuple[int, str]:
+        request = HttpRequest("GET", "/health", query, {}, b"")
+        return await fetch(request, JsonApi(gateway.api.methods))
 
-        assert await health() == (200, '{"health":"true","reason":""}\n')
-        await gateway.clerk.admin.set_alarm(pb.NOSPACE, 7, active=True)
+    assert await health() == (200, '{"health":"true","reason":""}\n')
+    await gateway.clerk.admin.set_alarm(pb.NOSPACE, 7, active=True)
 
-        assert (await gateway.call(pb.StatusRequest())).errors == ["memberID:7 alarm:NOSPACE"]
-        assert await health() == (503, '{"health":"false","reason":"ALARM NOSPACE"}\n')
-        assert (await health(exclude="CORRUPT"))[0] == 503
-        assert (await health(exclude="CORRUPT,NOSPACE"))[0] == 200
-
-    run(scenario)
+    assert (await gateway.call(pb.StatusRequest())).errors == ["memberID:7 alarm:NOSPACE"]
+    assert await health() == (503, '{"health":"false","reason":"ALARM NOSPACE"}\n')
+    assert (await health(exclude="CORRUPT"))[0] == 503
+    assert (await health(exclude="CORRUPT,NOSPACE"))[0] == 200
 
 
-def test_checksum_covers_the_keys_at_a_revision():
-    async def scenario(gateway: Gateway) -> None:
-        first = await gateway.clerk.put("a", "1")
-        before = (await gateway.call(pb.HashRequest())).hash
-        await gateway.clerk.put("a", "2")
+@with_gateway
+async def test_checksum_covers_the_keys_at_a_revision(gateway: Gateway):
+    first = await gateway.clerk.put("a", "1")
+    before = (await gateway.call(pb.HashRequest())).hash
+    await gateway.clerk.put("a", "2")
 
-        assert (await gateway.call(pb.HashKVRequest(revision=first))).hash == before
-        assert (await gateway.call(pb.HashKVRequest())).hash != before
-
-    run(scenario)
+    assert (await gateway.call(pb.HashKVRequest(revision=first))).hash == before
+    assert (await gateway.call(pb.HashKVRequest())).hash != before
 
 
-def test_snapshot_turns_ttls_into_leases():
-    async def scenario(gateway: Gateway) -> None:
-        await gateway.clerk.grant(500, lease=1)
-        writes = [op.put("leased", "", lease=1), op.put("plain", ""), op.put("ttl", "", ttl=100)]
-        await gateway.clerk.batch(writes)
-        file = BytesIO()
-        async with gateway.stream(pb.SnapshotRequest) as (send, responses):
-            send(pb.SnapshotRequest())
-            async for response in responses:
-                file.write(response.blob)
-                if not response.remaining_bytes:
-                    break
+@with_gateway
+async def test_snapshot_turns_ttls_into_leases(gateway: Gateway):
+    await gateway.clerk.grant(500, lease=1)
+    writes = [op.put("leased", "", lease=1), op.put("plain", ""), op.put("ttl", "", ttl=100)]
+    await gateway.clerk.batch(writes)
+    file = BytesIO()
+    async with gateway.stream(pb.SnapshotRequest) as (send, responses):
+        send(pb.SnapshotRequest())
+        async for response in responses:
+            file.write(response.blob)
+            if not response.remaining_bytes:
+                break
 
-        buckets = read_buckets(file.getvalue())
-        keys = [KeyValue.FromString(row) for _, row in buckets[b"key"]]
-        assert {kv.key: kv.lease for kv in keys} == {b"leased": 1, b"plain": 0, b"ttl": 2}
-        assert 40 < dict(buckets[b"lease"])[(2).to_bytes(8)][-1] <= 100
-
-    run(scenario)
+    buckets = read_buckets(file.getvalue())
+    keys = [KeyValue.FromString(row) for _, row in buckets[b"key"]]
+    assert {kv.key: kv.lease for kv in keys} == {b"leased": 1, b"plain": 0, b"ttl": 2}
+    assert 40 < dict(buckets[b"lease"])[(2).to_bytes(8)][-1] <= 100
 
 
-def test_transactions_without_writes_bypass_the_log():
-    async def scenario(gateway):
-        async def raft_index():
-            (status,) = (await gateway.clerk.admin.statuses()).values()
-            return status.commit_index
+@with_gateway
+async def test_transactions_without_writes_bypass_the_log(gateway):
+    async def raft_index():
+        (status,) = (await gateway.clerk.admin.statuses()).values()
+        return status.commit_index
 
-        value = bytes(400_000)  # too large for a transaction's own result
-        await gateway.clerk.put("k", value)
-        nested = transactions.txn(transactions.get(b"a", b"z"), when=[(b"k", transactions.EXISTS)])
-        before = await raft_index()
+    value = bytes(400_000)  # too large for a transaction's own result
+    await gateway.clerk.put("k", value)
+    nested = transactions.txn(transactions.get(b"a", b"z"), when=[(b"k", transactions.EXISTS)])
+    before = await raft_index()
 
-        (inner,) = (await gateway.call(transactions.request(nested))).responses
-        native = await gateway.clerk.txn([op.exists("k")], [op.get("k")])
+    (inner,) = (await gateway.call(transactions.request(nested))).responses
+    native = await gateway.clerk.txn([op.exists("k")], [op.get("k")])
 
-        assert await raft_index() == before
-        assert inner.response_txn.responses[0].response_range.kvs[0].value == value
-        assert native.results == [value]
-
-    run(scenario)
+    assert await raft_index() == before
+    assert inner.response_txn.responses[0].response_range.kvs[0].value == value
+    assert native.results == [value]
 
 
-def test_compacting_at_revision_zero_fails_only_after_a_compaction():
-    async def scenario(gateway: Gateway) -> None:
-        revision = (await gateway.call(pb.PutRequest(key=b"k"))).header.revision
-        assert "compacted" in await gateway.error(pb.CompactionRequest(revision=-1))
-        assert (await gateway.call(pb.CompactionRequest())).header.revision == revision
-        await gateway.call(pb.CompactionRequest(revision=revision))
-        assert "compacted" in await gateway.error(pb.CompactionRequest())
-
-    run(scenario)
+@with_gateway
+async def test_compacting_at_revision_zero_fails_only_after_a_compaction(gateway: Gateway):
+    revision = (await gateway.call(pb.PutRequest(key=b"k"))).header.revision
+    assert "compacted" in await gateway.error(pb.CompactionRequest(revision=-1))
+    assert (await gateway.call(pb.CompactionRequest())).header.revision == revision
+    await gateway.call(pb.CompactionRequest(revision=revision))
+    assert "compacted" in await gateway.error(pb.CompactionRequest())
 
 
-def test_status_reflects_what_happened_before_the_call():
-    async def scenario(gateway: Gateway) -> None:
-        indexes = set()
-        for _ in range(20):  # several times between two polls of the node
-            await gateway.call(pb.PutRequest(key=b"key"))
-            indexes.add((await gateway.call(pb.StatusRequest())).raftAppliedIndex)
-        assert len(indexes) == 20
-
-    run(scenario)
+@with_gateway
+async def test_status_reflects_what_happened_before_the_call(gateway: Gateway):
+    indexes = set()
+    for _ in range(20):  # several times between two polls of the node
+        await gateway.call(pb.PutRequest(key=b"key"))
+        indexes.add((await gateway.call(pb.StatusRequest())).raftAppliedIndex)
+    assert len(indexes) == 20

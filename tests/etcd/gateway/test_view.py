@@ -34,38 +34,32 @@ def test_current_leader(own: int | None, leader: int):
     assert current_leader({each.node: each for each in statuses}, own) == leader
 
 
-def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
+async def test_stream_survives_an_election_but_not_a_lost_quorum(monkeypatch):
     """Kubernetes lists everything again whenever its watches end."""
     monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)
 
-    async def run() -> None:
-        view = ClusterView([], lambda _: "", 1, Encryption())
-        leaders = [2] * 5 + [0] * 4 + [3] * 20
+    view = ClusterView([], lambda _: "", 1, Encryption())
+    leaders = [2] * 5 + [0] * 4 + [3] * 20
 
-        def statuses():
-            return {1: status(1, leaders.pop(0) if leaders else 0, term=1)}
+    def statuses():
+        return {1: status(1, leaders.pop(0) if leaders else 0, term=1)}
 
-        monkeypatch.setattr(view, "statuses", statuses)
-        async with asyncio.timeout(10), view.polling():
-            failure = asyncio.Future[CallFailed]()
-            with view.while_leader(Context({b"hasleader": b"true"}, ""), failure.set_result):
-                assert "no leader" in (await failure).message
-        assert not leaders
-
-    asyncio.run(run())
+    monkeypatch.setattr(view, "statuses", statuses)
+    async with asyncio.timeout(10), view.polling():
+        failure = asyncio.Future[CallFailed]()
+        with view.while_leader(Context({b"hasleader": b"true"}, ""), failure.set_result):
+            assert "no leader" in (await failure).message
+    assert not leaders
 
 
-def test_waiting_for_a_change_of_health_does_not_wake_at_each_poll(monkeypatch):
+async def test_waiting_for_a_change_of_health_does_not_wake_at_each_poll(monkeypatch):
     monkeypatch.setattr("kvorum.gateways.etcd.services.view.UPDATE_INTERVAL_S", 0)
     polls = [{1: status(1, leader=1, term=1)}] * 20
     wait = create_autospec(Wakeup.wait, side_effect=Wakeup.wait)
     monkeypatch.setattr(Wakeup, "wait", wait)
 
-    async def run() -> None:
-        view = ClusterView([], lambda _: "", 1, Encryption())
-        monkeypatch.setattr(view, "statuses", lambda: polls.pop() if polls else {})
-        async with asyncio.timeout(10), view.polling():
-            await view.until_serving_differs(is_serving=True)
-            assert (view.is_serving, polls, wait.call_count) == (False, [], 1)
-
-    asyncio.run(run())
+    view = ClusterView([], lambda _: "", 1, Encryption())
+    monkeypatch.setattr(view, "statuses", lambda: polls.pop() if polls else {})
+    async with asyncio.timeout(10), view.polling():
+        await view.until_serving_differs(is_serving=True)
+        assert (view.is_serving, polls, wait.call_count) == (False, [], 1)

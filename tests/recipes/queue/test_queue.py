@@ -58,39 +58,31 @@ def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, cler
     assert sorted(clerk.get("many/done").split()) == sorted(job.strip().encode() for job in jobs)
 
 
-def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
-
-    async def main() -> None:
-        async with cluster.async_clerk(timeout=30) as clerk:
-            queue = clerk.queue("order")
-            for number in range(3):
-                await queue.put(str(number))
-            with suppress(ZeroDivisionError):
-                async with await queue.take() as job:
-                    assert job.value == b"0"
-                    raise ZeroDivisionError
-            done = []
-            async for job in queue:
-                async with job:
-                    done.append(job.value)
-                if len(done) == 3:
-                    break
-            assert done == [b"0", b"1", b"2"]
-            assert not any(await queue.counts())
-
-    asyncio.run(main())
+async def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk:
+        queue = clerk.queue("order")
+        for number in range(3):
+            await queue.put(str(number))
+        with suppress(ZeroDivisionError):
+            async with await queue.take() as job:
+                assert job.value == b"0"
+                raise ZeroDivisionError
+        done = []
+        async for job in queue:
+            async with job:
+                done.append(job.value)
+            if len(done) == 3:
+                break
+        assert done == [b"0", b"1", b"2"]
+        assert not any(await queue.counts())
 
 
-def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
-
-    async def main() -> None:
-        async with cluster.async_clerk(timeout=30) as clerk:
-            queue = clerk.queue("together")
-            await asyncio.gather(*(queue.put(str(number)) for number in range(8)))
-            jobs = await asyncio.gather(*(queue.take(timeout=0) for _ in range(8)))
-            assert sorted(int(job.value) for job in jobs) == list(range(8))
-
-    asyncio.run(main())
+async def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk:
+        queue = clerk.queue("together")
+        await asyncio.gather(*(queue.put(str(number)) for number in range(8)))
+        jobs = await asyncio.gather(*(queue.take(timeout=0) for _ in range(8)))
+        assert sorted(int(job.value) for job in jobs) == list(range(8))
 
 
 def test_take_waits_for_a_job_or_times_out(cluster, clerk):
