@@ -1,6 +1,9 @@
 """Mutants that break the rules for what must be durable before a message reveals it."""
 
-from tests.mutants.mutant import SIMULATION, Mutant
+from tests.mutants.mutant import SIMULATION, Mutant, mutants_in
+
+in_core = mutants_in("raft/core.py")
+in_ready = mutants_in("raft/ready.py")
 
 MUTANTS = (
     Mutant(
@@ -21,10 +24,9 @@ MUTANTS = (
         "A candidate wins with its own vote, which a crash would undo.",
         "tests/paper/test_5_1_terms.py::test_own_vote_counts_only_once_durable",
     ),
-    Mutant(
+    in_core(
         "vote-lost-at-restart",
         "one vote",
-        "raft/core.py",
         "voted_for=hard_state.voted_for,",
         "voted_for=NOBODY,",
         "A restarted server votes a second time in the same term.",
@@ -39,20 +41,18 @@ MUTANTS = (
         "A follower acknowledges entries that are only in memory, so a crash loses a commit.",
         "tests/paper/test_5_3_replication.py::test_follower_acknowledges_only_durable_entries",
     ),
-    Mutant(
+    in_ready(
         "leader-counts-unwritten-entries",
         "durable log",
-        "raft/ready.py",
         "match_index = raft.log.stable_index",
         "match_index = raft.log.last_index",
         "A leader counts entries that were appended after the completed write started.",
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_leader_counts_itself_only_up_to_the_completed_write",
     ),
-    Mutant(
+    in_core(
         "accepts-messages-from-itself",
         "durable log",
-        "raft/core.py",
         "    if message.source == raft.server_id:\n        return  #",
         "    if message.source == raft.server_id:\n        pass  #",
         "A message with the leader's own ID acknowledges entries that are not on its disk.",
@@ -88,48 +88,43 @@ MUTANTS = (
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_pending_ack_is_dropped_when_its_entries_are_replaced",
     ),
-    Mutant(
+    in_ready(
         "applied-before-durable",
         "durable log",
-        "raft/ready.py",
         "last = min(raft.commit_index, log.stable_index)",
         "last = raft.commit_index",
         "After a crash, the saved state is ahead of the log.",
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_entries_are_applied_only_once_locally_durable",
     ),
-    Mutant(
+    in_ready(
         "two-writes-in-flight",
         "durable vote",
-        "raft/ready.py",
         "    if raft.writing is not None:\n        return None\n",
         "",
         "A second write is issued while the first is still in flight.",
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_entries_queued_behind_a_write_are_batched",
     ),
-    Mutant(
+    in_core(
         "restart-commits-its-whole-log",
         "restart",
-        "raft/core.py",
         "commit_index = max(hard_state.commit_index, last_applied)",
         "commit_index = log.last_index",
         "A restarted server treats all entries on its disk as committed.",
         SIMULATION,
     ),
-    Mutant(
+    in_core(
         "restart-skips-the-replay",
         "restart",
-        "raft/core.py",
         "applying_index=last_applied,",
         "applying_index=commit_index,",
         "Entries that were committed but not applied before a restart are never applied.",
         SIMULATION,
     ),
-    Mutant(
+    in_core(
         "restart-loses-commit-index",
         "restart",
-        "raft/core.py",
         "commit_index = max(hard_state.commit_index, last_applied)",
         "commit_index = last_applied",
         "A restarted server serves reads from a state older than its previous commit index.",

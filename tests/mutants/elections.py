@@ -1,40 +1,40 @@
 """Mutants in elections, leadership transfer and quorum checks (§5.1, §5.2)."""
 
-from tests.mutants.mutant import SIMULATION, Mutant
+from tests.mutants.mutant import SIMULATION, Mutant, mutants_in
+
+in_roles = mutants_in("raft/roles.py")
+in_election = mutants_in("raft/election.py")
+in_core = mutants_in("raft/core.py")
 
 MUTANTS = (
-    Mutant(
+    in_roles(
         "no-noop-at-start-of-term",
         "first commit",
-        "raft/roles.py",
         'membership.append_own(raft, NOOP, (b"",))',
         "",
         "A new leader cannot commit entries of earlier terms until the next proposal.",
         "tests/paper/test_5_2_elections.py::test_leader_starts_term_with_noop_entry",
     ),
-    Mutant(
+    in_election(
         "two-votes-in-a-term",
         "one vote",
-        "raft/election.py",
         "can_vote = raft.voted_for == NOBODY and raft.leader_id == NOBODY",
         "can_vote = True",
         "A server votes for two candidates in one term, and both can become leader.",
         "tests/paper/test_5_2_elections.py"
         "::test_server_votes_once_per_term_first_come_first_served",
     ),
-    Mutant(
+    in_election(
         "votes-for-shorter-log",
         "§5.4.1",
-        "raft/election.py",
         "return candidate_log >= (raft.log.last_term, raft.log.last_index)",
         "return candidate_log >= (raft.log.last_term, 0)",
         "A candidate that lacks committed entries is elected.",
         "tests/paper/test_5_4_safety.py::test_voter_rejects_candidate_whose_log_is_less_up_to_date",
     ),
-    Mutant(
+    in_election(
         "votes-for-longer-older-log",
         "§5.4.1",
-        "raft/election.py",
         "candidate_log = (message.last_log_term, message.last_log_index)\n"
         "    return candidate_log >= (raft.log.last_term, raft.log.last_index)",
         "return message.last_log_index >= raft.log.last_index",
@@ -50,55 +50,49 @@ MUTANTS = (
         "In a cluster of four, two disjoint pairs of servers can each form a majority.",
         "tests/paper/test_5_2_elections.py::test_candidate_wins_with_the_votes_of_a_majority",
     ),
-    Mutant(
+    in_roles(
         "vote-kept-into-a-new-term",
         "§5.1",
-        "raft/roles.py",
         "raft.current_term = term\n        raft.voted_for = NOBODY",
         "raft.current_term = term",
         "A vote from an old term carries over into a new one.",
         SIMULATION,
     ),
-    Mutant(
+    in_core(
         "higher-term-ignored",
         "§5.1",
-        "raft/core.py",
         "become_follower(raft, message.term, NOBODY)  # §5.1",
         "return",
         "A deposed leader never steps down.",
         "tests/paper/test_5_1_terms.py::test_leader_steps_down_on_higher_term",
     ),
-    Mutant(
+    in_core(
         "no-reply-to-stale-candidate",
         "§5.1",
-        "raft/core.py",
         "election.reject_stale_candidate(raft, message)",
         "return",
         "A candidate from an older term never learns the current one.",
         "tests/paper/test_5_1_terms.py::test_stale_leader_or_candidate_is_sent_current_term",
     ),
-    Mutant(
+    in_core(
         "no-reply-to-stale-leader",
         "disruption",
-        "raft/core.py",
         "replication.reject_stale_leader(raft, message.source)",
         "return",
         "A server that lost an election in a higher term can never rejoin.",
         "tests/paper/test_5_1_terms.py::test_stale_leader_or_candidate_is_sent_current_term",
     ),
-    Mutant(
+    in_roles(
         "timeouts-not-randomized",
         "stable leader",
-        "raft/roles.py",
         "raft.random.randrange(ticks_min, ticks_max)",
         "raft.random.randrange(ticks_max, ticks_max + 1)",
         "All servers time out together, and split votes repeat forever.",
         "tests/paper/test_5_2_elections.py::test_election_timeouts_are_random_in_a_fixed_interval",
     ),
-    Mutant(
+    in_roles(
         "pre-vote-raises-the-term",
         "stable leader",
-        "raft/roles.py",
         "_become(raft, Role.PRE_CANDIDATE, NOBODY)",
         "raft.current_term += 1\n"
         "    raft.voted_for = NOBODY\n"
@@ -115,37 +109,33 @@ MUTANTS = (
         "With default settings, a server with a faulty link can disrupt the cluster.",
         "tests/paper/test_6_membership.py::test_pre_vote_and_check_quorum_are_on_by_default",
     ),
-    Mutant(
+    in_election(
         "pre-vote-for-any-log",
         "stable leader",
-        "raft/election.py",
         "granted = raft.role is not Role.LEADER and _is_up_to_date(raft, message)",
         "granted = raft.role is not Role.LEADER",
         "A server with an outdated log wins a pre-vote and raises the term needlessly.",
         "tests/paper/test_thesis_9_6_pre_vote.py::test_pre_vote_is_denied_to_an_outdated_log",
     ),
-    Mutant(
+    in_election(
         "leader-without-quorum-check",
         "stable leader",
-        "raft/election.py",
         "if raft.config.check_quorum and not quorum_active:",
         "if raft.config.check_quorum and not raft.progress:",
         "A leader partitioned from the majority keeps its clients waiting forever.",
         "tests/paper/test_6_membership.py::test_leader_steps_down_without_a_quorum",
     ),
-    Mutant(
+    in_election(
         "votes-despite-active-leader",
         "disruption",
-        "raft/election.py",
         "return raft.role is Role.LEADER or raft.election_elapsed < raft.config.election_ticks_min",
         "return False",
         "One server that has lost contact with a healthy leader can depose it.",
         "tests/paper/test_6_membership.py::test_voter_ignores_candidates_while_leader_is_active",
     ),
-    Mutant(
+    in_core(
         "removed-server-campaigns",
         "disruption",
-        "raft/core.py",
         "    if message.source in committed.removed and message.source not in"
         " committed.outgoing:\n"
         "        return True\n",
@@ -153,20 +143,18 @@ MUTANTS = (
         "A removed server raises the term of the remaining members.",
         "tests/paper/test_6_membership.py::test_removed_server_cannot_raise_the_term",
     ),
-    Mutant(
+    in_election(
         "stalled-disk-keeps-leading",
         "disk stall",
-        "raft/election.py",
         "    if _disk_delays_group(raft) and _handle_disk_stall(raft):\n        return\n",
         "",
         "A leader with a stalled disk remains leader but can apply nothing.",
         "tests/paper/test_thesis_10_2_1_parallel_writes.py"
         "::test_leader_whose_disk_stalls_transfers_leadership",
     ),
-    Mutant(
+    in_election(
         "stalled-leader-waits-for-a-successor",
         "disk stall",
-        "raft/election.py",
         "if raft.write_elapsed >= deadline:",
         "if raft.write_elapsed < 0:",
         "A stalled leader without a successor never steps down.",
@@ -192,19 +180,17 @@ MUTANTS = (
         "tests/paper/test_thesis_3_10_transfer.py"
         "::test_target_is_brought_up_to_date_before_it_campaigns",
     ),
-    Mutant(
+    in_core(
         "proposals-during-a-transfer",
         "transfer",
-        "raft/core.py",
         "    if raft.transferee:\n        return Refusal.TRANSFERRING\n",
         "",
         "New entries keep the transferee from ever catching up.",
         "tests/paper/test_thesis_3_10_transfer.py::test_leader_refuses_proposals_during_a_transfer",
     ),
-    Mutant(
+    in_core(
         "outgoing-voter-ignored",
         "disruption",
-        "raft/core.py",
         "if message.source in committed.removed and message.source not in committed.outgoing:",
         "if message.source in committed.removed:",
         "During joint consensus, the only server that can win both majorities is ignored.",

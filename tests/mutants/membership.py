@@ -1,49 +1,48 @@
 """Mutants in bootstrap and membership changes (§6, thesis §4)."""
 
-from tests.mutants.mutant import Mutant
+from tests.mutants.mutant import Mutant, mutants_in
+
+in_membership = mutants_in("raft/membership.py")
+in_replication = mutants_in("raft/replication.py")
+in_bootstrap = mutants_in("raftstore/bootstrap.py")
 
 MUTANTS = (
-    Mutant(
+    in_membership(
         "change-before-the-first-commit",
         "first commit",
-        "raft/membership.py",
         "return Refusal.NOT_READY",
         "pass",
         "Two leaders each make a single-server change, and their majorities do not overlap.",
         "tests/paper/test_6_membership.py::test_no_membership_change_before_the_terms_first_commit",
     ),
-    Mutant(
+    in_membership(
         "two-changes-in-flight",
         "membership",
-        "raft/membership.py",
         "if raft.memberships[-1][0] > raft.commit_index or raft.membership.outgoing:",
         "if raft.membership.outgoing:",
         "A second change begins while the first may still be rolled back.",
         "tests/paper/test_6_membership.py"
         "::test_one_membership_change_is_committed_before_the_next_begins",
     ),
-    Mutant(
+    in_membership(
         "membership-not-rolled-back",
         "membership",
-        "raft/membership.py",
         "    while raft.memberships[-1][0] >= first:\n        raft.memberships.pop()\n",
         "",
         "A membership stays in effect after its entry is overwritten.",
         "tests/paper/test_6_membership.py::test_membership_is_rolled_back_with_its_entry",
     ),
-    Mutant(
+    in_membership(
         "membership-lost-at-restart",
         "membership",
-        "raft/membership.py",
         "if entry.kind == MEMBERSHIP\n    ]",
         "if entry.kind == MEMBERSHIP and not entries\n    ]",
         "A restarted server uses an outdated membership.",
         "tests/paper/test_6_membership.py::test_membership_survives_a_crash",
     ),
-    Mutant(
+    in_membership(
         "membership-lost-in-a-snapshot",
         "membership",
-        "raft/membership.py",
         "raft.memberships = [(snapshot.last_included_index, snapshot.membership)]",
         "raft.memberships = [(snapshot.last_included_index, raft.membership)]",
         "A server that installs a snapshot keeps the membership that it started with.",
@@ -59,10 +58,9 @@ MUTANTS = (
         "A server that learns of a commit late uses a majority that may not overlap the new one.",
         "tests/paper/test_6_membership.py::test_membership_takes_effect_when_appended",
     ),
-    Mutant(
+    in_membership(
         "several-changes-without-joint",
         "membership",
-        "raft/membership.py",
         "if len(voters ^ set(old.voters)) <= 1:",
         "if len(voters ^ set(old.voters)) <= 3:",
         "Old and new majorities need not share a server, and each may elect a leader.",
@@ -86,20 +84,18 @@ MUTANTS = (
         "During joint consensus, the new majority elects a leader on its own.",
         "tests/paper/test_thesis_4_3_joint.py::test_joint_election_needs_both_majorities",
     ),
-    Mutant(
+    in_membership(
         "joint-ends-before-commit",
         "membership",
-        "raft/membership.py",
         "if membership.outgoing and index <= raft.commit_index:",
         "if membership.outgoing:",
         "The final membership takes effect before both majorities have the joint one.",
         "tests/paper/test_thesis_4_3_joint.py"
         "::test_joint_consensus_continues_until_the_joint_entry_commits",
     ),
-    Mutant(
+    in_replication(
         "joint-never-ends",
         "membership",
-        "raft/replication.py",
         "membership.leave_joint(raft)",
         "",
         "Both majorities are required forever, and no further change is possible.",
@@ -115,192 +111,171 @@ MUTANTS = (
         "Joint consensus never ends if its entry committed during a failed transfer.",
         "tests/raft/test_transfer.py::test_joint_consensus_ends_after_a_failed_transfer",
     ),
-    Mutant(
+    in_replication(
         "removed-leader-keeps-leading",
         "membership",
-        "raft/replication.py",
         "_step_down_removed(raft)",
         "return",
         "A leader that removed itself never steps down.",
         "tests/paper/test_6_membership.py::test_removed_leader_steps_down_once_removal_commits",
     ),
-    Mutant(
+    in_membership(
         "campaign-with-a-change-unapplied",
         "membership",
-        "raft/membership.py",
         "raft.last_applied < since <= raft.commit_index",
         "raft.commit_index < 0",
         "A server campaigns with a membership that it has not applied.",
         "tests/paper/test_6_membership.py"
         "::test_server_does_not_campaign_before_it_has_applied_a_membership",
     ),
-    Mutant(
+    in_membership(
         "new-server-votes-at-once",
         "learners",
-        "raft/membership.py",
         "if action is Action.ADD_LEARNER and server not in voters:\n        learners.add(server)",
         "if action is Action.ADD_LEARNER and server not in voters:\n        voters.add(server)",
         "An empty server counts in every majority before it has caught up.",
         "tests/paper/test_6_membership.py::test_new_server_joins_as_learner_outside_the_quorum",
     ),
-    Mutant(
+    in_membership(
         "promoted-before-caught-up",
         "learners",
-        "raft/membership.py",
         "return raft.log.last_index - progress.match_index <= raft.config.promote_lag_entries_max",
         "return True",
         "A lagging learner becomes a voter and delays commits.",
         "tests/paper/test_6_membership.py::test_learner_is_promoted_only_when_it_has_caught_up",
     ),
-    Mutant(
+    in_membership(
         "promoted-while-inactive",
         "learners",
-        "raft/membership.py",
         "        or not progress.recent_active\n",
         "",
         "A dead learner becomes a voter and blocks commits.",
         "tests/raft/test_robustness.py::test_inactive_learner_is_not_promoted",
     ),
-    Mutant(
+    in_membership(
         "removed-voter-cannot-campaign",
         "membership",
-        "raft/membership.py",
         "committed = membership_at(raft, raft.commit_index)",
         "committed = current",
         "The only server that has the entry removing it never campaigns to commit it.",
         "tests/raft/test_robustness.py::test_voter_may_lead_until_its_removal_is_committed",
     ),
-    Mutant(
+    in_membership(
         "learner-campaigns",
         "learners",
-        "raft/membership.py",
         "return raft.server_id in committed.voters or raft.server_id in committed.outgoing",
         "return raft.server_id in committed.servers()",
         "A learner starts elections.",
         "tests/paper/test_6_membership.py::test_learners_and_non_members_never_campaign",
     ),
-    Mutant(
+    in_membership(
         "server-id-reused",
         "server IDs",
-        "raft/membership.py",
         "return Refusal.REMOVED_ID",
         "pass",
         "The leader assumes that a new server has the entries of an old one with the same ID.",
         "tests/paper/test_6_membership.py::test_removed_server_id_cannot_be_reused",
     ),
-    Mutant(
+    in_membership(
         "removed-ids-lost-after-joint",
         "server IDs",
-        "raft/membership.py",
         "tuple(sorted(learners)), (), membership.removed)",
         "tuple(sorted(learners)), (), ())",
         "IDs removed in a joint change can be reused.",
         "tests/paper/test_thesis_4_3_joint.py"
         "::test_leader_leaves_a_joint_membership_once_it_is_committed",
     ),
-    Mutant(
+    in_replication(
         "ack-from-non-member",
         "server IDs",
-        "raft/replication.py",
         "return raft.role is LEADER and source in raft.progress",
         "return raft.role is LEADER",
         "A delayed reply from a removed server crashes the leader.",
         "tests/paper/test_6_membership.py::test_delayed_reply_from_removed_server_is_ignored",
     ),
-    Mutant(
+    in_membership(
         "joint-ends-during-transfer",
         "membership",
-        "raft/membership.py",
         "if raft.transferee:\n        return\n    index, membership",
         "if raft.group < 0:\n        return\n    index, membership",
         "The transferee lacks the entry appended after TimeoutNow, and loses.",
         "tests/raft/test_transfer.py::test_joint_consensus_ends_after_a_failed_transfer",
     ),
-    Mutant(
+    in_membership(
         "server-id-out-of-range",
         "server IDs",
-        "raft/membership.py",
         "if not 0 < server <= INTEGER_MAX:",
         "if server <= 0:",
         "The log gets an entry that no server can decode.",
         "tests/raft/test_membership.py::test_invalid_change_refuses_the_whole_request",
     ),
-    Mutant(
+    in_bootstrap(
         "empty-directory-votes",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "while not (self.silent or self.decision):",
         "while not self.decision:",
         "A node that lost its disk helps to elect a leader that lacks acknowledged writes.",
         "tests/raftstore/test_bootstrap.py::test_a_majority_does_not_bootstrap",
     ),
-    Mutant(
+    in_bootstrap(
         "bootstrap-without-permission",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "        if self.is_permitted:\n",
         "        if True:\n",
         "Empty nodes with an outdated config create a second cluster.",
         "tests/raftstore/test_bootstrap.py::test_nodes_do_not_bootstrap_without_permission",
     ),
-    Mutant(
+    in_bootstrap(
         "bootstrap-after-one-round",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "if members == self._previous_round:",
         "if members:",
         "A node bootstraps together with an incarnation that voted and was then lost.",
         "tests/raftstore/test_bootstrap.py::test_one_round_is_not_enough",
     ),
-    Mutant(
+    in_bootstrap(
         "stale-hello-reply-counts",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "if self.state.stage is not MemberStage.WAITING or hello.number != self._number:",
         "if self.state.stage is not MemberStage.WAITING:",
         "A stale reply convinces a node that the cluster has not bootstrapped yet.",
         "tests/raftstore/test_bootstrap.py::test_a_response_to_an_earlier_round_is_ignored",
     ),
-    Mutant(
+    in_bootstrap(
         "waiting-nodes-not-polled-again",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "for other in sorted(self._others.union(added))]",
         "for other in sorted(self.silent.union(added))]",
         "A node with intact data waits forever, because another has since lost its disk.",
         "tests/raftstore/test_bootstrap.py::test_a_node_that_responded_is_polled_again",
     ),
-    Mutant(
+    in_replication(
         "log-regression-ignored",
         "log regression",
-        "raft/replication.py",
         "raise LogRegressionError(raft.log.last_index, message.leader_commit)",
         "return",
         "A node restored from an old copy votes although it lost acknowledged entries.",
         "tests/paper/test_5_3_replication.py::test_follower_detects_loss_of_acknowledged_entries",
     ),
-    Mutant(
+    in_bootstrap(
         "initial-members-disagree",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "self._begin_round(())",
         "self._previous_round = ()",
         "Two initial members record different incarnations of a third, so one rejects it.",
         "tests/raftstore/test_bootstrap.py::test_a_late_response_from_a_wiped_initial_member_is_ignored",
     ),
-    Mutant(
+    in_bootstrap(
         "new-incarnation-accepted-as-old",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "is_initial = dict(hello.initial_members).get(self._node) == self.state.incarnation",
         "is_initial = self._node in dict(hello.initial_members)",
         "A node that lost its disk votes under its old identity.",
         "tests/raftstore/test_bootstrap.py::test_a_wiped_node_joins_as_a_new_member",
     ),
-    Mutant(
+    in_bootstrap(
         "bootstrap-announced-before-durable",
         "bootstrap",
-        "raftstore/bootstrap.py",
         "        if self.decision:\n            return []  # the",
         "        if False:\n            return []  # the",
         "Other nodes bootstrap with a node that then loses its decision in a crash.",

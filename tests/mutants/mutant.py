@@ -1,5 +1,6 @@
 """The definition of a mutant, and how to apply it to source code."""
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,6 +18,11 @@ class Mutant(NamedTuple):
 
 
 SIMULATION = "simulation"
+
+
+def mutants_in(file: str) -> Callable[[str, str, str, str, str, str], Mutant]:
+    """Return a function that makes a mutant in `file` from the other fields, in their order."""
+    return lambda name, invariant, *rest: Mutant(name, invariant, file, *rest)
 
 
 def apply_mutant(mutant: Mutant, tree: Path) -> None:

@@ -1,39 +1,37 @@
 """Mutants that serve stale reads, or none at all (thesis §6.4)."""
 
-from tests.mutants.mutant import Mutant
+from tests.mutants.mutant import Mutant, mutants_in
+
+in_reads = mutants_in("raft/reads.py")
 
 MUTANTS = (
-    Mutant(
+    in_reads(
         "read-before-the-first-commit",
         "first commit",
-        "raft/reads.py",
         "if not _has_committed_in_term(raft):",
         "if not raft.reads_waiting:",
         "A new leader serves reads at a commit index lower than its predecessor's.",
         "tests/paper/test_8_reads.py::test_read_waits_for_the_terms_first_commit",
     ),
-    Mutant(
+    in_reads(
         "read-joins-an-older-round",
         "read IDs",
-        "raft/reads.py",
         "broadcast_heartbeat(raft)\n    reads = tuple(raft.reads_waiting)",
         "reads = tuple(raft.reads_waiting)",
         "A read is confirmed by heartbeats that were sent before it arrived.",
         "tests/paper/test_8_reads.py::test_reply_to_an_earlier_round_confirms_nothing",
     ),
-    Mutant(
+    in_reads(
         "round-number-reused",
         "read IDs",
-        "raft/reads.py",
         "raft.round_number += 1",
         "raft.round_number = max(raft.round_number, 1)",
         "A delayed reply to one round confirms another.",
         "tests/paper/test_8_reads.py::test_read_during_a_round_waits_for_the_next",
     ),
-    Mutant(
+    in_reads(
         "read-id-reused",
         "read IDs",
-        "raft/reads.py",
         "raft.read_number += 1",
         "",
         "A delayed reply to an abandoned request is matched to the next one.",
@@ -48,47 +46,42 @@ MUTANTS = (
         "A reply from before a restart is matched to a read after it.",
         "tests/paper/test_8_reads.py::test_read_id_is_not_reused_after_a_crash",
     ),
-    Mutant(
+    in_reads(
         "overdue-read-kept",
         "read IDs",
-        "raft/reads.py",
         "_fail(raft, _take_forwarded(raft, read_id))",
         "continue",
         "A read whose ReadIndex was lost waits forever.",
         "tests/paper/test_8_reads.py::test_retried_read_gets_a_new_id",
     ),
-    Mutant(
+    in_reads(
         "read-unconfirmed",
         "read index",
-        "raft/reads.py",
         "confirmed = joint_committed_index(membership.voters, membership.outgoing, rounds)",
         "confirmed = max(rounds.values())",
         "A leader that has been deposed without knowing it serves reads.",
         "tests/paper/test_8_reads.py::test_read_waits_until_a_majority_confirms_the_leader",
     ),
-    Mutant(
+    in_reads(
         "read-at-leader-applied-index",
         "read index",
-        "raft/reads.py",
         "ReadRound(raft.round_number, raft.commit_index, reads)",
         "ReadRound(raft.round_number, raft.last_applied, reads)",
         "A read misses entries that committed before it started.",
         "tests/paper/test_8_reads.py::test_read_waits_for_the_terms_first_commit",
     ),
-    Mutant(
+    in_reads(
         "read-at-follower-applied-index",
         "read index",
-        "raft/reads.py",
         "contexts = _take_forwarded(raft, message.read_id)",
         "contexts = _take_forwarded(raft, message.read_id)\n"
         "        message = message._replace(read_index=min(message.read_index, raft.last_applied))",
         "A follower serves a read from a state older than the read index.",
         "tests/paper/test_8_reads.py::test_follower_requests_read_index_from_leader",
     ),
-    Mutant(
+    in_reads(
         "read-survives-a-new-leader",
         "read index",
-        "raft/reads.py",
         "raft.read_rounds.clear()",
         "",
         "A round that began in one term is confirmed in another.",
@@ -104,10 +97,9 @@ MUTANTS = (
         "tests/paper/test_thesis_6_4_1_leases.py"
         "::test_lease_expires_before_another_server_can_be_elected",
     ),
-    Mutant(
+    in_reads(
         "lease-starts-at-reply",
         "leases",
-        "raft/reads.py",
         "raft.lease_until = sent_at + raft.config.lease_ticks()",
         "raft.lease_until = raft.clock + raft.config.lease_ticks()",
         "The lease is measured from the reply, although the follower's timer started earlier.",
@@ -122,10 +114,9 @@ MUTANTS = (
         "The old leader serves lease reads after the transferee has become leader.",
         "tests/paper/test_thesis_6_4_1_leases.py::test_transfer_revokes_the_lease",
     ),
-    Mutant(
+    in_reads(
         "lease-before-the-first-commit",
         "first commit",
-        "raft/reads.py",
         "and not raft.lease_disabled\n        and _has_committed_in_term(raft)",
         "and not raft.lease_disabled",
         "A new leader's lease reads miss what its predecessor committed.",
@@ -169,19 +160,17 @@ MUTANTS = (
         "tests/paper/test_thesis_6_4_1_leases.py"
         "::test_voter_does_not_campaign_while_a_leader_may_hold_a_lease",
     ),
-    Mutant(
+    in_reads(
         "read-index-waits-for-the-disk",
         "read index",
-        "raft/reads.py",
         "if not raft.hard_state_is_durable:",
         "if not raft.reads_to_forward:",
         "Of several requests that wait for the disk, only the last is ever sent.",
         "tests/raft/test_reads.py::test_reads_are_forwarded_only_when_the_term_is_durable",
     ),
-    Mutant(
+    in_reads(
         "rounds-pile-up",
         "flow control",
-        "raft/reads.py",
         "while raft.rounds_sent and raft.rounds_sent[0][1] <= expired:",
         "while raft.rounds_sent and raft.rounds_sent[0][1] < 0:",
         "A leader whose rounds are never confirmed stores them forever.",

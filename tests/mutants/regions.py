@@ -1,11 +1,13 @@
 """Mutants in the code that splits, merges, moves and routes to regions."""
 
-from tests.mutants.mutant import Mutant
+from tests.mutants.mutant import Mutant, mutants_in
 
 TESTS = "tests/sim/test_regions.py::"
 MERGE_TESTS = "tests/sim/test_merges.py::"
 TTL_TEST = f"{MERGE_TESTS}test_ttls_survive_and_are_copied_again_only_after_much_drift"
 SPLIT_TEST = f"{TESTS}test_a_split_under_load_keeps_every_write_until_the_children_have_them"
+
+in_peers = mutants_in("kv/placement/peers.py")
 
 MUTANTS = (
     Mutant(
@@ -44,10 +46,9 @@ MUTANTS = (
         "A child executes a write that its dropped parent has already executed.",
         f"{TESTS}test_a_write_in_doubt_is_not_repeated_after_its_region_is_dropped",
     ),
-    Mutant(
+    in_peers(
         "child-starts-before-seal-is-flushed",
         "seal",
-        "kv/placement/peers.py",
         "0 < sealed_index <= region.state.applied_index",
         "0 < sealed_index",
         "The children lack the writes that were still in the parent's memtable.",
@@ -80,19 +81,17 @@ MUTANTS = (
         "A write reaches a child before an earlier one that is still sent to the parent.",
         f"{TESTS}test_a_write_does_not_overtake_one_that_is_still_sent_to_the_parent",
     ),
-    Mutant(
+    in_peers(
         "children-of-abandoned-split",
         "split copy",
-        "kv/placement/peers.py",
         "is_final = is_decided and ",
         "is_final = ",
         "A store with an outdated catalog starts the children of a split that was abandoned.",
         f"{TESTS}test_a_store_that_missed_the_end_of_one_split_builds_the_children_of_the_next",
     ),
-    Mutant(
+    in_peers(
         "merged-child-starts-after-one-seal",
         "seal",
-        "kv/placement/peers.py",
         "all(map(_is_seal_flushed, [region, *parents]))",
         "_is_seal_flushed(region)",
         "A child and its second parent both own a key.",

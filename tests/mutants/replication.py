@@ -1,71 +1,67 @@
 """Mutants in log matching, the commit rule and flow control (§5.3, §5.4)."""
 
-from tests.mutants.mutant import Mutant
+from tests.mutants.mutant import Mutant, mutants_in
+
+in_replication = mutants_in("raft/replication.py")
+in_progress = mutants_in("raft/state/progress.py")
 
 MUTANTS = (
-    Mutant(
+    in_replication(
         "figure-8",
         "commit rule",
-        "raft/replication.py",
         "if index <= raft.commit_index or raft.log.term_at(index) != raft.current_term:",
         "if index <= raft.commit_index:",
         "An entry of an earlier term is committed by counting, and overwritten later.",
         "tests/paper/test_5_4_safety.py"
         "::test_entry_of_an_earlier_term_on_a_majority_is_not_committed",
     ),
-    Mutant(
+    in_replication(
         "truncates-without-conflict",
         "log matching",
-        "raft/replication.py",
         "if term != entry.term:",
         "if term is not None or offset == len(entries) - 1:",
         "A late, shorter append erases entries that were acknowledged.",
         "tests/paper/test_5_3_replication.py"
         "::test_follower_keeps_matching_entries_and_replaces_conflicting_ones",
     ),
-    Mutant(
+    in_replication(
         "keeps-conflicting-entries",
         "log matching",
-        "raft/replication.py",
         "if term != entry.term:",
         "if term is None:",
         "A follower acknowledges entries that differ from the leader's.",
         "tests/paper/test_5_3_replication.py"
         "::test_follower_keeps_matching_entries_and_replaces_conflicting_ones",
     ),
-    Mutant(
+    in_replication(
         "no-consistency-check",
         "log matching",
-        "raft/replication.py",
         "if raft.log.term_at(message.prev_log_index) != message.prev_log_term:",
         "if raft.log.term_at(message.prev_log_index) is None:",
         "Entries are appended after a conflicting entry, and the logs diverge for good.",
         "tests/paper/test_5_3_replication.py"
         "::test_follower_rejects_append_that_fails_consistency_check",
     ),
-    Mutant(
+    in_replication(
         "late-append-below-the-commit",
         "log matching",
-        "raft/replication.py",
         "if message.prev_log_index < raft.commit_index:",
         "if message.prev_log_index < 0:",
         "A duplicate append below the compaction point is rejected forever.",
         "tests/paper/test_5_3_replication.py"
         "::test_append_below_commit_index_is_acknowledged_but_not_merged",
     ),
-    Mutant(
+    in_replication(
         "commit-index-decreases",
         "monotonicity",
-        "raft/replication.py",
         "raft.commit_index = max(raft.commit_index, min(message.leader_commit, last_new))",
         "raft.commit_index = min(message.leader_commit, last_new)",
         "A delayed append lowers the commit index.",
         "tests/paper/test_5_3_replication.py::test_stale_commit_index_is_ignored",
     ),
-    Mutant(
+    in_replication(
         "commits-unverified-entries",
         "monotonicity",
-        "raft/replication.py",
         "min(message.leader_commit, last_new))",
         "min(message.leader_commit, raft.log.last_index))",
         "A follower commits entries beyond those known to match the leader's.",
@@ -81,19 +77,17 @@ MUTANTS = (
         "A heartbeat makes a follower commit entries that may conflict with the leader's.",
         "tests/paper/test_5_4_safety.py::test_deposed_leaders_uncommitted_entries_are_replaced",
     ),
-    Mutant(
+    in_progress(
         "match-index-decreases",
         "monotonicity",
-        "raft/state/progress.py",
         "if index <= self.match_index:\n            return False",
         "if index == self.match_index:\n            return False",
         "A delayed ack lowers a follower's match index.",
         "tests/paper/test_5_3_replication.py::test_stale_ack_does_not_lower_match_index",
     ),
-    Mutant(
+    in_replication(
         "match-beyond-the-log",
         "monotonicity",
-        "raft/replication.py",
         "    if match_index > raft.log.last_index:\n"
         "        return  # a faulty peer: it cannot hold entries that we never sent\n",
         "",
@@ -109,10 +103,9 @@ MUTANTS = (
         "A delayed report lowers the applied index.",
         "tests/paper/test_5_3_replication.py::test_stale_apply_report_does_not_lower_applied_index",
     ),
-    Mutant(
+    in_replication(
         "lost-append-never-resent",
         "§5.3",
-        "raft/replication.py",
         "    if progress.match_index < raft.log.last_index or progress.state is"
         " ProgressState.PROBE:\n"
         "        progress.probe_due = True\n",
@@ -120,57 +113,51 @@ MUTANTS = (
         "A follower whose last append was lost lags until the next proposal.",
         "tests/paper/test_5_3_replication.py::test_lost_append_is_retransmitted",
     ),
-    Mutant(
+    in_replication(
         "rejection-does-not-back-up",
         "§5.3",
-        "raft/replication.py",
         "progress.next_index = max(progress.match_index, possible_match) + 1",
         "",
         "The leader probes the same index forever.",
         "tests/paper/test_5_3_replication.py::test_leader_repairs_each_log_of_figure_7",
     ),
-    Mutant(
+    in_replication(
         "stale-rejection-rewinds",
         "§5.3",
-        "raft/replication.py",
         "if message.prev_log_index > progress.match_index:",
         "if message:",
         "A delayed rejection interrupts a healthy pipeline.",
         "tests/paper/test_5_3_replication.py::test_stale_rejection_does_not_lower_next_index",
     ),
-    Mutant(
+    in_replication(
         "follower-skips-nothing",
         "§5.3",
-        "raft/replication.py",
         "possible_match = raft.log.last_possible_match(message.prev_log_index,"
         " message.prev_log_term)",
         "possible_match = min(message.prev_log_index - 1, raft.log.last_index)",
         "A long divergent log is repaired at one entry per round trip.",
         "tests/paper/test_5_3_replication.py::test_rejection_skips_whole_terms",
     ),
-    Mutant(
+    in_replication(
         "commit-sent-only-with-the-next-entry",
         "§5.3",
-        "raft/replication.py",
         "reads.send_heartbeat(raft, server, 0)",
         "continue",
         "Followers learn of the latest commit only at the next heartbeat.",
         "tests/paper/test_5_3_replication.py"
         "::test_leader_applies_a_committed_entry_and_sends_the_commit_index",
     ),
-    Mutant(
+    in_progress(
         "unbounded-window",
         "flow control",
-        "raft/state/progress.py",
         "return len(self.inflight) >= messages_max or self.inflight_bytes >= bytes_max",
         "return False",
         "A slow follower's unacknowledged appends fill the leader's memory.",
         "tests/scenarios/test_scenarios.py::test_transcript[full_window]",
     ),
-    Mutant(
+    in_progress(
         "window-never-opens-again",
         "flow control",
-        "raft/state/progress.py",
         "self.inflight_bytes -= self.inflight.popleft()[1]",
         "self.inflight.popleft()",
         "Replication to a follower stops for good after a few megabytes.",
@@ -213,19 +200,17 @@ MUTANTS = (
         "tests/raft/test_replication.py"
         "::test_follower_that_conflicts_before_the_log_gets_a_snapshot",
     ),
-    Mutant(
+    in_replication(
         "append-of-too-many-entries",
         "flow control",
-        "raft/replication.py",
         "progress.next_index + ENTRIES_MAX - 1",
         "progress.next_index + ENTRIES_MAX",
         "No peer can decode the append, and it is resent forever.",
         "tests/raft/test_replication.py::test_append_has_no_more_entries_than_a_peer_accepts",
     ),
-    Mutant(
+    in_replication(
         "window-cut-off-by-compaction",
         "flow control",
-        "raft/replication.py",
         "if progress.next_index <= raft.log.truncated_index:",
         "if not progress.inflight and progress.next_index <= raft.log.truncated_index:",
         "The entries after a full window were compacted, and the leader fails an assertion.",

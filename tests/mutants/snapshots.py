@@ -1,57 +1,53 @@
 """Mutants in snapshots and log compaction (§7, Figure 13)."""
 
-from tests.mutants.mutant import Mutant
+from tests.mutants.mutant import Mutant, mutants_in
+
+in_snapshot = mutants_in("raft/snapshot.py")
 
 MUTANTS = (
-    Mutant(
+    in_snapshot(
         "compacts-needed-entries",
         "compaction",
-        "raft/snapshot.py",
         "compact_index = min(index, _compactable_index(raft))",
         "compact_index = index",
         "A slightly lagging follower needs a full snapshot after every flush.",
         "tests/paper/test_7_snapshots.py::test_log_is_retained_for_a_slightly_lagging_follower",
     ),
-    Mutant(
+    in_snapshot(
         "compacts-past-saved-state",
         "compaction",
-        "raft/snapshot.py",
         "compact_index = min(index, _compactable_index(raft))",
         "compact_index = min(raft.last_applied, _compactable_index(raft))",
         "The log is compacted past the durable state, and a crash leaves a gap between them.",
         "tests/paper/test_7_snapshots.py::test_log_is_not_compacted_past_the_saved_state",
     ),
-    Mutant(
+    in_snapshot(
         "chunk-out-of-order",
         "Figure 13",
-        "raft/snapshot.py",
         "message.offset != receiving.next_offset or receiving.complete:",
         "receiving.complete:",
         "A duplicated or reordered chunk is staged at the wrong offset.",
         "tests/paper/test_7_snapshots.py::test_chunks_are_written_at_their_offset_and_in_order",
     ),
-    Mutant(
+    in_snapshot(
         "chunks-of-two-snapshots",
         "snapshot integrity",
-        "raft/snapshot.py",
         "if receiving and (receiving.source, receiving.snapshot) == (message.source, snapshot):",
         "if receiving:",
         "Chunks from two different snapshots are combined.",
         "tests/paper/test_7_snapshots.py::test_newer_snapshot_replaces_a_partial_one",
     ),
-    Mutant(
+    in_snapshot(
         "old-snapshot-installed",
         "compaction",
-        "raft/snapshot.py",
         "if index <= raft.commit_index or raft.log.term_at(index) == term:",
         "if raft.log.term_at(index) == term:",
         "A duplicate snapshot rolls the state back.",
         "tests/paper/test_7_snapshots.py::test_snapshot_below_commit_index_is_ignored",
     ),
-    Mutant(
+    in_snapshot(
         "snapshot-behind-a-log-that-caught-up",
         "compaction",
-        "raft/snapshot.py",
         "if index <= raft.commit_index or raft.log.term_at(index) == last_included_term:",
         "if receiving.verified:",
         "A log that has since caught up is discarded for an older snapshot.",
@@ -66,10 +62,9 @@ MUTANTS = (
         "Compaction discards the membership that a rollback would restore.",
         "tests/paper/test_6_membership.py::test_membership_can_be_rolled_back_after_compaction",
     ),
-    Mutant(
+    in_snapshot(
         "snapshot-names-the-latest-membership",
         "membership",
-        "raft/snapshot.py",
         "return Snapshot(index, raft.log.truncated_term, membership.membership_at(raft, index))",
         "return Snapshot(index, raft.log.truncated_term, raft.membership)",
         "A snapshot records a membership from after its index, which may be rolled back.",
@@ -93,46 +88,41 @@ MUTANTS = (
         "A follower acknowledges entries in a log that is about to be replaced.",
         "tests/paper/test_7_snapshots.py::test_appends_are_ignored_during_an_install",
     ),
-    Mutant(
+    in_snapshot(
         "lost-chunk-never-resent",
         "§7",
-        "raft/snapshot.py",
         "install.resume()",
         "install.idle_ticks = 0",
         "A follower whose chunk was lost never catches up.",
         "tests/paper/test_7_snapshots.py::test_lost_chunk_is_retransmitted",
     ),
-    Mutant(
+    in_snapshot(
         "snapshot-without-a-window",
         "flow control",
-        "raft/snapshot.py",
         "if install.sent_offset - install.acked_offset < raft.config.snapshot_window_bytes:",
         "if install:",
         "The entire snapshot is queued for a slow or dead follower.",
         "tests/raft/test_snapshot.py::test_chunks_fill_a_window_and_wait_for_replies",
     ),
-    Mutant(
+    in_snapshot(
         "installed-but-not-acknowledged",
         "§7",
-        "raft/snapshot.py",
         "acknowledge(raft, raft.leader_id, index)",
         "return",
         "The leader resends a snapshot that is already installed.",
         "tests/paper/test_7_snapshots.py::test_snapshot_is_acknowledged_only_once_durable",
     ),
-    Mutant(
+    in_snapshot(
         "snapshot-moves-the-commit-at-once",
         "monotonicity",
-        "raft/snapshot.py",
         "receiving.complete = message.done",
         "receiving.complete = message.done\n    raft.commit_index = max(raft.commit_index, index)",
         "The commit index moves past the log and the state.",
         "tests/paper/test_7_snapshots.py::test_chunks_are_written_at_their_offset_and_in_order",
     ),
-    Mutant(
+    in_snapshot(
         "snapshot-without-voters",
         "membership",
-        "raft/snapshot.py",
         "if members.voters:",
         "if members:",
         "A follower installs a membership without voters.",
