@@ -196,10 +196,11 @@ def test_candidate_and_leader_reject_other_candidates_in_their_term(role):
     assert server.raft.voted_for == 1
 
 
-def test_follower_does_not_vote_in_a_term_with_a_known_leader():
+@pytest.mark.parametrize("kind", [AppendEntries, Heartbeat])
+def test_follower_does_not_vote_in_a_term_with_a_known_leader(kind):
     """§5.2: the election for that term is already over."""
     follower = Server(1, term=1)
-    follower.receive(AppendEntries, 2)
+    follower.receive(kind, 2)
 
     follower.receive(RequestVote, 3, last_log_index=9, last_log_term=1)
 

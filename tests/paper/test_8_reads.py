@@ -15,6 +15,7 @@ def test_read_waits_for_the_terms_first_commit():
 
     leader.confirmed_by(2, 3)
     reads_before = list(leader.reads)
+    assert leader.sent(Heartbeat) == []
     leader.acked_by(2)
     leader.confirmed_by(2)
 
@@ -80,6 +81,7 @@ def test_read_during_a_round_waits_for_the_next():
     leader.confirmed_by(2, read_round=first_round)
 
     assert leader.reads == [ReadState(7, 1)]
+    assert leader.confirmed_by(3).reads == [ReadState(7, 1), ReadState(8, 1)]
 
 
 def test_reply_to_a_later_round_confirms_earlier_rounds():
@@ -216,8 +218,9 @@ def test_follower_batches_forwarded_reads():
     follower.call(read, 9)
 
     (request,) = follower.sent(ReadIndex)
-    follower.receive(ReadIndexReply, 1, read_id=request.read_id, read_index=0)
-    assert [state.context for state in follower.reads] == [7, 8, 9]
+    follower.receive(ReadIndexReply, 1, read_id=request.read_id, read_index=5)
+    assert request.target == 1
+    assert follower.reads == [ReadState(7, 5), ReadState(8, 5), ReadState(9, 5)]
 
 
 def test_retried_read_gets_a_new_id():

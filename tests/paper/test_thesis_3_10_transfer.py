@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum.messages.peer import (
+    NOBODY,
     AppendEntries,
     RequestVote,
     RequestVoteReply,
@@ -64,6 +65,7 @@ def test_proposals_resume_when_a_transfer_times_out():
 
     assert refused is Refusal.TRANSFERRING
     assert not isinstance(accepted, Refusal)
+    assert leader.raft.transferee == NOBODY
 
 
 def test_lost_timeout_now_is_retransmitted():
@@ -82,13 +84,13 @@ def test_repeated_request_does_not_extend_the_deadline():
     leader = Server(1).lead().acked_by(2, 3)
 
     for _ in range(PAPER.transfer_ticks_max):
-        leader.call(transfer_leader, 2)
+        assert leader.call(transfer_leader, 2) is None
         leader.tick()
 
     assert not isinstance(leader.call(propose, [b"x"]), Refusal)
 
 
-@pytest.mark.parametrize("target", [1, 4, 9])
+@pytest.mark.parametrize("target", [1, 4, 9, NOBODY, -1])
 def test_transferee_must_be_another_voter(target):
     """Thesis §3.10: the leader itself, a learner and a non-member are all refused."""
     leader = Server(1, learners=(4,)).lead().acked_by(2, 3, 4)
@@ -107,6 +109,7 @@ def test_voter_with_active_leader_votes_for_the_transferee():
     voter.receive(RequestVote, 3, term=2, leadership_transfer=True)
 
     assert [reply.vote_granted for reply in voter.sent(RequestVoteReply)] == [True]
+    assert (voter.raft.current_term, voter.raft.voted_for) == (2, 3)
 
 
 def test_target_campaigns_without_a_pre_vote():
@@ -139,7 +142,7 @@ def test_follower_forwards_a_transfer_request_to_its_leader():
     leader, follower, target = network = trio()
     network.elect(leader)
 
-    follower.call(transfer_leader, 3)
+    assert follower.call(transfer_leader, 3) is None
     network.deliver()
 
     assert [request.transferee for request in follower.sent(TransferLeader)] == [3]

@@ -3,7 +3,14 @@
 import pytest
 
 from kvorum.messages.codec import encode_membership
-from kvorum.messages.peer import MEMBERSHIP, AppendEntries, Entry, Membership, RequestVoteReply
+from kvorum.messages.peer import (
+    MEMBERSHIP,
+    AppendEntries,
+    Entry,
+    Membership,
+    RequestVote,
+    RequestVoteReply,
+)
 from kvorum.raft.core import Action, Change, propose, propose_membership, read
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Refusal, Role
@@ -60,6 +67,7 @@ def test_joint_commit_needs_both_majorities(leader, acking, committed):
         ((4, 5), Role.CANDIDATE),
         ((2,), Role.CANDIDATE),
         ((2, 5), Role.LEADER),
+        ((4, 5, 3), Role.LEADER),
     ],
 )
 def test_joint_election_needs_both_majorities(granted, role):
@@ -70,6 +78,7 @@ def test_joint_election_needs_both_majorities(granted, role):
     for voter in granted:
         candidate.receive(RequestVoteReply, voter, vote_granted=True)
 
+    assert {request.target for request in candidate.sent(RequestVote)} == {2, 3, 4, 5}
     assert candidate.raft.role is role
 
 

@@ -28,10 +28,12 @@ def test_lease_read_needs_no_round(leader):
     """Thesis §6.4.1: within the lease no other server can be elected."""
     rounds_before = leader.raft.round_number
 
+    leader.sent(Heartbeat)
     leader.call(read, 7, lease=True)
 
     assert leader.reads == [ReadState(7, 1)]
     assert leader.raft.round_number == rounds_before
+    assert leader.sent(Heartbeat) == []
 
 
 def test_lease_reads_are_opt_in():
@@ -76,6 +78,7 @@ def test_no_lease_before_the_terms_first_commit():
 
     leader.call(read, 7, lease=True)
 
+    assert leader.raft.lease_until > leader.raft.clock
     assert leader.reads == []
 
 
@@ -94,9 +97,10 @@ def test_transfer_revokes_the_lease(leader):
     assert [state.context for state in leader.reads] == [7]
 
 
-def test_membership_change_revokes_the_lease(leader):
+@pytest.mark.parametrize("change", [Change(Action.REMOVE, 3), Change(Action.ADD_LEARNER, 4)])
+def test_membership_change_revokes_the_lease(leader, change):
     """The new majority could elect a leader without the servers that granted the lease."""
-    leader.call(propose_membership, [Change(Action.REMOVE, 3)])
+    leader.call(propose_membership, [change])
 
     leader.call(read, 7, lease=True)
 

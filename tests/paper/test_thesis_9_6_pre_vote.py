@@ -57,6 +57,7 @@ def test_pre_votes_do_not_count_as_votes():
 
     candidate.receive(PreVoteReply, 3, vote_granted=True)
     role_with_pre_votes = candidate.raft.role
+    assert candidate.raft.votes == {1: True}
     candidate.receive(RequestVoteReply, 3, vote_granted=True)
 
     assert role_with_pre_votes is Role.CANDIDATE
@@ -103,9 +104,10 @@ def test_pre_vote_is_denied_while_leader_is_active():
     assert [reply.vote_granted for reply in voter.sent(PreVoteReply)] == [True]
 
 
-def test_leader_grants_no_pre_vote():
+@pytest.mark.parametrize("pre_vote", [False, True])
+def test_leader_grants_no_pre_vote(pre_vote):
     """Thesis §9.6: a leader is itself proof that the cluster has one."""
-    leader = Server(1, config=CONFIG._replace(check_quorum=False)).lead()
+    leader = Server(1, config=RaftConfig(pre_vote=pre_vote, check_quorum=False)).lead()
 
     leader.receive(PreVote, 2, last_log_index=9, last_log_term=9)
 

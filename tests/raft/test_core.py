@@ -12,7 +12,6 @@ from kvorum.messages.peer import (
     HardState,
     Heartbeat,
     HeartbeatReply,
-    InstallSnapshot,
     Membership,
     PreVote,
     PreVoteReply,
@@ -99,15 +98,6 @@ def test_leader_ignores_acks_that_claim_its_own_id():
     assert leader.raft.commit_index == 1
 
 
-def test_reply_with_higher_term_deposes_the_leader():
-    """§5.1: a server that finds its term out of date becomes a follower at once."""
-    leader = Server(1).lead()
-
-    leader.receive(AppendEntriesReply, 2, term=9)
-
-    assert (leader.raft.role, leader.raft.current_term) == (Role.FOLLOWER, 9)
-
-
 def test_stale_leader_or_candidate_is_rejected():
     """§5.1: without a reply, a server that is alone in a higher term could never rejoin."""
     server = Server(1, term=5)
@@ -185,16 +175,6 @@ def test_leader_ignores_vote_requests_only_with_check_quorum():
     )
 
 
-def test_vote_request_from_transferee_is_granted():
-    """Thesis §4.2.3: the leader requested this election, so it is not disruptive."""
-    follower = Server(1, term=1, config=RaftConfig())
-    follower.receive(Heartbeat, 2)
-
-    follower.receive(RequestVote, 3, term=2, leadership_transfer=True)
-
-    assert (follower.raft.current_term, follower.raft.voted_for) == (2, 3)
-
-
 def test_removed_server_cannot_raise_the_term():
     """A removed server may campaign forever, so it is ignored once its removal commits."""
     leader = Server(1).lead().acked_by(2, 3)
@@ -226,16 +206,6 @@ def test_follower_refuses_proposals():
     assert follower.call(core.propose, (b"x",)) is Refusal.NOT_LEADER
 
 
-def test_proposals_are_refused_during_a_transfer():
-    """Thesis §3.10: the leader accepts them again once the transfer ends."""
-    leader = Server(1).lead().acked_by(2)
-    leader.call(core.transfer_leader, 3)
-    assert leader.call(core.propose, (b"x",)) is Refusal.TRANSFERRING
-
-    leader.tick(PAPER.transfer_ticks_max)
-    assert isinstance(leader.call(core.propose, (b"x",)), ProposedAt)
-
-
 def test_entry_too_large_to_decode_is_refused():
     """Peers would reject the entry, and the leader would resend it forever."""
     leader = Server(1).lead()
@@ -257,20 +227,6 @@ def test_uncommitted_entries_are_bounded():
 
     leader.acked_by(2)
     assert isinstance(leader.call(core.propose, ten), ProposedAt)
-
-
-def test_committed_but_unapplied_entries_count_toward_the_limit():
-    """A fast majority must not overload the leader's own disk or state machine."""
-    leader = Server(1, config=PAPER._replace(unapplied_bytes_max=30)).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(core.propose, (bytes(10),))
-    leader.acked_by(2, 3)
-    assert (leader.raft.commit_index, leader.raft.last_applied) == (2, 1)
-
-    assert leader.call(core.propose, (bytes(10),)) is Refusal.OVERLOADED
-
-    leader.finish_write()
-    assert isinstance(leader.call(core.propose, (bytes(10),)), ProposedAt)
 
 
 def test_proposals_are_refused_while_the_state_machine_lags():
@@ -320,16 +276,6 @@ def test_lost_connection_without_a_pipeline_changes_nothing():
     leader.call(core.unreachable, 2)
 
     assert leader.sent(AppendEntries) == []
-
-
-def test_chunk_from_an_older_term_is_rejected():
-    """§5.1: an old leader's snapshot could be older than the log."""
-    follower = Server(1, term=5)
-
-    follower.receive(InstallSnapshot, 2, term=4, last_included_index=9, last_included_term=4)
-
-    assert [reply.term for reply in follower.sent(AppendEntriesReply)] == [5]
-    assert follower.raft.receiving is None
 
 
 def start(hard_state, base, terms, last_applied, seed=0):

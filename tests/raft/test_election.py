@@ -6,7 +6,6 @@ from kvorum.messages.peer import (
     NOBODY,
     AppendEntries,
     Entry,
-    Heartbeat,
     Membership,
     PreVote,
     PreVoteReply,
@@ -46,15 +45,6 @@ def test_higher_term_does_not_reset_the_election_timer():
 
     assert (follower.raft.current_term, follower.raft.voted_for) == (9, NOBODY)
     assert (follower.raft.election_elapsed, follower.raft.election_timeout) == (5, timeout)
-
-
-def test_learner_never_campaigns():
-    """Thesis §4.2.1: only voters may become leader."""
-    learner = Server(4, learners=(4,))
-
-    learner.tick(5 * PAPER.election_ticks_max)
-
-    assert (learner.raft.role, learner.raft.current_term) == (Role.FOLLOWER, 0)
 
 
 def test_server_with_an_unapplied_membership_does_not_campaign():
@@ -127,27 +117,6 @@ def test_majority_of_pre_votes_starts_the_election():
     assert {request.target for request in server.sent(RequestVote)} == {2, 3, 4, 5}
 
 
-def test_majority_of_rejections_ends_the_campaign():
-    """Thesis §9.6: the server reverts to follower until its next timeout."""
-    server = Server(1, config=DEFAULTS)
-    server.call(campaign)
-
-    server.receive(PreVoteReply, 2, vote_granted=False)
-    server.receive(PreVoteReply, 3, vote_granted=False)
-
-    assert (server.raft.role, server.raft.current_term) == (Role.FOLLOWER, 0)
-
-
-def test_delayed_pre_vote_is_ignored():
-    """Thesis §9.6: the pre-vote phase is already over."""
-    server = Server(1, config=DEFAULTS)
-    server.call(campaign)
-    server.receive(PreVoteReply, 2, vote_granted=True)
-    server.receive(PreVoteReply, 3, vote_granted=True)
-    assert server.raft.role is Role.CANDIDATE, "pre-votes are not votes"
-    assert server.raft.votes == {1: True}
-
-
 @pytest.mark.parametrize(
     ("last", "granted"), [((3, 2), True), ((9, 1), False), ((2, 2), False), ((1, 3), True)]
 )
@@ -159,14 +128,6 @@ def test_pre_vote_needs_an_up_to_date_log(last, granted):
 
     assert [reply.vote_granted for reply in voter.sent(PreVoteReply)] == [granted]
     assert (voter.raft.voted_for, voter.raft.current_term) == (NOBODY, 2), "no state changed"
-
-
-def test_leader_grants_no_pre_vote():
-    leader = Server(1).lead()
-
-    leader.receive(PreVote, 2, last_log_index=9, last_log_term=9)
-
-    assert [reply.vote_granted for reply in leader.sent(PreVoteReply)] == [False]
 
 
 def test_server_without_pre_vote_wins_among_servers_with_it():
@@ -187,16 +148,6 @@ def test_repeated_vote_request_gets_the_same_vote():
 
     granted = [(reply.target, reply.vote_granted) for reply in voter.sent(RequestVoteReply)]
     assert granted == [(2, True), (3, False), (2, True)]
-
-
-def test_voter_with_known_leader_rejects_candidates():
-    """The term already has a leader, even though this server did not vote in it."""
-    follower = Server(1)
-    follower.receive(Heartbeat, 2, term=1)
-
-    follower.receive(RequestVote, 3, term=1, last_log_index=9, last_log_term=1)
-
-    assert [reply.vote_granted for reply in follower.sent(RequestVoteReply)] == [False]
 
 
 def test_own_vote_counts_only_once_durable():
@@ -233,16 +184,6 @@ def test_own_vote_is_not_counted_after_the_election_is_lost():
     assert (candidate.raft.role, candidate.raft.votes) == (Role.FOLLOWER, {})
 
 
-def test_election_is_lost_when_a_majority_is_out_of_reach():
-    candidate = Server(1)
-    candidate.call(campaign)
-
-    for voter in (2, 3):
-        candidate.receive(RequestVoteReply, voter, vote_granted=False)
-
-    assert (candidate.raft.role, candidate.raft.current_term) == (Role.FOLLOWER, 1)
-
-
 def test_first_reply_from_each_voter_is_final():
     candidate = Server(1, voters=(1, 2, 3, 4, 5))
     candidate.call(campaign)
@@ -252,23 +193,6 @@ def test_first_reply_from_each_voter_is_final():
     candidate.receive(RequestVoteReply, 3, vote_granted=True)
 
     assert candidate.raft.role is Role.CANDIDATE
-
-
-def test_both_majorities_of_a_joint_membership_must_agree():
-    """Thesis §4.3: a majority of the new servers alone elects nobody."""
-    candidate = Server(1, voters=(1, 2, 3))
-    candidate.receive(
-        AppendEntries, 2, term=1, entries=(membership_entry(1, Membership((1, 4, 5), (1, 2, 3))),)
-    )
-    candidate.call(campaign)
-    assert {request.target for request in candidate.sent(RequestVote)} == {2, 3, 4, 5}
-    candidate.receive(RequestVoteReply, 4, vote_granted=True)
-    candidate.receive(RequestVoteReply, 5, vote_granted=True)
-    assert candidate.raft.role is Role.CANDIDATE
-
-    candidate.receive(RequestVoteReply, 3, vote_granted=True)
-
-    assert candidate.raft.leader_id == 1
 
 
 def test_removed_server_can_campaign_until_removal_commits():

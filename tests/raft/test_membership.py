@@ -151,24 +151,6 @@ def test_only_a_leader_accepts_a_change():
     assert add(Server(1), 4) is Refusal.NOT_LEADER
 
 
-def test_no_change_before_the_terms_first_commit():
-    """Otherwise two leaders could commit changes with disjoint majorities (Ongaro 2015)."""
-    leader = Server(1).lead()
-
-    assert add(leader, 4) is Refusal.NOT_READY
-    leader.acked_by(2)
-    assert isinstance(add(leader, 4), ProposedAt)
-
-
-def test_one_change_at_a_time():
-    leader = Server(1).lead().acked_by(2)
-    add(leader, 4)
-
-    assert add(leader, 5) is Refusal.CHANGE_PENDING
-    leader.acked_by(2)
-    assert isinstance(add(leader, 5), ProposedAt)
-
-
 def test_change_is_pending_until_joint_consensus_ends():
     """Thesis §4.3: committing the joint entry does not complete the change."""
     leader = Server(1, voters=(1, 2, 3, 4, 5)).lead().acked_by(2, 3)
@@ -181,14 +163,6 @@ def test_change_is_pending_until_joint_consensus_ends():
     assert add(leader, 6) is Refusal.CHANGE_PENDING
     leader.acked_by(2)
     assert isinstance(add(leader, 6), ProposedAt)
-
-
-def test_no_change_during_a_transfer():
-    """Thesis §3.10: the log must not grow while the transferee catches up."""
-    leader = Server(1).lead().acked_by(2)
-    leader.call(core.transfer_leader, 3)
-
-    assert add(leader, 4) is Refusal.TRANSFERRING
 
 
 def test_invalid_change_appends_nothing():
@@ -328,32 +302,6 @@ def test_compaction_keeps_the_membership_that_is_still_needed():
 
 
 # The leader's response to a change.
-
-
-def test_leader_exits_joint_consensus_automatically():
-    """Thesis §4.3: it does so as soon as both majorities have committed the joint entry."""
-    leader = Server(1, voters=(1, 2, 3), learners=(4, 5)).lead().acked_by(2, 3, 4, 5)
-    propose(leader, (Action.PROMOTE, 4), (Action.PROMOTE, 5), (Action.DEMOTE, 3))
-    joint = leader.raft.membership
-    assert joint == Membership((1, 2, 4, 5), (1, 2, 3), learners_next=(3,))
-
-    leader.acked_by(4, 5, index=2)
-    assert leader.raft.membership == joint, "the old voters have no majority yet"
-
-    leader.acked_by(2, index=2)
-    assert leader.raft.membership == Membership((1, 2, 4, 5), learners=(3,))
-
-
-def test_new_leader_completes_an_inherited_joint_change():
-    """Thesis §4.3: the leader that proposed it may be gone."""
-    joint = Membership((1, 2), (1, 3, 4))
-    successor = Server(1, voters=(1, 3, 4))
-    successor.receive(AppendEntries, 3, term=1, entries=(membership_entry(1, joint),))
-    successor.lead()
-
-    successor.acked_by(2, 3)
-
-    assert successor.raft.membership == Membership((1, 2))
 
 
 def test_leader_tracks_the_progress_of_exactly_the_members():

@@ -4,10 +4,9 @@ import pytest
 
 from kvorum.messages.peer import Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
 from kvorum.raft import core
-from kvorum.raft.core import Action, Change
 from kvorum.raft.reads import has_lease
 from kvorum.raft.state.record import RaftConfig, ReadState, Refusal
-from tests.network import PAPER, Network, Server, trio
+from tests.network import PAPER, Network, Server
 
 LEASES = RaftConfig(lease_reads=True)
 
@@ -29,59 +28,6 @@ def test_one_round_serves_all_queued_reads():
     assert leader.reads == [ReadState(context, 1) for context in (1, 2, 3, 4)]
 
 
-def test_read_during_a_round_waits_for_the_next():
-    """Heartbeats sent before the read arrived cannot confirm it."""
-    leader = ready_leader()
-    leader.call(core.read, 1)
-    leader.call(core.read, 2)
-    first, second = sorted({heartbeat.read_round for heartbeat in leader.sent(Heartbeat)})
-
-    leader.receive(HeartbeatReply, 2, read_round=first)
-    assert leader.reads == [ReadState(1, 1)]
-
-    leader.receive(HeartbeatReply, 3, read_round=second)
-    assert leader.reads == [ReadState(1, 1), ReadState(2, 1)]
-
-
-def test_later_round_confirms_the_earlier_ones():
-    """Thesis §6.4: a server that follows this leader now cannot have elected a newer one."""
-    leader = ready_leader()
-    for context in (1, 2, 3):
-        leader.call(core.read, context)
-    last = max(heartbeat.read_round for heartbeat in leader.sent(Heartbeat))
-
-    leader.receive(HeartbeatReply, 2, read_round=last)
-
-    assert [state.context for state in leader.reads] == [1, 2, 3]
-
-
-def test_read_waits_for_the_commit_index_of_its_round():
-    """Thesis §6.4: a read does not have to wait for later commits."""
-    leader = ready_leader()
-    leader.call(core.read, 1)
-    number = leader.sent(Heartbeat)[0].read_round
-    leader.call(core.propose, (b"x",))
-    leader.acked_by(2)
-    assert leader.raft.commit_index == 2
-
-    leader.receive(HeartbeatReply, 2, read_round=number)
-
-    assert leader.reads == [ReadState(1, 1)]
-
-
-def test_reads_wait_for_the_terms_first_commit():
-    """§8: until then, a new leader may not know everything its predecessor committed."""
-    leader = Server(1, log=(1, 1)).lead()
-    leader.call(core.read, 1)
-    leader.receive(HeartbeatReply, 2, read_round=1)
-    assert (leader.reads, leader.sent(Heartbeat)) == ([], [])
-
-    leader.acked_by(2)
-    leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
-
-    assert leader.reads == [ReadState(1, 3)]
-
-
 def test_duplicate_replies_count_once():
     """Thesis §6.4: a majority of distinct voters must acknowledge this round."""
     leader = ready_leader(voters=(1, 2, 3, 4, 5))
@@ -94,17 +40,6 @@ def test_duplicate_replies_count_once():
 
     leader.receive(HeartbeatReply, 3, read_round=number)
     assert leader.reads == [ReadState(1, 1)]
-
-
-def test_learner_replies_confirm_nothing():
-    """Thesis §4.2.1: learners do not vote, so another leader may have been elected without them."""
-    leader = ready_leader(learners=(4, 5))
-    leader.call(core.read, 1)
-
-    for learner in (4, 5):
-        leader.receive(HeartbeatReply, learner, read_round=leader.raft.round_number)
-
-    assert leader.reads == []
 
 
 def test_single_voter_confirms_its_own_reads():
@@ -156,29 +91,7 @@ def test_deposed_leader_fails_pending_reads():
     assert leader.sent(ReadIndexReply) == []
 
 
-def test_deposed_leader_fails_reads_that_have_no_round_yet():
-    leader = Server(1).lead()
-    leader.call(core.read, 1)
-
-    leader.receive(Heartbeat, 3, term=2)
-
-    assert leader.reads == [ReadState(1, None)]
-
-
 # Reads at followers.
-
-
-def test_follower_batches_forwarded_reads():
-    """Thesis §6.4: one read index from the leader serves every queued read."""
-    follower = follower_of(2)
-    core.read(follower.raft, 1)
-    follower.call(core.read, 2)
-    (request,) = follower.sent(ReadIndex)
-    assert request.target == 2
-
-    follower.receive(ReadIndexReply, 2, read_id=request.read_id, read_index=9)
-
-    assert follower.reads == [ReadState(1, 9), ReadState(2, 9)]
 
 
 def test_each_read_index_request_has_its_own_id():
@@ -197,26 +110,6 @@ def test_each_read_index_request_has_its_own_id():
     (second,) = follower.sent(ReadIndex)
     assert second.read_id != first.read_id
     follower.receive(ReadIndexReply, 2, read_id=first.read_id, read_index=9)
-
-    assert follower.reads == [ReadState(1, None)]
-
-
-def test_duplicate_read_index_reply_is_ignored():
-    follower = follower_of(2)
-    follower.call(core.read, 1)
-    (request,) = follower.sent(ReadIndex)
-
-    for _ in range(2):
-        follower.receive(ReadIndexReply, 2, read_id=request.read_id, read_index=9)
-
-    assert follower.reads == [ReadState(1, 9)]
-
-
-def test_follower_fails_pending_reads_when_leader_changes():
-    follower = follower_of(2)
-    follower.call(core.read, 1)
-
-    follower.receive(Heartbeat, 3, term=2)
 
     assert follower.reads == [ReadState(1, None)]
 
@@ -260,28 +153,7 @@ def test_only_a_leader_answers_read_index_requests():
     assert follower.sent(ReadIndexReply) == []
 
 
-def test_follower_read_sees_all_earlier_commits():
-    network = trio()
-    leader = network.elect(network.servers[1])
-    leader.call(core.propose, (b"x",))
-    network.deliver()
-    reader = network.servers[3]
-
-    reader.call(core.read, 1)
-    network.deliver()
-
-    assert reader.reads == [ReadState(1, leader.raft.commit_index)]
-
-
 # Leases.
-
-
-def test_lease_read_needs_no_round():
-    """Thesis §6.4.1: a majority's heartbeat replies grant the leader a short lease."""
-    leader = leader_with_lease()
-
-    leader.call(core.read, 1, lease=True)
-    assert (leader.reads, leader.sent(Heartbeat)) == ([ReadState(1, 1)], [])
 
 
 @pytest.mark.parametrize("config", [PAPER, RaftConfig()])
@@ -292,15 +164,6 @@ def test_lease_reads_are_opt_in(config):
     leader.call(core.read, 1, lease=True)
 
     assert (leader.reads, len(leader.sent(Heartbeat))) == ([], 2)
-
-
-def test_lease_expires_after_lease_ticks():
-    leader = leader_with_lease()
-    leader.tick(LEASES.lease_ticks() - 1)
-    assert has_lease(leader.raft)
-
-    leader.tick()
-    assert not has_lease(leader.raft)
 
 
 def test_reply_to_an_expired_round_grants_no_lease():
@@ -315,15 +178,6 @@ def test_reply_to_an_expired_round_grants_no_lease():
     assert not has_lease(leader.raft)
 
 
-def test_no_lease_before_the_terms_first_commit():
-    """A lease proves that there is no other leader, not which entries are committed."""
-    leader = leader_without_lease()
-    leader.receive(HeartbeatReply, 2, read_round=1)
-    assert leader.raft.lease_until > leader.raft.clock
-
-    assert not has_lease(leader.raft)
-
-
 def test_transfer_disables_leases_for_the_term():
     """The transferee can be elected even while voters are in contact with the old leader."""
     leader = leader_with_lease()
@@ -331,14 +185,6 @@ def test_transfer_disables_leases_for_the_term():
     leader.call(core.transfer_leader, 2)
     leader.tick(LEASES.transfer_ticks_max // 2)
     leader.receive(HeartbeatReply, 2, read_round=leader.raft.round_number)
-
-    assert not has_lease(leader.raft)
-
-
-def test_membership_change_revokes_the_lease():
-    leader = leader_with_lease()
-
-    leader.call(core.propose_membership, [Change(Action.ADD_LEARNER, 4)])
 
     assert not has_lease(leader.raft)
 

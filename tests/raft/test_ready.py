@@ -193,15 +193,6 @@ def test_entries_to_apply_are_bounded():
     assert core.ready(raft).committed == CommittedEntries(4, entries[3:])
 
 
-def test_stale_apply_report_is_ignored():
-    """Reports from different threads may arrive out of order."""
-    server = Server(1, log=(1, 1), commit=2)
-
-    server.call(core.applied, 1)
-
-    assert server.raft.last_applied == 2
-
-
 def test_reporting_an_entry_that_was_not_returned_fails():
     server = Server(1, log=(1, 1), commit=1)
 
@@ -224,29 +215,6 @@ def test_no_entries_are_applied_during_an_install():
 
 
 # Messages.
-
-
-def test_heartbeats_do_not_wait_for_a_slow_disk():
-    """A stalled fsync must not cost a leader its leadership."""
-    leader = Server(1).lead().acked_by(2)
-    leader.disk_paused = True
-    leader.call(core.propose, (b"x",))
-    leader.sent(Heartbeat)
-
-    leader.tick(PAPER.heartbeat_ticks)
-
-    assert {heartbeat.target for heartbeat in leader.sent(Heartbeat)} == {2, 3}
-
-
-def test_entries_reach_followers_while_they_are_being_written():
-    """Thesis §10.2.1: the leader writes in parallel with its followers."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-
-    leader.call(core.propose, (b"x",))
-
-    assert [append.target for append in leader.sent(AppendEntries)] == [2, 3]
-    assert leader.raft.log.stable_index == 1
 
 
 def test_restart_drops_messages_held_for_the_disk():

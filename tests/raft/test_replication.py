@@ -17,7 +17,7 @@ from kvorum.raft.replication import PROBE_BYTES_MAX
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import RaftConfig
-from tests.network import PAPER, Network, Server, commands, trio
+from tests.network import PAPER, Server, commands, trio
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0)
 
@@ -135,30 +135,7 @@ def test_new_commit_index_is_sent_immediately():
     ] == [(3, 2, 0)]
 
 
-def test_heartbeat_commit_index_is_capped_at_match_index():
-    """§5.3: the follower may still have conflicting entries beyond that index."""
-    leader = leader_acked_by(2)
-    leader.call(core.propose, (b"x",))
-    leader.acked_by(2)
-
-    leader.tick(PAPER.heartbeat_ticks)
-
-    commits = {heartbeat.target: heartbeat.leader_commit for heartbeat in leader.sent(Heartbeat)}
-    assert commits == {2: 2, 3: 0}
-
-
 # Receiving appends.
-
-
-def test_delayed_shorter_append_erases_nothing():
-    """Only a conflict truncates the log, because later entries may already be acknowledged."""
-    follower = Server(1, term=1)
-    follower.receive(AppendEntries, 2, entries=commands(1, 1, 1))
-
-    follower.receive(AppendEntries, 2, entries=commands(1))
-
-    assert follower.terms() == (1, 1, 1)
-    assert [reply.match_index for reply in follower.sent(AppendEntriesReply)] == [3, 1]
 
 
 def test_reordered_appends_produce_the_same_log():
@@ -331,19 +308,6 @@ def test_follower_that_conflicts_before_the_log_gets_a_snapshot():
     assert [chunk.target for chunk in leader.sent(InstallSnapshot)] == [2]
 
 
-def test_entry_can_be_committed_before_the_leaders_own_disk_has_it():
-    """Thesis §10.2.1: leader and followers write in parallel, and followers may be faster."""
-    leader = leader_acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(core.propose, (b"x",))
-
-    leader.acked_by(2, 3)
-    assert (leader.raft.commit_index, leader.raft.last_applied) == (2, 1), "not applied yet"
-
-    leader.finish_write()
-    assert leader.raft.last_applied == 2
-
-
 def test_overwritten_entries_of_a_deposed_leader_do_not_become_stable():
     """Their write completes after a new leader has replaced them in the log."""
     server = Server(1, voters=(1, 2, 3))
@@ -356,24 +320,6 @@ def test_overwritten_entries_of_a_deposed_leader_do_not_become_stable():
     assert server.raft.log.stable_index == 0
     server.finish_write()
     assert (server.raft.log.stable_index, server.terms()) == (2, (2, 2))
-
-
-def test_cluster_converges_from_conflicting_logs():
-    """Figure 7: the leader's log wins, wherever the others diverge."""
-    leader_log = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
-    others = [(1, 1, 1, 4), (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6), (1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3)]
-    network = Network(
-        Server(1, voters=(1, 2, 3, 4), log=leader_log, term=7, config=PAPER),
-        *(
-            Server(server_id, voters=(1, 2, 3, 4), log=log)
-            for server_id, log in enumerate(others, 2)
-        ),
-    )
-    network.elect(network.servers[1])
-    network.tick(2 * PAPER.heartbeat_ticks)
-
-    assert {server.terms() for server in network} == {(*leader_log, 8)}
-    assert {server.raft.commit_index for server in network} == {11}
 
 
 @pytest.mark.parametrize("config", [PAPER, RaftConfig()])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.messages.peer import NOBODY, NOOP, Heartbeat, RequestVoteReply
+from kvorum.messages.peer import NOBODY, Heartbeat, RequestVoteReply
 from kvorum.raft import core, roles
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Raft, RaftConfig, Role
@@ -71,14 +71,6 @@ def test_vote_is_kept_within_its_term():
 
     candidate.receive(Heartbeat, 2, term=2)
     assert (candidate.raft.voted_for, candidate.raft.current_term) == (NOBODY, 2)
-
-
-def test_leader_begins_its_term_with_a_no_op():
-    """§8: committing the no-op also commits earlier entries, and establishes the commit index."""
-    leader = Server(1, log=(1, 1)).lead()
-
-    assert leader.terms() == (1, 1, 2)
-    assert leader.raft.log.entry_at(3).kind == NOOP
 
 
 def test_new_leader_initializes_follower_progress():

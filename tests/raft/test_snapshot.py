@@ -417,7 +417,7 @@ def test_refusal_applies_only_to_the_current_snapshot(other_snapshot):
     follower.call(core.snapshot_refused, *other_snapshot)
 
     assert follower.raft.receiving is not None
-    assert follower.sent(InstallSnapshotReply) == []
+    assert follower.sent_messages == []
 
 
 def test_refused_snapshot_is_received_again():
@@ -460,15 +460,6 @@ def test_stale_report_does_not_lower_the_staged_offset():
     follower.call(core.snapshot_staged, 2, 5, 2)
 
     assert follower.sent(InstallSnapshotReply) == []
-
-
-def test_refusal_of_another_snapshot_is_ignored():
-    follower = unverified_follower()
-
-    follower.call(core.snapshot_refused, 2, 4)
-    follower.call(core.snapshot_refused, 3, 5)
-
-    assert (follower.raft.receiving is not None, follower.sent_messages) == (True, [])
 
 
 def test_snapshot_that_the_log_caught_up_with_is_not_installed():

@@ -5,7 +5,7 @@ import pytest
 from kvorum.messages.peer import NOBODY, Heartbeat, RequestVote, TimeoutNow, TransferLeader
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
-from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
+from kvorum.raft.state.record import RaftConfig, Refusal, Role
 from tests.network import PAPER, Server, trio
 
 
@@ -26,50 +26,6 @@ def test_slow_transferee_is_brought_up_to_date_first():
     leader.acked_by(2)
 
     assert [message.target for message in leader.sent(TimeoutNow)] == [2]
-
-
-def test_lost_timeout_now_is_retransmitted():
-    """It is resent with every heartbeat until the transfer ends."""
-    leader = leader_acked_by(2)
-    leader.call(core.transfer_leader, 2)
-    leader.sent(TimeoutNow)
-
-    leader.tick(PAPER.heartbeat_ticks)
-
-    assert [message.target for message in leader.sent(TimeoutNow)] == [2]
-
-
-@pytest.mark.parametrize("target", [1, 4, 9, NOBODY, -1])
-def test_transferee_must_be_another_voter(target):
-    """Thesis §3.10: the leader itself, a learner (4) and unknown IDs are all refused."""
-    leader = Server(1, learners=(4,)).lead().acked_by(2)
-
-    assert leader.call(core.transfer_leader, target) is Refusal.NOT_A_VOTER
-    assert isinstance(leader.call(core.propose, (b"x",)), ProposedAt)
-
-
-def test_proposals_resume_when_a_transfer_times_out():
-    leader = leader_acked_by(3)
-    leader.call(core.transfer_leader, 2)
-    leader.tick(PAPER.transfer_ticks_max - 1)
-    assert leader.call(core.propose, (b"x",)) is Refusal.TRANSFERRING
-
-    leader.tick()
-
-    assert leader.raft.transferee == NOBODY
-    assert isinstance(leader.call(core.propose, (b"x",)), ProposedAt)
-
-
-def test_repeated_request_does_not_extend_the_deadline():
-    """Otherwise repeated requests could block proposals indefinitely."""
-    leader = leader_acked_by(3)
-    leader.call(core.transfer_leader, 2)
-    leader.tick(PAPER.transfer_ticks_max - 1)
-
-    assert leader.call(core.transfer_leader, 2) is None
-    leader.tick()
-
-    assert leader.raft.transferee == NOBODY
 
 
 def test_another_transferee_replaces_the_first():
@@ -121,18 +77,6 @@ def test_transfer_completes_without_any_tick(config):
 
     successor = network.servers[3].raft
     assert (successor.role, successor.current_term, successor.clock) == (Role.LEADER, 2, 0)
-
-
-def test_follower_forwards_a_transfer_to_its_leader():
-    """Thesis §3.10: a transfer can be requested at any server."""
-    network = trio()
-    network.elect(network.servers[1])
-    follower = network.servers[2]
-
-    assert follower.call(core.transfer_leader, 3) is None
-    network.deliver()
-
-    assert network.servers[3].raft.role is Role.LEADER
 
 
 def test_transfer_without_a_known_leader_is_refused():
