@@ -1,5 +1,7 @@
 """Thesis §10.2.1: a leader and its followers write in parallel; only durable entries count."""
 
+import pytest
+
 from kvorum.messages.peer import (
     AppendEntries,
     AppendEntriesReply,
@@ -10,6 +12,15 @@ from kvorum.messages.peer import (
 from kvorum.raft.core import propose
 from kvorum.raft.state.record import Role
 from tests.network import PAPER, Server, commands
+
+
+@pytest.fixture
+def leader():
+    """A leader whose disk has not finished writing its second entry, the command `x`."""
+    leader = Server(1).lead().acked_by(2, 3)
+    leader.disk_paused = True
+    leader.call(propose, [b"x"])
+    return leader
 
 
 def test_leader_replicates_in_parallel_with_its_own_write():
@@ -24,12 +35,8 @@ def test_leader_replicates_in_parallel_with_its_own_write():
     assert len(leader.disk.entries) == 1
 
 
-def test_leader_does_not_count_itself_before_its_own_write_is_durable():
+def test_leader_does_not_count_itself_before_its_own_write_is_durable(leader):
     """Thesis §10.2.1: one follower plus the leader's memory is not a majority of three."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
-
     leader.acked_by(2)
     commit_before = leader.raft.commit_index
     leader.finish_write()
@@ -39,11 +46,8 @@ def test_leader_does_not_count_itself_before_its_own_write_is_durable():
     assert leader.state == b"x"
 
 
-def test_leader_counts_itself_only_up_to_the_completed_write():
+def test_leader_counts_itself_only_up_to_the_completed_write(leader):
     """Thesis §10.2.1: entries appended after that write started are only in memory."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
     leader.call(propose, [b"y"])
     leader.acked_by(2)
 
@@ -65,24 +69,16 @@ def test_single_voter_commits_only_durable_entries():
     assert (commit_before, leader.raft.commit_index) == (1, 2)
 
 
-def test_leader_may_commit_before_its_own_write_is_durable():
+def test_leader_may_commit_before_its_own_write_is_durable(leader):
     """Thesis §10.2.1: if a majority of followers have written it, the leader may even commit."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
-
     leader.acked_by(2, 3)
 
     assert leader.raft.commit_index == 2
     assert leader.raft.log.stable_index == 1
 
 
-def test_entries_are_applied_only_once_locally_durable():
+def test_entries_are_applied_only_once_locally_durable(leader):
     """Otherwise a crash could leave the saved state ahead of the log."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
-
     leader.acked_by(2, 3)
     state_before = leader.state
     leader.finish_write()
@@ -90,11 +86,8 @@ def test_entries_are_applied_only_once_locally_durable():
     assert (state_before, leader.state) == (b"", b"x")
 
 
-def test_heartbeats_continue_during_a_write():
+def test_heartbeats_continue_during_a_write(leader):
     """Thesis §10.2.1: a slow disk does not silence a leader."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
     leader.sent(Heartbeat)
 
     leader.tick(PAPER.heartbeat_ticks)
@@ -154,11 +147,8 @@ def test_pending_ack_is_dropped_when_its_entries_are_replaced():
     assert [(reply.target, reply.term) for reply in acks] == [(3, 4)]
 
 
-def test_leader_whose_disk_stalls_transfers_leadership():
+def test_leader_whose_disk_stalls_transfers_leadership(leader):
     """Its heartbeats prevent an election, so the leader has to give up leadership itself."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
     leader.acked_by(2, 3).call(propose, [b"y"])
 
     leader.tick(PAPER.disk_stall_ticks_max - 1)
@@ -170,11 +160,8 @@ def test_leader_whose_disk_stalls_transfers_leadership():
     assert {message.target for message in leader.sent(TimeoutNow)} == {3}
 
 
-def test_leader_whose_disk_stalls_steps_down_without_a_successor():
+def test_leader_whose_disk_stalls_steps_down_without_a_successor(leader):
     """The server does not campaign again until its disk recovers."""
-    leader = Server(1).lead().acked_by(2, 3)
-    leader.disk_paused = True
-    leader.call(propose, [b"x"])
     leader.acked_by(2, 3)
 
     leader.tick(PAPER.disk_stall_ticks_max + PAPER.transfer_ticks_max)

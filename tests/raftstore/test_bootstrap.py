@@ -28,6 +28,10 @@ class Cluster:
             node, MemberState(incarnation, MemberStage.WAITING, ()), config, permit=permit
         )
 
+    def start_all_empty(self):
+        for node in (1, 2, 3):
+            self.start_empty(node)
+
     def start(self, node, member_state, config=CONFIG, *, permit=True):
         """Start a node from this durable state."""
         others = {1, 2, 3} - {node}
@@ -36,11 +40,6 @@ class Cluster:
             self.nodes[node].permit()
         return self.nodes[node]
 
-    def poll(self, *nodes: int):
-        """Queue the requests of these nodes."""
-        for node in nodes:
-            self.in_flight += self.nodes[node].requests()
-
     def settle(self):
         """Deliver messages and save decisions until nothing is left."""
         while self.in_flight:
@@ -48,6 +47,13 @@ class Cluster:
             if hello.target in self.nodes:
                 self.in_flight += self.nodes[hello.target].on_hello(hello)
                 self.save_decisions()
+
+    def poll(self, *nodes: int, times=1):
+        """Send the requests of these nodes, and deliver everything that follows from them."""
+        for _ in range(times):
+            for node in nodes:
+                self.in_flight += self.nodes[node].requests()
+            self.settle()
 
     def exchange(self, source, target):
         """Deliver one request and its response."""
@@ -74,14 +80,11 @@ def cluster():
 
 
 def test_a_cluster_bootstraps_when_all_nodes_have_responded(cluster):
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     cluster.poll(3)
-    cluster.settle()
     assert cluster.stages() == {1: "waiting", 2: "waiting", 3: "initial"}
 
     cluster.poll(1, 2)
-    cluster.settle()
     assert set(cluster.stages().values()) == {"initial"}
     assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 101), (2, 201), (3, 301))
@@ -95,9 +98,7 @@ def test_nodes_do_not_bootstrap_without_permission(cluster):
     cluster.exchange(1, 2)
     cluster.exchange(1, 3)
     cluster.nodes[1].revoke()
-    for _ in range(5):
-        cluster.poll(1, 2, 3)
-        cluster.settle()
+    cluster.poll(1, 2, 3, times=5)
     assert set(cluster.stages().values()) == {"waiting"}
 
     cluster.nodes[1].permit()
@@ -108,9 +109,7 @@ def test_one_permitted_node_decides_the_initial_admin_for_all(cluster):
     for node in (1, 2, 3):
         cluster.start_empty(node, permit=node == 1)
     cluster.nodes[1].initial_admin = "digest"
-    for _ in range(2):
-        cluster.poll(1, 2, 3)
-        cluster.settle()
+    cluster.poll(1, 2, 3, times=2)
     assert {node.state[1:] for node in cluster.nodes.values()} == {
         (MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301)), "digest")
     }
@@ -120,9 +119,7 @@ def test_a_majority_does_not_bootstrap(cluster):
     """The third node may be all that is left of an existing cluster."""
     cluster.start_empty(1)
     cluster.start_empty(2)
-    for _ in range(5):
-        cluster.poll(1, 2)
-        cluster.settle()
+    cluster.poll(1, 2, times=5)
 
     assert cluster.stages() == {1: "waiting", 2: "waiting"}
     assert cluster.nodes[1].silent == {3}
@@ -140,16 +137,12 @@ def test_a_single_node_bootstraps_alone():
 
 def test_a_wiped_node_joins_as_a_new_member(cluster):
     """It may have voted, or acknowledged an entry that only one other node has."""
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
-    for _ in range(2):
-        cluster.poll(1, 2, 3)
-        cluster.settle()
+    cluster.start_all_empty()
+    cluster.poll(1, 2, 3, times=2)
     initial_members = cluster.nodes[1].state.initial_members
 
     cluster.start_empty(2)
     cluster.poll(2)
-    cluster.settle()
 
     assert cluster.nodes[2].state == MemberState(202, MemberStage.NEW, initial_members)
 
@@ -164,7 +157,6 @@ def test_a_join_request_counts_only_in_the_same_cluster(cluster):
     cluster.start(2, member_state)
 
     cluster.poll(2)
-    cluster.settle()
 
     assert (member.take_join_request(), foreign.take_join_request()) == (
         server_of(2, member_state),
@@ -182,7 +174,6 @@ def test_a_node_that_responded_is_polled_again(cluster):
     cluster.start(2, MemberState(201, MemberStage.INITIAL, initial_members))
 
     cluster.poll(1)
-    cluster.settle()
     assert waiting.state == MemberState(101, MemberStage.INITIAL, initial_members)
 
 
@@ -197,8 +188,7 @@ def test_one_round_is_not_enough(cluster):
 
     Node 3 may have voted before the wipe. It could then vote again, and elect a second leader.
     """
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     cluster.exchange(1, 2)
     for other in (1, 3, 1, 3):
         cluster.exchange(2, other)
@@ -218,8 +208,7 @@ def test_one_round_is_not_enough(cluster):
 
 
 def test_a_response_to_an_earlier_round_is_ignored(cluster):
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     source = cluster.nodes[1]
     requests = source.requests()
     responses = [
@@ -236,8 +225,7 @@ def test_a_response_to_an_earlier_round_is_ignored(cluster):
 
 
 def test_rounds_continue_until_two_agree(cluster):
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     cluster.exchange(1, 2)
     cluster.exchange(1, 3)
     cluster.start_empty(3)
@@ -253,8 +241,7 @@ def test_rounds_continue_until_two_agree(cluster):
 
 
 def test_a_decision_is_not_revealed_before_it_is_durable(cluster):
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     for _ in range(2):
         cluster.exchange(1, 2)
         cluster.exchange(1, 3)
@@ -278,17 +265,13 @@ def test_nodes_with_different_configurations_do_not_bootstrap_together(cluster):
     for node in (1, 2):
         cluster.start_empty(node)
     cluster.start_empty(3, config=OTHER_CONFIG)
-    for _ in range(3):
-        cluster.poll(1, 2, 3)
-        cluster.settle()
+    cluster.poll(1, 2, 3, times=3)
     assert set(cluster.stages().values()) == {"waiting"}
     assert cluster.nodes[1].mismatched == {3}
     assert cluster.nodes[3].mismatched == {1, 2}
 
     cluster.start(3, cluster.nodes[3].state)
-    for _ in range(2):
-        cluster.poll(1, 2, 3)
-        cluster.settle()
+    cluster.poll(1, 2, 3, times=2)
     assert set(cluster.stages().values()) == {"initial"}
     assert cluster.nodes[1].mismatched == set()
 
@@ -314,8 +297,7 @@ def test_a_joined_member_also_knows_the_initial_members(cluster, incarnation, st
 
 def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
     """If they disagreed, node 1 would reject the wiped node 3 forever."""
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     for other in (2, 3, 3):
         cluster.exchange(1, other)
     cluster.start_empty(3)
@@ -326,7 +308,6 @@ def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
     cluster.save_decisions()
 
     cluster.poll(1, 2, 3)
-    cluster.settle()
     assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 101), (2, 201), (3, 302))
     }
@@ -334,8 +315,7 @@ def test_initial_members_agree_on_the_incarnation_of_a_wiped_node(cluster):
 
 def test_a_late_response_from_a_wiped_initial_member_is_ignored(cluster):
     """Node 1 responds to node 3 and is then wiped. Its old incarnation must not become a member."""
-    for node in (1, 2, 3):
-        cluster.start_empty(node)
+    cluster.start_all_empty()
     for other in (2, 3, 2, 3):
         cluster.exchange(1, other)
     cluster.save_decisions()
@@ -345,7 +325,6 @@ def test_a_late_response_from_a_wiped_initial_member_is_ignored(cluster):
         cluster.exchange(2, other)
 
     cluster.poll(1, 2, 3)
-    cluster.settle()
     assert {node.state.initial_members for node in cluster.nodes.values()} == {
         ((1, 102), (2, 201), (3, 301))
     }

@@ -67,8 +67,7 @@ def test_a_retry_is_logged_with_both_servers_and_the_reason():
 
 
 @pytest.mark.parametrize("kind", [ReadRequest, WriteRequest, Login])
-def test_the_resend_interval_doubles_up_to_a_limit(kind):
-    client = Harness()
+def test_the_resend_interval_doubles_up_to_a_limit(client, kind):
     client.router = Router(("a", "b"), Random(1), client.now, Credentials("ann", "password"))
     leader = client.open()
     if kind is WriteRequest:
@@ -85,9 +84,7 @@ def test_the_resend_interval_doubles_up_to_a_limit(kind):
 
 
 @pytest.mark.parametrize("kinds", ["rr", "ww", "rw", "wr"])
-def test_a_long_pipeline_is_not_resent_while_it_drains(kinds):
-    client = Harness()
-    leader = client.open()
+def test_a_long_pipeline_is_not_resent_while_it_drains(client, leader, kinds):
     pipeline = deque[Any]()
     for kind in kinds[0] * 30 + kinds[1] * 30:
         (client.get if kind == "r" else client.put)("k", timeout_s=99)
@@ -107,9 +104,7 @@ def test_a_long_pipeline_is_not_resent_while_it_drains(kinds):
 
 
 @pytest.mark.parametrize("delay", ["long write", "long read", "pipeline"])
-def test_a_lost_renewal_is_resent_while_other_requests_are_delayed(delay):
-    client = Harness()
-    leader = client.open()
+def test_a_lost_renewal_is_resent_while_other_requests_are_delayed(client, leader, delay):
     reads = deque(client.send_read()[1] for _ in range(1 if delay == "long read" else 30))
     client.router.read(RENEW, ReadCall("renewal", encode(Renew((1,))), 99))
     client.turn()
@@ -144,17 +139,14 @@ def write_beside_broken_servers(client, broken, leader):
     return outcome
 
 
-def test_a_follower_whose_handshake_hits_a_bug_is_left():
-    client = Harness()
+def test_a_follower_whose_handshake_hits_a_bug_is_left(client):
     first = client.router.session().endpoint
 
     assert write_beside_broken_servers(client, {first}, leader="leader") == Ok(1, 1)
 
 
 @pytest.mark.parametrize("broken", ["a", "abc"])
-def test_calls_fail_only_while_the_leaders_handshake_hits_a_bug(broken):
-    client = Harness()
-
+def test_calls_fail_only_while_the_leaders_handshake_hits_a_bug(client, broken):
     assert write_beside_broken_servers(client, broken, leader="a") == Failed(ErrorCode.INTERNAL)
     assert write_beside_broken_servers(client, "a", leader="b") == Ok(1, 1)
 
@@ -207,10 +199,8 @@ def test_stale_reads_stay_at_a_slow_follower_unless_it_returns_nothing_at_all():
         (ErrorCode.DISK_FULL, "xxxxxxxxxxxx"),
     ],
 )
-def test_overlapping_writes_that_are_refused_certainly_fail(code, pattern):
+def test_overlapping_writes_that_are_refused_certainly_fail(client, leader, code, pattern):
     """Each `x` is a write that the server refuses. It takes three turns to respond."""
-    client = Harness()
-    leader = client.open()
     client.completed.clear()
     unsent, executed = deque(enumerate(pattern)), 1
     in_flight = deque[list[Any]]([[], [], []])
@@ -236,9 +226,8 @@ def test_overlapping_writes_that_are_refused_certainly_fail(code, pattern):
         assert outcome == Failed(code) if kind == "x" else isinstance(outcome, Ok)
 
 
-def test_a_redirect_is_followed_although_its_read_has_timed_out():
+def test_a_redirect_is_followed_although_its_read_has_timed_out(client):
     """Stale reads may keep succeeding at a node that is cut off, so it never becomes overdue."""
-    client = Harness()
     client.get("k", timeout_s=0.25)
     server, request = client.turn()[-1]
     assert isinstance(request, ReadRequest)

@@ -90,8 +90,7 @@ def test_every_call_completes_once_the_faults_stop(seed, result_bytes_max, monke
     check(simulation)
 
 
-def test_a_redirect_is_followed_at_once_and_its_address_is_remembered():
-    client = Harness()
+def test_a_redirect_is_followed_at_once_and_its_address_is_remembered(client):
     server, request = client.send_read()
     client.receive(server, ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, "leader"))
 
@@ -161,8 +160,7 @@ def test_a_redirect_loop_is_slowed_down():
     assert client.turn(0.02)
 
 
-def test_a_burst_of_errors_causes_only_one_resend():
-    client = Harness()
+def test_a_burst_of_errors_causes_only_one_resend(client):
     server, opening = client.opening("w")
     sent: list[tuple[str, ClientRequest]] = [(server, opening)]
     for number in range(10):
@@ -177,9 +175,7 @@ def test_a_burst_of_errors_causes_only_one_resend():
     assert resent == [(server, Hello), (server, OpenSession), (server, ReadRequest)]
 
 
-def test_errors_for_writes_that_were_already_resent_are_ignored():
-    client = Harness()
-    leader = client.open()
+def test_errors_for_writes_that_were_already_resent_are_ignored(client, leader):
     for name in ("a", "b", "c", "d"):
         client.put(name)
         client.turn()
@@ -193,8 +189,7 @@ def test_errors_for_writes_that_were_already_resent_are_ignored():
     assert client.turn_types() == [("other", Hello), ("other", WriteRequest)]
 
 
-def test_open_session_is_retried_with_the_same_session_id():
-    client = Harness()
+def test_open_session_is_retried_with_the_same_session_id(client):
     server, opening = client.opening("k")
     client.router.on_unreachable(server, client.now)
     other_server, second = client.turn(0.02)[-1]
@@ -220,8 +215,7 @@ def test_session_ids_cannot_be_guessed():
         assert 50 < sum(number >> bit & 1 for number in numbers) < 150, "every bit is random"
 
 
-def test_a_late_open_session_is_retried_with_a_new_deadline():
-    client = Harness()
+def test_a_late_open_session_is_retried_with_a_new_deadline(client):
     server, opening = client.opening("k")
     client.receive(server, ErrorResponse(0, opening.request_id, ErrorCode.SESSION_EXPIRED, ""))
 
@@ -232,9 +226,7 @@ def test_a_late_open_session_is_retried_with_a_new_deadline():
     assert isinstance(resent, OpenSession) and resent.before_ms == 2 * BEFORE_MS
 
 
-def test_a_resent_write_gets_the_result_of_its_only_execution():
-    client = Harness()
-    leader = client.open()
+def test_a_resent_write_gets_the_result_of_its_only_execution(client, leader):
     client.put("k")
     client.turn()
     client.router.on_unreachable(leader, client.now)
@@ -249,8 +241,7 @@ def test_a_resent_write_gets_the_result_of_its_only_execution():
     assert client.router.revision == 99
 
 
-def test_a_welcome_from_before_the_last_switch_is_ignored():
-    client = Harness()
+def test_a_welcome_from_before_the_last_switch_is_ignored(client):
     client.get("k")
     (server, hello), (_, request) = client.turn()
     assert isinstance(hello, Hello) and isinstance(request, ReadRequest)
@@ -269,8 +260,7 @@ def other_than(server: str, sent: list[tuple[str, ClientRequest]]) -> str:
     return next(endpoint for endpoint, _ in sent if endpoint != server)
 
 
-def test_a_silent_server_is_abandoned_and_avoided_once_another_knows_no_leader():
-    client = Harness()
+def test_a_silent_server_is_abandoned_and_avoided_once_another_knows_no_leader(client):
     server, _ = client.send_read()
 
     searched = client.turn_types(0.3)
@@ -285,8 +275,7 @@ def test_a_silent_server_is_abandoned_and_avoided_once_another_knows_no_leader()
 
 
 @pytest.mark.parametrize("others_respond", [True, False])
-def test_a_silent_leader_is_neither_left_nor_sent_the_request_again(others_respond):
-    client = Harness()
+def test_a_silent_leader_is_neither_left_nor_sent_the_request_again(client, others_respond):
     leader, request = client.send_read()
     for _ in range(40):
         for endpoint, message in client.turn(0.1):
@@ -300,8 +289,7 @@ def test_a_silent_leader_is_neither_left_nor_sent_the_request_again(others_respo
     assert client.completed == [("k", Ok(b"late", 1))]
 
 
-def test_a_stale_read_does_not_wait_for_a_silent_leader():
-    client = Harness()
+def test_a_stale_read_does_not_wait_for_a_silent_leader(client):
     client.get("k", STALE)
     leader = client.turn()[0][0]
     other = other_than(leader, client.turn(0.65))
@@ -310,9 +298,7 @@ def test_a_stale_read_does_not_wait_for_a_silent_leader():
     assert (other, ReadRequest) in client.turn_types()
 
 
-def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server():
-    client = Harness()
-    leader = client.open()
+def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server(client, leader):
     _, request = client.send_read()
     client.executed(leader, 1, revision=50)
     client.receive(leader, ReadResponse(request.request_id, 49, 0, (b"old",)))
@@ -321,8 +307,7 @@ def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server
     assert client.router.session().stale_responses == 0
 
 
-def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one():
-    client = Harness()
+def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one(client):
     slow = client.open()
     client.put("late")
     client.turn()
@@ -339,8 +324,7 @@ def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one():
     assert (current, WriteRequest) in client.turn_types()
 
 
-def test_running_out_of_descriptors_is_fatal_only_for_the_current_server():
-    client = Harness()
+def test_running_out_of_descriptors_is_fatal_only_for_the_current_server(client):
     server, _ = client.send_read()
     (other, *_) = [endpoint for endpoint, _ in client.turn_types(0.3) if endpoint != server]
 
@@ -353,8 +337,7 @@ def test_running_out_of_descriptors_is_fatal_only_for_the_current_server():
     assert [outcome for _, outcome in client.completed] == [Failed(ErrorCode.NO_DESCRIPTOR)]
 
 
-def test_another_server_can_name_the_new_leader_while_the_current_one_hangs():
-    client = Harness()
+def test_another_server_can_name_the_new_leader_while_the_current_one_hangs(client):
     server, _ = client.send_read()
     other = next(endpoint for endpoint, _ in client.turn(0.3) if endpoint != server)
     client.receive(other, welcome(1, other))
@@ -362,9 +345,7 @@ def test_another_server_can_name_the_new_leader_while_the_current_one_hangs():
     assert client.turn_types() == [(other, Hello), (other, ReadRequest)]
 
 
-def test_an_overloaded_server_gets_exponential_backoff():
-    client = Harness()
-    leader = client.open()
+def test_an_overloaded_server_gets_exponential_backoff(client, leader):
     client.put("k")
     waits = []
     for _ in range(8):
@@ -382,9 +363,7 @@ def test_an_overloaded_server_gets_exponential_backoff():
     assert client.completed[-1] == ("k", Failed(ErrorCode.OVERLOADED))
 
 
-def test_lost_results_that_fill_the_session_are_fetched_again():
-    client = Harness()
-    leader = client.open()
+def test_lost_results_that_fill_the_session_are_fetched_again(client, leader):
     client.put("executed")
     client.put("next")
     client.turn()
@@ -396,8 +375,7 @@ def test_lost_results_that_fill_the_session_are_fetched_again():
     assert resent.first_sequence == 2
 
 
-def test_reads_with_oversized_responses_are_retried_in_smaller_batches():
-    client = Harness()
+def test_reads_with_oversized_responses_are_retried_in_smaller_batches(client):
     for number in range(16):
         client.get(f"k{number}")
     server, request = client.turn()[-1]
@@ -419,9 +397,7 @@ def test_reads_with_oversized_responses_are_retried_in_smaller_batches():
     assert len(later.operations) == 2 * len(request.operations)
 
 
-def test_a_full_disk_fails_writes_at_once_but_not_reads():
-    client = Harness()
-    leader = client.open()
+def test_a_full_disk_fails_writes_at_once_but_not_reads(client, leader):
     client.put("k")
     client.turn()
     client.refuse(leader, 2, ErrorCode.DISK_FULL)
@@ -437,8 +413,7 @@ def test_a_full_disk_fails_writes_at_once_but_not_reads():
     assert client.completed[2:] == [("k2", Ok(9, 9))]
 
 
-def test_a_full_disk_fails_the_write_that_would_open_the_session():
-    client = Harness()
+def test_a_full_disk_fails_the_write_that_would_open_the_session(client):
     server, opening = client.opening("k")
     client.receive(server, ErrorResponse(0, opening.request_id, ErrorCode.DISK_FULL, ""))
     client.turn()
@@ -447,9 +422,7 @@ def test_a_full_disk_fails_the_write_that_would_open_the_session():
 
 
 @pytest.mark.parametrize("code", [ErrorCode.TOO_LARGE, ErrorCode.UNSUPPORTED])
-def test_a_permanently_refused_write_becomes_a_noop_and_does_not_block_others(code):
-    client = Harness()
-    leader = client.open()
+def test_a_permanently_refused_write_becomes_a_noop_and_does_not_block_others(client, leader, code):
     for name in ("a", "b", "c"):
         client.put(name)
     client.turn()
@@ -461,9 +434,7 @@ def test_a_permanently_refused_write_becomes_a_noop_and_does_not_block_others(co
     assert client.completed[-1] == ("b", Failed(code))
 
 
-def test_repeated_out_of_order_errors_cause_only_one_resend():
-    client = Harness()
-    leader = client.open()
+def test_repeated_out_of_order_errors_cause_only_one_resend(client, leader):
     for name in ("a", "b", "c"):
         client.put(name)
         client.turn()
@@ -477,8 +448,7 @@ def test_repeated_out_of_order_errors_cause_only_one_resend():
     assert client.turn() == []
 
 
-def test_a_version_mismatch_fails_every_call():
-    client = Harness()
+def test_a_version_mismatch_fails_every_call(client):
     client.put("k")
     client.get("k")
     (server, hello), *_ = client.turn()
@@ -490,9 +460,7 @@ def test_a_version_mismatch_fails_every_call():
     assert len(client.completed) == 2
 
 
-def test_a_response_older_than_one_already_seen_is_retried_elsewhere():
-    client = Harness()
-    leader = client.open()
+def test_a_response_older_than_one_already_seen_is_retried_elsewhere(client, leader):
     client.executed(leader, 1, revision=50)
     server, request = client.send_read()
     client.receive(server, ReadResponse(request.request_id, 49, 0, (b"old",)))
@@ -515,8 +483,7 @@ def wait_until_left(client: Harness) -> float:
     return client.now - began_at
 
 
-def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
-    client = Harness()
+def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes(client):
     server = client.open()
     client.receive(server, welcome(1, server)._replace(value_bytes_max=VALUE_BYTES_LIMIT))
     client.put("large", timeout_s=99, value=bytes(VALUE_BYTES_LIMIT))
@@ -525,8 +492,7 @@ def test_a_server_may_be_silent_for_as_long_as_a_large_upload_takes():
     assert 4 < wait_until_left(client) < 5
 
 
-def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives():
-    client = Harness()
+def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives(client):
     client.open()
     client.put("first", timeout_s=99)
     client.turn()
@@ -538,9 +504,7 @@ def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives(
     assert wait_until_left(client) == 0.625
 
 
-def test_an_idle_session_is_replaced_before_it_expires():
-    client = Harness()
-    leader = client.open()
+def test_an_idle_session_is_replaced_before_it_expires(client, leader):
     client.now += 1_700
     client.put("late")
 
@@ -552,9 +516,7 @@ def test_an_idle_session_is_replaced_before_it_expires():
     assert client.turn_types()[0] == (leader, OpenSession)
 
 
-def test_a_write_in_doubt_is_unknown_after_its_session_expires():
-    client = Harness()
-    leader = client.open()
+def test_a_write_in_doubt_is_unknown_after_its_session_expires(client, leader):
     client.put("old", timeout_s=9_000)
     client.turn()
     client.now += 1_900
@@ -566,9 +528,7 @@ def test_a_write_in_doubt_is_unknown_after_its_session_expires():
     assert isinstance(outcome, Unknown)
 
 
-def test_reads_do_not_keep_a_session_fresh():
-    client = Harness()
-    leader = client.open()
+def test_reads_do_not_keep_a_session_fresh(client, leader):
     client.turn()
     client.now += 1_900
     client.send_read()
@@ -577,8 +537,7 @@ def test_reads_do_not_keep_a_session_fresh():
     assert client.turn_types(0.01) == [(leader, OpenSession)]
 
 
-def test_size_limits_are_enforced_before_sending():
-    client = Harness()
+def test_size_limits_are_enforced_before_sending(client):
     server, _ = client.send_read()
     client.receive(server, welcome(1, server)._replace(key_bytes_max=3, value_bytes_max=1))
     client.get("long")
@@ -591,9 +550,7 @@ def test_size_limits_are_enforced_before_sending():
     ]
 
 
-def test_an_invalid_operation_fails_at_once_and_alone():
-    client = Harness()
-    leader = client.open()
+def test_an_invalid_operation_fails_at_once_and_alone(client, leader):
     client.router.write("no amount", (4, b"k", "5", 0, None), 5.0)
     client.router.read(LINEARIZABLE, ReadCall("no revision", (20, b"k", -1, None), 5.0))
     client.put("k")
@@ -603,8 +560,7 @@ def test_an_invalid_operation_fails_at_once_and_alone():
     assert client.completed[1:] == [(name, Failed(ErrorCode.BAD_REQUEST)) for name in names]
 
 
-def test_an_idle_client_acknowledges_results_within_a_second():
-    client = Harness()
+def test_an_idle_client_acknowledges_results_within_a_second(client):
     leader = client.open_with_result()
     assert client.router.due(client.now) == client.now + ACKNOWLEDGE_S <= client.now + 1
 
@@ -616,8 +572,7 @@ def test_an_idle_client_acknowledges_results_within_a_second():
     assert client.router.due(client.now) == NEVER
 
 
-def test_a_client_that_only_reads_still_acknowledges_results():
-    client = Harness()
+def test_a_client_that_only_reads_still_acknowledges_results(client):
     leader = client.open_with_result()
     acknowledgements = []
     for _ in range(20):
@@ -632,8 +587,7 @@ def test_a_client_that_only_reads_still_acknowledges_results():
 
 
 @pytest.mark.parametrize("code", [ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED])
-def test_a_refused_acknowledgement_is_resent(code):
-    client = Harness()
+def test_a_refused_acknowledgement_is_resent(client, code):
     leader = client.open_with_result()
     client.turn(ACKNOWLEDGE_S)
     client.refuse(leader, 2, code, "b")
@@ -644,9 +598,7 @@ def test_a_refused_acknowledgement_is_resent(code):
     ]
 
 
-def test_a_busy_client_acknowledges_with_its_next_write():
-    client = Harness()
-    leader = client.open()
+def test_a_busy_client_acknowledges_with_its_next_write(client, leader):
     for number in range(2, 10):
         client.put("k")
         (_, writes), *_ = client.turn(0.9)
@@ -655,9 +607,7 @@ def test_a_busy_client_acknowledges_with_its_next_write():
         client.executed(leader, number)
 
 
-def test_a_client_without_calls_sends_nothing():
-    client = Harness()
-
+def test_a_client_without_calls_sends_nothing(client):
     assert client.turn() == []
     assert client.router.due(0.0) == NEVER
 
@@ -707,8 +657,7 @@ def test_each_region_has_its_own_leader_session_and_revision():
     assert (client.router.revision, client.router.session().endpoint) == (50, "a")
 
 
-def test_a_request_for_one_node_is_retried_there_until_its_deadline():
-    client = Harness()
+def test_a_request_for_one_node_is_retried_there_until_its_deadline(client):
     client.router.request("status", NodeRequest("z", StatusRequest), 1.0)
     assert client.turn_types() == [("z", StatusRequest)]
     client.router.on_unreachable("z", client.now)
@@ -720,8 +669,7 @@ def test_a_request_for_one_node_is_retried_there_until_its_deadline():
     assert client.router.take_unresponsive() == {"z"}
 
 
-def test_a_busy_server_restarts_only_the_timeouts_that_allow_it():
-    client = Harness()
+def test_a_busy_server_restarts_only_the_timeouts_that_allow_it(client):
     leader, put, get = client.open(), Put(Key(b"k"), Value(b"v")), Get(Key(b"k"))
     client.completed.clear()
     client.router.write("patient write", encode(put), 1.0, idle_timeout_s=1.0)

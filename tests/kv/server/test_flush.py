@@ -55,6 +55,11 @@ class Harness:
         self.server.tick(LIMITS.age_s_max)
         return self.turn()
 
+    def finish_flush(self):
+        """Write the frozen state to disk and report it, as the StateWriter would."""
+        self.store.flush()
+        self.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+
     def install(self, index):
         """Install a snapshot on disk, as the StateWriter would."""
         self.disk.install(Durable(Snapshot(index, 3, MEMBERS), b"", installed=True, rows={}))
@@ -69,8 +74,7 @@ def test_raft_learns_of_a_flush_once_it_is_durable(harness):
     harness.commit(through=5)
 
     assert harness.reach_flush_age() == ([], [FlushState(SYSTEM_REGION, FlushReason.AGE)])
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     assert harness.turn() == ([StateSaved(SYSTEM_REGION, 5)], [])
 
 
@@ -84,8 +88,7 @@ def test_a_flush_starts_at_the_key_or_byte_limit(harness):
     harness.server.tick(0.0)
     assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.KEYS)]
 
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     harness.store.keyspaces[0].put(3, b"long", bytes(LIMITS.bytes_max))
     harness.commit(through=2)
     harness.server.tick(0.0)
@@ -102,8 +105,7 @@ def test_a_flush_starts_when_the_unflushed_log_is_large(harness):
     harness.server.tick(0.0)
     assert harness.turn()[1] == [FlushState(SYSTEM_REGION, FlushReason.BYTES)]
 
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     harness.server.on_raft(Committed(SYSTEM_REGION, 3, (entry,)))
     harness.server.tick(0.0)
     assert harness.turn()[1] == [], "the count restarts after a flush"
@@ -126,8 +128,7 @@ def test_a_failed_flush_is_merged_back_and_retried_later(harness):
 
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
     assert harness.turn() == ([], [FlushState(SYSTEM_REGION, FlushReason.FULL)])
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     harness.server.tick(started_s + FULL_DISK_INTERVAL_S)
 
     assert harness.turn() == ([StateSaved(SYSTEM_REGION, 2)], [])
@@ -185,8 +186,7 @@ def test_a_flush_queued_behind_a_snapshot_is_not_reported(harness):
 
     harness.install(9)
     harness.server.on_state_writer(StateInstalled(SYSTEM_REGION, 9))
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
 
     assert harness.turn()[0] == [StateInstalled(SYSTEM_REGION, 9)]
     assert harness.server.system.machine.applied_index == 9
@@ -203,8 +203,7 @@ def test_no_flush_starts_until_one_queued_behind_a_snapshot_is_answered(harness)
     harness.server.tick(2 * LIMITS.age_s_max)
     assert harness.turn()[1] == []
 
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     harness.server.tick(3 * LIMITS.age_s_max)
     assert harness.turn() == ([], [FlushState(SYSTEM_REGION, FlushReason.AGE)])
 
@@ -214,8 +213,7 @@ def test_a_flush_overtaken_by_a_snapshot_is_not_reported(harness):
     harness.reach_flush_age()
 
     harness.install(9)
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     assert harness.turn()[0] == []
     assert harness.server.system.machine.applied_index == 5
 
@@ -243,8 +241,7 @@ def test_shutdown_transfers_leadership_and_flushes(harness):
         [TransferLeadership(SYSTEM_REGION, 0, "the node is stopping")],
         [FlushState(SYSTEM_REGION, FlushReason.SHUTDOWN)],
     )
-    harness.store.flush()
-    harness.server.on_state_writer(StateFlushed(SYSTEM_REGION))
+    harness.finish_flush()
     assert not harness.server.can_stop, "it still leads"
     harness.server.on_raft(RoleChanged(SYSTEM_REGION, "follower", 2, 4))
     assert harness.server.can_stop
