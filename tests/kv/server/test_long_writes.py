@@ -9,8 +9,7 @@ from kvorum.kv.commands import work
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds
 from kvorum.kv.region import pauses
 from kvorum.messages.errors import ErrorCode
-from tests.kv import direct
-from tests.kv.direct import DirectCluster
+from tests.kv.direct import SLICED_LIMITS, DirectCluster
 from tests.kv.server.sharded import REGION, SPACE, SYSTEM, Sharded, part
 
 KEYS = 100
@@ -22,9 +21,8 @@ def store(monkeypatch):
     """A store in which one pass over the keys already exceeds the fixed part of the bound."""
     monkeypatch.setattr(work, "WRITE_STEPS_MAX", KEYS // 2)
     monkeypatch.setattr(work, "RANGE_STEPS", 0)
-    limits = direct.SLICED_LIMITS._replace(slice_steps=200, value_bytes_max=2**20)
-    monkeypatch.setattr(direct, "SLICED_LIMITS", limits._replace(history_bytes=2**28))
-    cluster = DirectCluster()
+    limits = SLICED_LIMITS._replace(slice_steps=200, value_bytes_max=2**20, history_bytes=2**28)
+    cluster = DirectCluster(limits)
     cluster.node.machine.feature_level = work.BOUNDED_WORK_LEVEL
     cluster.fill(KEYS)
     return cluster

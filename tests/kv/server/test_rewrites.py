@@ -11,8 +11,7 @@ from kvorum.kv.commands.sequences import MoveFirst
 from kvorum.messages.client import STALE
 from kvorum.messages.local import DiskSpace
 from kvorum.messages.payload import decode_payload
-from tests.kv import direct
-from tests.kv.direct import DirectCluster
+from tests.kv.direct import SLICED_LIMITS, DirectCluster
 
 MIB = 2**20
 HISTORY_S = 50
@@ -21,15 +20,14 @@ CUT = op.Request[Any](Cut(Bound(b""), Bound(b""), space=Name(b"")), consistency=
 
 
 @pytest.fixture
-def store(monkeypatch):
-    limits = direct.SLICED_LIMITS._replace(
+def store():
+    limits = SLICED_LIMITS._replace(
         value_bytes_max=2 * MIB,
         history_bytes=256 * MIB,
         slice_steps=100_000,
         history_ms=HISTORY_S * 1_000,
     )
-    monkeypatch.setattr(direct, "SLICED_LIMITS", limits)
-    cluster = DirectCluster()
+    cluster = DirectCluster(limits)
     for number in range(8):
         cluster.call(op.put(f"a{number}", bytes(MIB)))
     cluster.flush()

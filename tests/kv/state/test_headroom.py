@@ -14,18 +14,16 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DiskSpace
 from kvorum.messages.meta import NOSPACE
 from kvorum.messages.payload import Quotas
-from tests.kv import direct
-from tests.kv.direct import DirectCluster
+from tests.kv.direct import SLICED_LIMITS, DirectCluster
 
 FULL = ErrorCode.DISK_FULL, ErrorCode.QUOTA_EXCEEDED, ErrorCode.SPACE_QUOTA_EXCEEDED
 
 
 @pytest.fixture(params=["disk", "alarm", "space"])
-def store(request, monkeypatch):
+def store(request):
     """A full store, which holds the key "old" with 500 bytes."""
     quotas = Quotas(bytes_per_space=503 if request.param == "space" else 0)
-    monkeypatch.setattr(direct, "SLICED_LIMITS", direct.SLICED_LIMITS._replace(quotas=quotas))
-    cluster = DirectCluster()
+    cluster = DirectCluster(SLICED_LIMITS._replace(quotas=quotas))
     cluster.call(op.put("old", bytes(500)))
     if request.param == "disk":
         cluster.node.server.on_raft(DiskSpace(has_space=False))
