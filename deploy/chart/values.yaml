@@ -2,7 +2,8 @@
 
 # Required: an image of deploy/Dockerfile. Give a string, or a repository with a tag or a digest:
 #   image: registry.example.com/kvorum:0.1.1600
-#   image: {repository: registry.example.com/kvorum, tag: 0.1.1600}
+#   image: {repository: registry.example.com/kvorum, tag: "0.1.1600"}
+# If both are set, the digest decides.
 image: null
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []  # as in a pod: [{name: registry}]
@@ -75,7 +76,7 @@ service:  # the one that clients use
 readyDelaySeconds: 35
 
 # Only the timing of the probes can be set.
-livenessProbe:  # five minutes, because a restart does not help a node that is merely slow
+livenessProbe:  # waits five minutes for an answer, because a restart does not cure slowness
   periodSeconds: 10
   timeoutSeconds: 10
   failureThreshold: 30
@@ -96,7 +97,7 @@ backups:
     className: null
   after:  # runs after each backup, and reads /var/backups/kvorum; if it fails, the job fails
     container: {}  # as in a pod, without a name: image, args, env, volumeMounts and so on
-    volumes: []  # as in a pod
+    volumes: []  # as in a pod; the names config, key, tmp and backups are taken
 
 networkPolicy:  # each list has the form of a NetworkPolicy's `from`; an empty one admits nobody
   enabled: false

@@ -61,7 +61,7 @@ labels:
 {{- else -}}
 {{- if not (or $image.tag $image.digest) }}{{ fail "set image.tag or image.digest" }}{{ end -}}
 {{ required "set image.repository" $image.repository }}
-{{- with $image.tag }}:{{ kindIs "string" . | ternary . (int64 .) }}{{ end }}
+{{- with $image.tag }}:{{ . }}{{ end }}
 {{- with $image.digest }}@{{ . }}{{ end }}
 {{- end -}}
 {{- end }}

@@ -3,8 +3,8 @@ Kvorum's settings are variables in the pod's spec, so an upgrade does not change
 already exists. Only the list of nodes is shared, so that a new node does not restart the others.
 
 Kubernetes creates a deleted pod from the newest spec, even while the rollout is stuck. The chart must
-therefore refuse every setting that a node would refuse: values.schema.json checks each one alone,
-and this file checks the rest.
+therefore refuse every setting with which a node would not start: values.schema.json checks each one
+alone, and this file checks their combinations.
 */}}
 
 {{/* config.yaml without the nodes. A setting that is null keeps its default. */}}
@@ -24,6 +24,7 @@ and this file checks the rest.
   {{- end }}
 {{- end }}
 {{- include "kvorum.checkTimeouts" ($settings.raft | default dict) }}
+{{- include "kvorum.checkGateway" ($settings.etcd | default dict) }}
 {{- toYaml $settings }}
 {{- end }}
 
@@ -59,6 +60,16 @@ etcd:
   {{- end }}
   {{- $minimum = add $value $tick }}
   {{- $bound = printf "%s + one tick" $key }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the etcd section. A gateway that cannot start would not stop the rollout. */}}
+{{- define "kvorum.checkGateway" -}}
+{{- if and .port .cipher_suites (not .cert) }}
+  {{- fail "config.etcd.cipher_suites needs etcd.tlsSecret" }}
+{{- end }}
+{{- if and .port .client_crl (not .client_ca) }}
+  {{- fail "config.etcd.client_crl needs etcd.clientCertificates" }}
 {{- end }}
 {{- end }}
 

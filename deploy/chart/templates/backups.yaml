@@ -19,7 +19,7 @@ spec:
     {{- include "kvorum.jobMounts" . | nindent 4 }}
 {{- end }}
 
-{{- /* The operator's container. It can read the backups, but not the cluster's key. */ -}}
+{{- /* The operator's container. It gets the backups and /tmp, but not the cluster's key. */ -}}
 {{- define "kvorum.afterContainer" -}}
 {{- $container := .Values.backups.after.container -}}
 - name: after
@@ -31,9 +31,13 @@ spec:
   securityContext: {{ mergeOverwrite $hardened ($container.securityContext | default dict) | toJson }}
   volumeMounts:
     - {name: backups, mountPath: /var/backups/kvorum, readOnly: true}
-    - {name: tmp, mountPath: /tmp}
+    {{- $paths := list }}
     {{- range $container.volumeMounts }}
+    {{- $paths = append $paths .mountPath }}
     - {{ toJson . }}
+    {{- end }}
+    {{- if not (has "/tmp" $paths) }}
+    - {name: tmp, mountPath: /tmp}
     {{- end }}
 {{- end }}
 
@@ -73,6 +77,9 @@ spec:
       template:
         {{- $pod | nindent 8 }}
             {{- range $after.volumes }}
+            {{- if has .name (list "config" "key" "tmp" "backups") }}
+            {{- fail (printf "backups.after.volumes: the chart has a volume %s, so rename yours" .name) }}
+            {{- end }}
             - {{ toJson . }}
             {{- end }}
           {{- if $after.container }}

@@ -176,7 +176,7 @@ def test_a_platforms_values_reach_every_pod_and_change_no_selector(objects):
     ("image", "reference"),
     [
         ("host:5000/kvorum:1", "host:5000/kvorum:1"),
-        ({"repository": "kvorum", "tag": 1234567}, "kvorum:1234567"),
+        ({"repository": "kvorum", "tag": "0123"}, "kvorum:0123"),
         ({"repository": "kvorum", "digest": f"sha256:{'a' * 64}"}, f"kvorum@sha256:{'a' * 64}"),
     ],
 )
@@ -231,7 +231,8 @@ def test_every_setting_reaches_the_node(tmp_path):
     settings["etcd"]["cipher_suites"] = ["A", "B"]
     settings["storage"]["quota_bytes"] = 8 * 2**30  # Helm reads numbers as floats
 
-    config = config_of(render(config=settings, zones=["1", "b"], **EVERYTHING), tmp_path)
+    features = EVERYTHING | {"etcd": {"enabled": True, "tlsSecret": "tls"}}
+    config = config_of(render(config=settings, zones=["1", "b"], **features), tmp_path)
 
     assert (config.cluster, config.etcd.cipher_suites) == ("123", ("A", "B"))
     assert config.storage.quota_bytes == 8 * 2**30
@@ -282,6 +283,9 @@ def test_a_null_value_is_rejected_by_name_or_left_out():
         ({"image": {"repository": "kvorum"}}, "image.tag or image.digest"),
         ({"extraEnv": [{"name": "KVORUM_RAFT_HEARTBEAT_MS", "value": "5000"}]}, "extraEnv"),
         ({"backups": {"after": {"container": {"args": ["copy"]}}}}, "image"),
+        ({"backups": {"after": {"volumes": [{"name": "config"}]}}}, "volume config"),
+        ({"etcd": {"enabled": True}, "config": {"etcd": {"client_crl": "a"}}}, "client_crl"),
+        ({"resources": {"limits": {"memory": None}}}, "memory"),
         ({"keySecret": ""}, "set keySecret"),
         ({"replicas": 0}, "replicas"),
         ({"replicaCount": 5}, "replicaCount"),
