@@ -206,6 +206,16 @@ def test_follower_refuses_proposals():
     assert follower.call(core.propose, (b"x",)) is Refusal.NOT_LEADER
 
 
+def test_proposals_are_refused_during_a_transfer():
+    """Thesis §3.10: the leader accepts them again once the transfer ends."""
+    leader = Server(1).lead().acked_by(2)
+    leader.call(core.transfer_leader, 3)
+    assert leader.call(core.propose, (b"x",)) is Refusal.TRANSFERRING
+
+    leader.tick(PAPER.transfer_ticks_max)
+    assert isinstance(leader.call(core.propose, (b"x",)), ProposedAt)
+
+
 def test_entry_too_large_to_decode_is_refused():
     """Peers would reject the entry, and the leader would resend it forever."""
     leader = Server(1).lead()

@@ -151,6 +151,15 @@ def test_only_a_leader_accepts_a_change():
     assert add(Server(1), 4) is Refusal.NOT_LEADER
 
 
+def test_no_change_before_the_terms_first_commit():
+    """Otherwise two leaders could commit changes with disjoint majorities (Ongaro 2015)."""
+    leader = Server(1).lead()
+
+    assert add(leader, 4) is Refusal.NOT_READY
+    leader.acked_by(2)
+    assert isinstance(add(leader, 4), ProposedAt)
+
+
 def test_change_is_pending_until_joint_consensus_ends():
     """Thesis §4.3: committing the joint entry does not complete the change."""
     leader = Server(1, voters=(1, 2, 3, 4, 5)).lead().acked_by(2, 3)
@@ -163,6 +172,14 @@ def test_change_is_pending_until_joint_consensus_ends():
     assert add(leader, 6) is Refusal.CHANGE_PENDING
     leader.acked_by(2)
     assert isinstance(add(leader, 6), ProposedAt)
+
+
+def test_no_change_during_a_transfer():
+    """Thesis §3.10: the log must not grow while the transferee catches up."""
+    leader = Server(1).lead().acked_by(2)
+    leader.call(core.transfer_leader, 3)
+
+    assert add(leader, 4) is Refusal.TRANSFERRING
 
 
 def test_invalid_change_appends_nothing():

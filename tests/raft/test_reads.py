@@ -91,6 +91,15 @@ def test_deposed_leader_fails_pending_reads():
     assert leader.sent(ReadIndexReply) == []
 
 
+def test_deposed_leader_fails_reads_that_have_no_round_yet():
+    leader = Server(1).lead()
+    leader.call(core.read, 1)
+
+    leader.receive(Heartbeat, 3, term=2)
+
+    assert leader.reads == [ReadState(1, None)]
+
+
 # Reads at followers.
 
 

@@ -17,7 +17,7 @@ from kvorum.raft.replication import PROBE_BYTES_MAX
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import RaftConfig
-from tests.network import PAPER, Server, commands, trio
+from tests.network import PAPER, Network, Server, commands, trio
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0)
 
@@ -320,6 +320,24 @@ def test_overwritten_entries_of_a_deposed_leader_do_not_become_stable():
     assert server.raft.log.stable_index == 0
     server.finish_write()
     assert (server.raft.log.stable_index, server.terms()) == (2, (2, 2))
+
+
+def test_cluster_converges_from_conflicting_logs():
+    """Figure 7: the leader's log wins, wherever the others diverge."""
+    leader_log = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
+    others = [(1, 1, 1, 4), (1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 6), (1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3)]
+    network = Network(
+        Server(1, voters=(1, 2, 3, 4), log=leader_log, term=7, config=PAPER),
+        *(
+            Server(server_id, voters=(1, 2, 3, 4), log=log)
+            for server_id, log in enumerate(others, 2)
+        ),
+    )
+    network.elect(network.servers[1])
+    network.tick(2 * PAPER.heartbeat_ticks)
+
+    assert {server.terms() for server in network} == {(*leader_log, 8)}
+    assert {server.raft.commit_index for server in network} == {11}
 
 
 @pytest.mark.parametrize("config", [PAPER, RaftConfig()])

@@ -5,7 +5,7 @@ import pytest
 from kvorum.messages.peer import NOBODY, Heartbeat, RequestVote, TimeoutNow, TransferLeader
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
-from kvorum.raft.state.record import RaftConfig, Refusal, Role
+from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
 from tests.network import PAPER, Server, trio
 
 
@@ -26,6 +26,30 @@ def test_slow_transferee_is_brought_up_to_date_first():
     leader.acked_by(2)
 
     assert [message.target for message in leader.sent(TimeoutNow)] == [2]
+
+
+def test_proposals_resume_when_a_transfer_times_out():
+    leader = leader_acked_by(3)
+    leader.call(core.transfer_leader, 2)
+    leader.tick(PAPER.transfer_ticks_max - 1)
+    assert leader.call(core.propose, (b"x",)) is Refusal.TRANSFERRING
+
+    leader.tick()
+
+    assert leader.raft.transferee == NOBODY
+    assert isinstance(leader.call(core.propose, (b"x",)), ProposedAt)
+
+
+def test_repeated_request_does_not_extend_the_deadline():
+    """Otherwise repeated requests could block proposals indefinitely."""
+    leader = leader_acked_by(3)
+    leader.call(core.transfer_leader, 2)
+    leader.tick(PAPER.transfer_ticks_max - 1)
+
+    assert leader.call(core.transfer_leader, 2) is None
+    leader.tick()
+
+    assert leader.raft.transferee == NOBODY
 
 
 def test_another_transferee_replaces_the_first():
