@@ -334,7 +334,7 @@ def wait_for_regions(
     """
     total = 0
     wait = ProgressWait()
-    copying_at = time.monotonic()
+    copying_at = had_quorum_at = time.monotonic()
     for regions in maps:
         pending = find_pending(regions)
         if not (pending or regions.error):
@@ -343,10 +343,12 @@ def wait_for_regions(
         done = total - len(pending)
         on_progress(f"{name}: {done:,} of {total:,} regions{describe_copies(pending)}", done, total)
         wait.record([len(pending), *map(_membership, pending), *copy_milestones(pending)])
-        stuck = list(filter(regions.has_lost_quorum, pending))
-        is_stuck = stuck and len(stuck) == sum(each.is_serving for each in pending)
-        # One percent of a large region may take long, and so may the copies that are ahead in line.
         now = time.monotonic()
+        stuck = list(filter(regions.has_lost_quorum, pending))
+        if not stuck or len(stuck) != sum(each.is_serving for each in pending):
+            had_quorum_at = now
+        is_stuck = now - had_quorum_at >= GRACE_S
+        # One percent of a large region may take long, and so may the copies that are ahead in line.
         if any(each.progress is not None for each in regions.regions):
             copying_at = now
         patience_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
