@@ -33,7 +33,15 @@ from .report import markdown
 
 NODES = {1: "node1:1", 2: "node2:2", 3: "node3:3"}
 KEYS, VALUE = 5_000, bytes(256)
-LIMITS = Limits(1_024, 1_024, 2**26, 4_096, 65_536, history_ms=600_000, history_bytes=2**28)
+LIMITS = Limits(
+    key_bytes_max=1_024,
+    value_bytes_max=1_024,
+    pending_bytes_max=2**26,
+    client_requests_max=4_096,
+    reads_max=65_536,
+    history_ms=600_000,
+    history_bytes=2**28,
+)
 
 
 class Work(NamedTuple):

@@ -20,7 +20,7 @@ import pytest
 from kvorum import DiskFull
 from kvorum.actors.disk_watchdog import LOG_HUNG_S
 from tests.cluster.operations import tools
-from tests.cluster.operations.deployment import Deployment
+from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import server_pem
 from tests.waiting import pause, until
 
@@ -44,13 +44,13 @@ class Incident(NamedTuple):
         quiet: The tools that must not complain during the incident.
     """
 
-    cause: Callable[[Deployment], AbstractContextManager[list[str]]]
+    cause: Callable[[FragileCluster], AbstractContextManager[list[str]]]
     reports: Mapping[tools.Tool, str]
     quiet: Sequence[tools.Tool] = ()
 
 
 @contextmanager
-def hung_disk_on_a_follower(deployment: Deployment) -> Iterator[list[str]]:
+def hung_disk_on_a_follower(deployment: FragileCluster) -> Iterator[list[str]]:
     hung, _ = deployment.followers()
     marker = deployment.data / hung / "log/data.mdb.hang"
     marker.touch()
@@ -64,7 +64,7 @@ def hung_disk_on_a_follower(deployment: Deployment) -> Iterator[list[str]]:
 
 
 @contextmanager
-def all_disks_full(deployment: Deployment) -> Iterator[list[str]]:
+def all_disks_full(deployment: FragileCluster) -> Iterator[list[str]]:
     for name in deployment.names:
         deployment.fill_disk(name)
     try:
@@ -75,7 +75,7 @@ def all_disks_full(deployment: Deployment) -> Iterator[list[str]]:
         until(lambda: accepts_writes(deployment), what="writes succeed again")
 
 
-def accepts_writes(deployment: Deployment) -> bool:
+def accepts_writes(deployment: FragileCluster) -> bool:
     with deployment.clerk() as clerk:
         try:
             clerk.put("key", "value")
@@ -85,7 +85,7 @@ def accepts_writes(deployment: Deployment) -> bool:
 
 
 @contextmanager
-def certificate_replaced(deployment: Deployment, pem: str) -> Iterator[list[str]]:
+def certificate_replaced(deployment: FragileCluster, pem: str) -> Iterator[list[str]]:
     deployment.install_certificate(pem)
     try:
         yield deployment.names
@@ -93,21 +93,23 @@ def certificate_replaced(deployment: Deployment, pem: str) -> Iterator[list[str]
         deployment.install_certificate(server_pem())
 
 
-def unusable_new_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+def unusable_new_certificate(deployment: FragileCluster) -> AbstractContextManager[list[str]]:
     return certificate_replaced(deployment, "not a certificate")
 
 
-def expiring_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+def expiring_certificate(deployment: FragileCluster) -> AbstractContextManager[list[str]]:
     return certificate_replaced(deployment, server_pem(timedelta(days=13)))
 
 
-def expired_certificate(deployment: Deployment) -> AbstractContextManager[list[str]]:
+def expired_certificate(deployment: FragileCluster) -> AbstractContextManager[list[str]]:
     # The gateways must load it while it is still valid.
     return certificate_replaced(deployment, server_pem(timedelta(seconds=8)))
 
 
 @contextmanager
-def rolling_restart_with_an_unreadable_certificate(deployment: Deployment) -> Iterator[list[str]]:
+def rolling_restart_with_an_unreadable_certificate(
+    deployment: FragileCluster,
+) -> Iterator[list[str]]:
     with unusable_new_certificate(deployment):
         output = deployment.kvorum("node", "restart")
         stopped_at = re.findall(r"stopped after (node\d): the etcd gateway is down", output)
@@ -116,13 +118,13 @@ def rolling_restart_with_an_unreadable_certificate(deployment: Deployment) -> It
 
 
 @contextmanager
-def frozen_gateway(deployment: Deployment) -> Iterator[list[str]]:
+def frozen_gateway(deployment: FragileCluster) -> Iterator[list[str]]:
     os.kill(deployment.gateway_pid("node2"), signal.SIGSTOP)
     yield ["node2"]  # the node repairs this itself
 
 
 @contextmanager
-def dead_letter(deployment: Deployment) -> Iterator[list[str]]:
+def dead_letter(deployment: FragileCluster) -> Iterator[list[str]]:
     with deployment.clerk() as clerk:
         queue = clerk.queue("webhooks", max_attempts=1)
         with queue.work(lambda _: 1 / 0, background=True):
@@ -134,7 +136,7 @@ def dead_letter(deployment: Deployment) -> Iterator[list[str]]:
 
 
 @contextmanager
-def backlog_without_workers(deployment: Deployment) -> Iterator[list[str]]:
+def backlog_without_workers(deployment: FragileCluster) -> Iterator[list[str]]:
     with deployment.clerk() as clerk:
         queue = clerk.queue("mails")
         queue.put_many(["job"] * 3)
@@ -146,7 +148,7 @@ def backlog_without_workers(deployment: Deployment) -> Iterator[list[str]]:
 
 
 @contextmanager
-def failing_schedule(deployment: Deployment) -> Iterator[list[str]]:
+def failing_schedule(deployment: FragileCluster) -> Iterator[list[str]]:
     is_repaired = threading.Event()
     with deployment.clerk() as clerk, clerk.scheduler() as scheduler:
 
@@ -166,7 +168,7 @@ def failing_schedule(deployment: Deployment) -> Iterator[list[str]]:
 
 
 @contextmanager
-def overdue_schedules(deployment: Deployment) -> Iterator[list[str]]:
+def overdue_schedules(deployment: FragileCluster) -> Iterator[list[str]]:
     names = ["cleanup", "refresh"]
     with deployment.clerk() as clerk:
         scheduler = clerk.scheduler()
@@ -182,7 +184,7 @@ def overdue_schedules(deployment: Deployment) -> Iterator[list[str]]:
 
 
 @contextmanager
-def healthy_jobs(deployment: Deployment) -> Iterator[None]:
+def healthy_jobs(deployment: FragileCluster) -> Iterator[None]:
     """Keep a queue busy, and a scheduled run in progress far beyond its next firing."""
     is_done = threading.Event()
     with deployment.clerk() as clerk:
@@ -318,14 +320,14 @@ INCIDENTS = [
 
 
 @pytest.fixture(scope="module")
-def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
-    deployment = Deployment(tmp_path_factory.mktemp("incidents"))
+def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FragileCluster]:
+    deployment = FragileCluster(tmp_path_factory.mktemp("incidents"))
     with deployment.running():
         wait_until_quiet(deployment)
         yield deployment
 
 
-def poll(tool: tools.Tool, deployment: Deployment, deadline: float) -> Iterator[list[str]]:
+def poll(tool: tools.Tool, deployment: FragileCluster, deadline: float) -> Iterator[list[str]]:
     """Yield a tool's complaints repeatedly, and fail if the caller goes on past the deadline."""
     while True:
         complaints = tool(deployment)
@@ -334,7 +336,7 @@ def poll(tool: tools.Tool, deployment: Deployment, deadline: float) -> Iterator[
         pause(POLL_INTERVAL_S)
 
 
-def wait_until_quiet(deployment: Deployment) -> None:
+def wait_until_quiet(deployment: FragileCluster) -> None:
     deadline = time.monotonic() + REPORT_S
     for tool in tools.ALL:
         for complaints in poll(tool, deployment, deadline):

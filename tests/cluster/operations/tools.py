@@ -17,11 +17,11 @@ from prometheus_client.samples import Sample
 
 from kvorum import JobCollector
 from tests import ROOT
-from tests.cluster.operations.deployment import Deployment
+from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import AUTHORITY_PEM
 from tests.gateways.web.page import Page
 
-Tool = Callable[[Deployment], list[str]]
+Tool = Callable[[FragileCluster], list[str]]
 
 HTTP_TIMEOUT_S = 10
 
@@ -44,16 +44,16 @@ ALERT_MINUTES = 15
 """For how long the alerting rules see the current metrics, so that their delays pass."""
 
 
-def status(deployment: Deployment) -> list[str]:
+def status(deployment: FragileCluster) -> list[str]:
     lines = deployment.kvorum("status").splitlines()
     return [line for line in lines if re.match(r"node\d(, node\d)*: ", line)]
 
 
-def status_json(deployment: Deployment) -> list[str]:
+def status_json(deployment: FragileCluster) -> list[str]:
     return _problems(json.loads(deployment.kvorum("status", "--json"))["nodes"])
 
 
-def doctor(deployment: Deployment) -> list[str]:
+def doctor(deployment: FragileCluster) -> list[str]:
     complaints = []
     for finding in json.loads(deployment.kvorum("doctor", "--json"))["checks"]:
         is_warning = finding["result"] == "warning" and finding["check"] not in EXPECTED_WARNINGS
@@ -62,7 +62,7 @@ def doctor(deployment: Deployment) -> list[str]:
     return complaints
 
 
-def page(deployment: Deployment) -> list[str]:
+def page(deployment: FragileCluster) -> list[str]:
     config = deployment.config
     port = config.ports(config.nodes[0])["web"]
     for frame in Page(port).frames():
@@ -71,7 +71,7 @@ def page(deployment: Deployment) -> list[str]:
     raise AssertionError("the page's stream has ended")
 
 
-def jobs_tab(deployment: Deployment) -> list[str]:
+def jobs_tab(deployment: FragileCluster) -> list[str]:
     config = deployment.config
     port = config.ports(config.nodes[0])["web"]
     jobs = json.loads(Page(port).request("GET", "/api/jobs"))
@@ -80,24 +80,24 @@ def jobs_tab(deployment: Deployment) -> list[str]:
     return dead + unattended + _flagged(jobs["schedules"], "failing", "overdue")
 
 
-def schedule_list(deployment: Deployment) -> list[str]:
+def schedule_list(deployment: FragileCluster) -> list[str]:
     lines = deployment.clerk_command("schedule", "list", "--json").splitlines()
     return _flagged(map(json.loads, lines), "failing", "overdue")
 
 
-def livez(deployment: Deployment) -> list[str]:
+def livez(deployment: FragileCluster) -> list[str]:
     return _probe(deployment.names, deployment.web_url, "/livez")
 
 
-def readyz(deployment: Deployment) -> list[str]:
+def readyz(deployment: FragileCluster) -> list[str]:
     return _probe(deployment.names, deployment.web_url, "/readyz")
 
 
-def native_readyz(deployment: Deployment) -> list[str]:
+def native_readyz(deployment: FragileCluster) -> list[str]:
     return _probe(deployment.names, deployment.web_url, "/readyz?exclude=etcd")
 
 
-def gateway_log(deployment: Deployment) -> list[str]:
+def gateway_log(deployment: FragileCluster) -> list[str]:
     """Return each node's latest log line about its gateway, unless it says that it serves."""
     complaints = []
     for name in deployment.names:
@@ -108,15 +108,15 @@ def gateway_log(deployment: Deployment) -> list[str]:
     return complaints
 
 
-def etcd_health(deployment: Deployment) -> list[str]:
+def etcd_health(deployment: FragileCluster) -> list[str]:
     return _probe(deployment.names, deployment.etcd_url, "/health")
 
 
-def etcd_readyz(deployment: Deployment) -> list[str]:
+def etcd_readyz(deployment: FragileCluster) -> list[str]:
     return _probe(deployment.names, deployment.etcd_url, "/readyz")
 
 
-def metrics(deployment: Deployment) -> list[str]:
+def metrics(deployment: FragileCluster) -> list[str]:
     return [
         f"{_series(sample)} {sample.value:g}"
         for sample in _scrape(deployment)
@@ -124,7 +124,7 @@ def metrics(deployment: Deployment) -> list[str]:
     ]
 
 
-def alerts(deployment: Deployment) -> list[str]:
+def alerts(deployment: FragileCluster) -> list[str]:
     """Return the labels of the alerts that would fire if the metrics stayed as they are."""
     series = [
         {"series": _series(sample), "values": f"{_value_for_promtool(sample):f}x{ALERT_MINUTES}"}
@@ -179,7 +179,7 @@ def _probe(names: list[str], url_of: Callable[[str], str], path: str) -> list[st
     return complaints
 
 
-def _scrape(deployment: Deployment) -> Iterator[Sample]:
+def _scrape(deployment: FragileCluster) -> Iterator[Sample]:
     """Yield the samples that Prometheus would store."""
     for name in deployment.names:
         target = {"job": "kvorum", "instance": name}

@@ -27,7 +27,7 @@ DISK_BYTES = 4 * 2**30
 """Enough for `kvorum doctor` not to warn. The disk takes only as much memory as its files."""
 
 
-class Deployment:
+class FragileCluster:
     """Three nodes under `kvorum up`. Each has a disk of its own below `directory`."""
 
     def __init__(self, directory: Path) -> None:
