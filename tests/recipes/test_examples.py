@@ -149,6 +149,7 @@ def test_a_space_is_sharded_beside_writes_deletions_ttls_and_leases(start, clerk
     new = clerk.space("new")
     keys = [f"{number:05}/key" for number in range(10_000)]
     old.batch(op.put(key, "first") for key in keys)
+    old.put("timed/key", "first", ttl=600)
     random = Random(1)
 
     def change_keys(lease):
@@ -172,6 +173,8 @@ def test_a_space_is_sharded_beside_writes_deletions_ttls_and_leases(start, clerk
         copied = pool.submit(copier.stdout.readline)
         while not copied.done():
             change_keys(lease)
+        # Compare these before the split, during which the region's clock stands still.
+        assert new.ttl("timed/key") == pytest.approx(old.ttl("timed/key"), abs=2)
         clerk.admin.split_region("new", "05000/")
         for _ in range(20):
             change_keys(lease)
@@ -181,7 +184,7 @@ def test_a_space_is_sharded_beside_writes_deletions_ttls_and_leases(start, clerk
         assert output.startswith("Verified")
         until(lambda: contents(new) == contents(old))
         expiring = [each.key for each in old.scan() if each.deadline_ms and each.value != b"brief"]
-        assert new.ttl(expiring[0]) == pytest.approx(old.ttl(expiring[0]), abs=2)
+        assert old.ttl(expiring[0]) - 2 <= new.ttl(expiring[0]) < 600
     until(lambda: not any(each.lease for each in new.scan()))
 
 

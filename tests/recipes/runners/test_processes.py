@@ -114,13 +114,22 @@ def test_an_interrupted_question_does_not_mix_up_the_outcomes_of_later_jobs(cler
     assert [letter.value for letter in queue.dead_letters()] == [b"interrupt", b"raise"]
 
 
+def is_reaped(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return True
+    return False
+
+
 def test_a_child_that_dies_while_it_is_idle_costs_no_attempt(clerk):
     queue = clerk.queue("idle")
     with queue.work(handlers.obey, processes=True, background=True):
         queue.put("pid idle/first")
         pid, _ = until(lambda: clerk.get("idle/first").split())
         os.kill(int(pid), signal.SIGKILL)
-        until(lambda: not command_line(int(pid)))
+        # The command line disappears before the worker can notice the exit, but the ID only after.
+        until(lambda: is_reaped(int(pid)))
         queue.put("pid idle/second")
         _, attempt = until(lambda: clerk.get("idle/second").split())
     assert attempt == b"1"
