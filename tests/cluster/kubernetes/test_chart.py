@@ -231,8 +231,9 @@ def test_every_setting_reaches_the_node(tmp_path):
     settings["etcd"]["cipher_suites"] = ["A", "B"]
     settings["storage"]["quota_bytes"] = 8 * 2**30  # Helm reads numbers as floats
 
-    features = EVERYTHING | {"etcd": {"enabled": True, "tlsSecret": "tls"}}
-    config = config_of(render(config=settings, zones=["1", "b"], **features), tmp_path)
+    tls = {"enabled": True, "tlsSecret": "tls"}
+    features: dict[str, Any] = {**EVERYTHING, "etcd": tls, "config": settings, "zones": ["1", "b"]}
+    config = config_of(render(**features), tmp_path)
 
     assert (config.cluster, config.etcd.cipher_suites) == ("123", ("A", "B"))
     assert config.storage.quota_bytes == 8 * 2**30
