@@ -63,9 +63,11 @@ def test_frames_match_status_and_show_a_failover(cluster):
     status = json.loads(cluster.run("status", "--json"))
     pages = {node["name"]: Page(base + 200 + node["id"]) for node in status["nodes"]}
     frames = pages["node1"].frames()
-    expected = {node["name"]: node for node in status["nodes"]}
 
     def matches_status(frame: dict[str, Any]) -> bool:
+        # Ask again each time, because the nodes may still be committing the last entry.
+        nodes = json.loads(cluster.run("status", "--json"))["nodes"]
+        expected = {node["name"]: node for node in nodes}
         return all(
             (node["pid"], node["role"], node["term"]) == (now["pid"], now["role"], now["term"])
             and node["log"]["commit"] == now["commit"]
