@@ -19,6 +19,7 @@ import sys
 import tempfile
 import threading
 import time
+import weakref
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
@@ -234,9 +235,15 @@ def short_path(directory: Path) -> Iterator[Path]:
             name = directory.absolute()
             if len(bytes(name)) > SOCKET_PATH_MAX // 4:
                 name = Path(tempfile.mkdtemp(prefix="kvorum-", dir="/tmp"), "d")  # TMPDIR is long
-                stack.callback(shutil.rmtree, name.parent, ignore_errors=True)
+                # A finalizer also runs at exit, when a clerk may still be open.
+                stack.callback(weakref.finalize(stack, _remove_own, name.parent, os.getpid()))
                 name.symlink_to(directory.absolute())
         yield name
+
+
+def _remove_own(directory: Path, owner: int) -> None:
+    if os.getpid() == owner:
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def start_counting(descriptor: int, name: str) -> bool:

@@ -10,6 +10,7 @@ from weakref import WeakSet, WeakValueDictionary, finalize
 
 from ..actors.clerk.connections import Target
 from ..kv.clerk import op
+from ..kv.clerk.interruptions import is_interruption
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Duration, Text
 from ..kv.clerk.op.requests import bind
@@ -304,11 +305,10 @@ class BaseTransaction(ProcessLocal, Generic[T, V]):
         command: Any = bind(request, b"", self._codec).command
         self._buffer.write(command, self._space)
 
-    def _is_final(self, error_type: type[BaseException]) -> bool:
+    def _is_final(self, error: BaseException) -> bool:
         """Return whether to raise an error without checking whether outdated reads caused it."""
-        is_interrupt = not issubclass(error_type, Exception)
         has_ended = bool(self._buffer.committed or self._buffer.commit_error)
-        return is_interrupt or has_ended or issubclass(error_type, Unavailable)
+        return has_ended or isinstance(error, Unavailable) or is_interruption(error)
 
     def _check_open(self) -> None:
         if not self._buffer.is_open:

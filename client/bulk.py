@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from ..actors.clerk.bulk import NOTICE_S, STALL_S, BulkRunner, OnWait
+from ..actors.clerk.bulk import NOTICE_S, STALL_S, BulkActor, OnWait
 from ..actors.clerk.connections import Target
 from ._sync.clerk import Clerk
 from .target import TIMEOUT_S
@@ -26,4 +26,4 @@ class BulkClerk(Clerk[bytes]):
 
     def __init__(self, target: Target, on_wait: OnWait, timeout: float = TIMEOUT_S) -> None:
         super().__init__(target, timeout=None)
-        self._transport.use_runner(partial(BulkRunner, connect_s=timeout, on_wait=on_wait))
+        self._transport.use_actor(partial(BulkActor, connect_s=timeout, on_wait=on_wait))

@@ -776,7 +776,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
                     error.add_note("The transaction had already been committed.")
                     raise
             except Exception as error:
-                if await transaction._discard(type(error)):  # noqa: SLF001 - not for applications
+                if await transaction._discard(error):  # noqa: SLF001 - not for applications
                     raise
             finally:
                 buffer.close()
@@ -933,7 +933,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     # Recipes
 
-    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> AsyncLock:
+    def lock(
+        self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
+    ) -> AsyncLock:
         """Return a distributed lock, which an `async with` block acquires and releases.
 
         Example:
@@ -943,7 +945,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Args:
             name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
-            timeout: Raise `TimeoutError` after waiting this many seconds. None waits forever.
+            timeout: Raise `TimeoutError` after waiting this long; see `AsyncLock.acquire`.
 
         Raises:
             ValueError: The name contains `//` or ends with `/`.
@@ -951,7 +953,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return AsyncLock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
-        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: float | None = None
+        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> AsyncSemaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
@@ -972,7 +974,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         value: V | Text = "",
         *,
         ttl: Duration = 10.0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncElection[V]:
         """Return a candidate for a leader election, for use in an `async with` block.
 

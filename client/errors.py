@@ -3,7 +3,14 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from ..kv.clerk.explain import REVISION_ADVICE, ranges_of, show_crossing, show_key, show_ranges
+from ..kv.clerk.explain import (
+    CLERK_BUG,
+    REVISION_ADVICE,
+    ranges_of,
+    show_crossing,
+    show_key,
+    show_ranges,
+)
 from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.clerk.router import Router
@@ -172,9 +179,9 @@ class WrongVersion(NotApplied):
 
 
 class InternalError(NotApplied):
-    """The request, or one that was sent together with it, hit a bug in a node.
+    """The request, or one that was sent together with it, hit a bug in a node or in the clerk.
 
-    The node keeps running and logs the traceback. Repeating the same request will probably fail.
+    Either keeps running and logs the traceback. Repeating the same request will probably fail.
     """
 
 
@@ -280,6 +287,8 @@ def make_error(
     """Build the exception for a request that did not succeed."""
     code, key = outcome.code, _key(command or ())
     message = f"{code.message}; {diagnosis}" if diagnosis else code.message
+    if diagnosis == CLERK_BUG:
+        message = diagnosis
     if isinstance(outcome, Unknown):
         message = f"the write may or may not have been applied: {message}"
         return OutcomeUnknown(message, key=key, code=code)

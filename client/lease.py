@@ -5,15 +5,25 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple, Self
-from weakref import WeakSet
+from weakref import WeakSet, ref
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.forks import Process, current_process
+from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
-from ..actors.clerk.threads import Domain, current_domain, daemon
+from ..actors.clerk.threads import (
+    Domain,
+    current_domain,
+    new_wakeups,
+    start_thread,
+    wait_for_wakeup,
+)
 from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
 from .errors import KvorumError, LeaseExpired
@@ -23,7 +33,7 @@ from .opening import Opening
 logger = logging.getLogger("kvorum")
 
 RENEWALS_PER_TTL = 3
-"""How often a lease is renewed within its TTL, so that one slow renewal does not lose it."""
+"""How often a lease is renewed within its TTL, so that one lost renewal does not end it."""
 
 RENEWAL_BATCH_MAX = 1_000
 
@@ -54,16 +64,23 @@ class RenewalState:
     """Tracks for how long a client can rely on a lease.
 
     The application reads it through its `Lease`, and the `RenewalSchedule` reports renewals to it.
+    No method takes a lock, so any thread or signal handler may call them.
+
+    At first, a lease is held only for as long as something refers to its `Lease`. It therefore
+    expires if an exception interrupts the code that would have revoked it.
     """
 
-    def __init__(self, lease_id: int, terms: Terms) -> None:
-        self.id = lease_id
+    def __init__(self, handle: "BaseLease", terms: Terms) -> None:
+        self.id = handle.id
         self.ttl = terms.ttl
         self.process = current_process()
         self.valid_until = terms.requested_at + terms.ttl
         self.last_renewal_at = terms.last_renewal_at
         self.was_reported_lost = False
+        self._is_revoking = False  # stays set if the request fails, so that it can be retried
         self._is_invalidated = False
+        self._handle = ref(handle)
+        self._needs_handle = True
 
     @property
     def terms(self) -> Terms:
@@ -73,12 +90,25 @@ class RenewalState:
     @property
     def is_held(self) -> bool:
         """Whether the lease belongs to this process, which has not given it up."""
-        return not self._is_invalidated and self.process.is_current
+        is_dropped = self._needs_handle and self._handle() is None
+        return not (self._is_invalidated or is_dropped) and self.process.is_current
 
     @property
     def is_valid(self) -> bool:
         """Whether the lease is held, and was granted or renewed within its TTL."""
         return self.is_held and time.monotonic() < self.valid_until
+
+    def describe(self) -> str:
+        """Return "held" or "lost", without giving up a lease that may still be renewed."""
+        return "held" if self.is_valid and not self.was_reported_lost else "lost"
+
+    def hold_until_revoked(self) -> None:
+        """Keep holding the lease when its handle is garbage-collected."""
+        self._needs_handle = False
+
+    def hold_while_referenced(self) -> None:
+        """Undo `hold_until_revoked`."""
+        self._needs_handle = True
 
     def report_if_lost(self) -> bool:
         """Return whether the lease is lost. Once the application has been told, it stays lost."""
@@ -88,11 +118,22 @@ class RenewalState:
 
     def on_renewed(self, requested_at: float) -> None:
         """Extend the lease by a TTL from when the renewal was sent, up to its time limit."""
-        self.valid_until = min(requested_at, self.last_renewal_at) + self.ttl
+        renewed_at = min(requested_at, self.last_renewal_at)
+        self.valid_until = max(self.valid_until, renewed_at + self.ttl)
 
     def invalidate(self) -> None:
-        """Give up the lease. This takes no lock, so a finalizer or any thread may call it."""
+        """Give up the lease."""
         self._is_invalidated = True
+
+    def begin_revocation(self) -> bool:
+        """Give up the lease, and return whether this process has to revoke it."""
+        if self.is_held:
+            self._is_revoking = True
+            self._is_invalidated = True
+        return self._is_revoking and self.process.is_current
+
+    def on_revoked(self) -> None:
+        self._is_revoking = False
 
 
 class BaseLease(AttributeHints, ProcessLocal):
@@ -109,8 +150,7 @@ class BaseLease(AttributeHints, ProcessLocal):
     def __init__(self, lease_id: int, terms: Terms) -> None:
         self.id = lease_id
         self.ttl = terms.ttl
-        self._state = RenewalState(lease_id, terms)
-        self._is_revoking = False  # stays set if the request fails, so that it can be retried
+        self._state = RenewalState(self, terms)
 
     @property
     def is_lost(self) -> bool:
@@ -133,16 +173,11 @@ class BaseLease(AttributeHints, ProcessLocal):
         if self.is_lost:
             raise LeaseExpired(f"lease {self.id} has expired or could not be renewed in time")
 
-    @property
-    def _is_revocable(self) -> bool:
-        return self._state.is_held or (self._is_revoking and self._state.process.is_current)
-
     def __index__(self) -> int:
         return self.id
 
     def __repr__(self) -> str:
-        state = "held" if self._state.is_valid and not self._state.was_reported_lost else "lost"
-        return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {state}>"
+        return f"<{type(self).__name__} id={self.id} ttl={self.ttl:g} {self._state.describe()}>"
 
 
 def state_of(lease: BaseLease) -> RenewalState:
@@ -151,23 +186,26 @@ def state_of(lease: BaseLease) -> RenewalState:
 
 
 class RenewalSchedule:
-    """Tracks when each of a client's leases is due for its next keep-alive request."""
+    """Tracks when each of a client's leases is due for its next keep-alive request.
+
+    A renewal does not wait for the response to the previous one, which may have been lost.
+    """
 
     def __init__(self) -> None:
-        self._renew_at: dict[RenewalState, float] = {}
-        self._busy_until = 0.0  # when the last request ended, or will time out
+        self._renew_at: dict[RenewalState, float] = {}  # infinite after a lease's last renewal
         self._explained = WeakSet[RenewalState]()
 
     def __bool__(self) -> bool:
         return bool(self._renew_at)
 
     def add(self, lease: RenewalState, requested_at: float) -> None:
-        """Schedule a lease's next renewal, counted from when its grant or renewal was sent."""
-        self._plan(lease, requested_at, lease.ttl / RENEWALS_PER_TTL)
+        """Schedule a lease's first renewal, counted from when its grant was sent."""
+        if requested_at < lease.last_renewal_at:
+            self._plan(lease, requested_at + lease.ttl / RENEWALS_PER_TTL)
 
     def remove(self, lease: RenewalState) -> None:
         """Stop renewing a lease, and make it count as lost."""
-        self._warn_if_blocked([lease])
+        self._warn_if_blocked(lease)
         lease.invalidate()
         self._renew_at.pop(lease, None)
 
@@ -177,14 +215,20 @@ class RenewalSchedule:
 
     def due(self, now: float) -> tuple[list[RenewalState], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
-        leases = [lease for lease, at in self._renew_at.items() if at <= now][:RENEWAL_BATCH_MAX]
-        self._warn_if_blocked(leases)
-        for lease in [each for each in leases if not each.is_held]:
-            leases.remove(lease)  # a finalizer has invalidated it, and could not take the lock
-            del self._renew_at[lease]
+        due = [lease for lease, at in self._renew_at.items() if at <= now]
+        leases = []
+        for lease in due[:RENEWAL_BATCH_MAX]:
+            self._warn_if_blocked(lease)
+            if not lease.is_held:
+                del self._renew_at[lease]
+                continue
+            leases.append(lease)
+            if now < lease.last_renewal_at:
+                self._plan(lease, now + lease.ttl / RENEWALS_PER_TTL)
+            else:
+                self._renew_at[lease] = math.inf
         ttl = min((lease.ttl for lease in leases), default=0.0)
         timeout = ttl - ttl / RENEWALS_PER_TTL  # a late response helps until the lease runs out
-        self._busy_until = now + timeout
         lease_ids = [lease.id for lease in leases]
         return leases, op.keep_alive(*lease_ids, timeout=timeout)
 
@@ -196,60 +240,126 @@ class RenewalSchedule:
         `alive` says for each lease whether it still existed. `requested_at` is when the request was
         sent.
         """
-        self._on_request_ended(leases)
         for lease, is_alive in zip(leases, alive, strict=True):
-            if lease not in self._renew_at or not lease.is_held:
-                continue  # revoked in the meantime
-            if is_alive and lease.was_reported_lost:
-                logger.warning("lease %d is lost: it was not renewed in time", lease.id)
-                del self._renew_at[lease]
-            elif is_alive:
-                lease.on_renewed(requested_at)
-                self.add(lease, requested_at)
-            else:
+            self._warn_if_blocked(lease)
+            if not self._is_renewing(lease):
+                continue
+            if not is_alive:
                 logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
                 self.remove(lease)
+            elif lease.was_reported_lost:
+                logger.warning("lease %d is lost: it was not renewed in time", lease.id)
+                del self._renew_at[lease]
+            else:
+                lease.on_renewed(requested_at)
+                if requested_at >= lease.last_renewal_at:
+                    del self._renew_at[lease]
 
-    def on_failed(self, leases: Sequence[RenewalState], error: KvorumError) -> None:
-        """Schedule another renewal attempt for each lease, after a keep-alive request failed.
+    def on_failed(
+        self, leases: Sequence[RenewalState], error: BaseException, requested_at: float
+    ) -> None:
+        """Bring each lease's next renewal forward, after a keep-alive request failed.
 
         A lease whose `is_lost` has already returned True is not retried, because the application no
         longer relies on it.
         """
-        self._on_request_ended(leases)
         for lease in leases:
-            if lease not in self._renew_at or not lease.is_held:
+            self._warn_if_blocked(lease)
+            if not self._is_renewing(lease):
                 continue
             # A new leader renews all leases, so keep trying unless the application has given up.
             if lease.was_reported_lost:
                 logger.warning("lease %d is lost: it could not be renewed: %s", lease.id, error)
                 del self._renew_at[lease]
-            else:
-                self._plan(lease, time.monotonic(), lease.ttl / 10)
+            elif requested_at >= lease.last_renewal_at:
+                del self._renew_at[lease]
+            elif self._renew_at[lease] < math.inf:
+                self._plan(lease, min(self._renew_at[lease], time.monotonic() + lease.ttl / 10))
 
-    def _on_request_ended(self, leases: Sequence[RenewalState]) -> None:
-        self._warn_if_blocked(leases)
-        self._busy_until = min(self._busy_until, time.monotonic())
-
-    def _warn_if_blocked(self, leases: Sequence[RenewalState]) -> None:
-        """Warn once about each lease that has expired because this process was blocked."""
-        now = time.monotonic()
-        for lease in leases:
-            planned_at = max(self._renew_at.get(lease, math.inf), self._busy_until)
-            blocked_s = now - planned_at
-            if blocked_s < lease.ttl / RENEWALS_PER_TTL or lease in self._explained:
-                continue
-            if now >= lease.valid_until:
-                self._explained.add(lease)
-                logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
-
-    def _plan(self, lease: RenewalState, now: float, delay: float) -> None:
-        last = lease.last_renewal_at
-        if now < last:
-            # After a slow response, a time in the past would look as if this process was blocked.
-            self._renew_at[lease] = max(min(now + delay, last), time.monotonic())
-        else:
+    def _is_renewing(self, lease: RenewalState) -> bool:
+        """Return whether a response still matters. Forget a lease that was given up meanwhile."""
+        if not lease.is_held:
             self._renew_at.pop(lease, None)
+        return lease in self._renew_at
+
+    def _warn_if_blocked(self, lease: RenewalState) -> None:
+        """Warn once about a lease that has expired because this process was blocked."""
+        now = time.monotonic()
+        blocked_s = now - self._renew_at.get(lease, math.inf)
+        is_to_blame = blocked_s >= lease.ttl / RENEWALS_PER_TTL and now >= lease.valid_until
+        if is_to_blame and lease not in self._explained:
+            self._explained.add(lease)
+            logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
+
+    def _plan(self, lease: RenewalState, at: float) -> None:
+        # After a slow grant, a time in the past would look as if this process was blocked.
+        self._renew_at[lease] = max(min(at, lease.last_renewal_at), time.monotonic())
+
+
+class _Renewer:
+    """Sends the renewals of a schedule, from a thread or task that exits when no leases remain.
+
+    Only that thread or task uses the schedule. Others post their changes to its inbox.
+    """
+
+    def __init__(self, transport: Transport | AsyncTransport) -> None:
+        self._transport = transport
+        self._schedule = RenewalSchedule()
+        self._inbox = deque[Callable[[], None]]()
+
+    def add(self, lease: RenewalState, requested_at: float) -> None:
+        """Start renewing a lease whose grant was sent at `requested_at`."""
+        try:
+            self._post(partial(self._schedule.add, lease, requested_at))
+            self._ensure_running()
+        except BaseException:  # the caller never receives the lease, so it must expire
+            lease.invalidate()
+            raise
+
+    def forget(self, lease: RenewalState) -> None:
+        """Stop renewing a lease without revoking it."""
+        lease.invalidate()
+        if lease.process.is_current:
+            self._post(partial(self._schedule.remove, lease))
+
+    def _post(self, change: Callable[[], None]) -> None:
+        self._inbox.append(change)
+        self._wake()
+
+    def _turn(self) -> bool:
+        """Apply the changes, and send a renewal if one is due. Return whether to go on."""
+        while self._inbox:
+            change = self._inbox.popleft()
+            change()
+        if self._transport.is_closed:
+            return False
+        now = time.monotonic()
+        leases, request = self._schedule.due(now)
+        if leases:
+            try:
+                future = self._transport.submit(request)
+            except (KvorumError, RuntimeError) as error:  # closed meanwhile, or out of threads
+                self._schedule.on_failed(leases, error, now)
+            else:
+                future.add_done_callback(partial(self._on_response, leases, now))
+        return bool(self._schedule)
+
+    def _on_response(
+        self,
+        leases: list[RenewalState],
+        requested_at: float,
+        future: Future[list[bool]] | asyncio.Future[list[bool]],
+    ) -> None:
+        if error := future.exception():
+            self._post(partial(self._schedule.on_failed, leases, error, requested_at))
+        else:
+            self._post(partial(self._schedule.on_renewed, leases, future.result(), requested_at))
+
+    def _ensure_running(self) -> None:
+        raise NotImplementedError
+
+    def _wake(self) -> None:
+        raise NotImplementedError
 
 
 class Lease(BaseLease):
@@ -267,11 +377,10 @@ class Lease(BaseLease):
         In a forked child process, this does nothing and returns False, because the lease belongs to
         the parent process.
         """
-        if not self._is_revocable:
+        if not self._state.begin_revocation():
             return False
-        self._is_revoking = True
         was_alive = self._keeper.revoke(self._state)
-        self._is_revoking = False
+        self._state.on_revoked()
         return was_alive
 
     def forget(self) -> None:
@@ -279,10 +388,10 @@ class Lease(BaseLease):
 
         Use this to let the lease expire, or after a transaction has already revoked the lease.
         """
-        if self._state.process.is_current:  # a forked child must not wait for its parent's lock
-            self._keeper.forget(self._state)
+        self._keeper.forget(self._state)
 
     def __enter__(self) -> Self:
+        self._state.hold_while_referenced()
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -291,6 +400,9 @@ class Lease(BaseLease):
         except KvorumError:
             if error_type is None:  # otherwise keep the block's own exception
                 raise
+        except BaseException:  # an interruption, which may have come before the revocation began
+            self._state.begin_revocation()
+            raise
 
 
 class LeaseKeeper:
@@ -303,10 +415,12 @@ class LeaseKeeper:
     def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Lease:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
         terms = Terms.starting_now(ttl, time_limit)
-        return self.hold(self._transport.call(op.grant(terms.ttl)), terms)
+        lease = self.hold(self._transport.call(op.grant(terms.ttl)), terms)
+        state_of(lease).hold_until_revoked()
+        return lease
 
     def hold(self, lease_id: int, terms: Terms) -> Lease:
-        """Start renewing a lease that has been granted."""
+        """Renew a lease that has been granted, for as long as something refers to the result."""
         domain = current_domain()
         if domain not in self._renewers:
             self._renewers.setdefault(domain, _ThreadRenewer(self._transport))
@@ -315,54 +429,41 @@ class LeaseKeeper:
         return lease
 
 
-class _ThreadRenewer:
+class _ThreadRenewer(_Renewer):
+    _transport: Transport
+
     def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-        self._schedule = RenewalSchedule()
-        self._changed = threading.Condition()
-        self._is_running = False
-
-    def add(self, lease: RenewalState, requested_at: float) -> None:
-        """Start renewing a lease. The thread exits when no leases remain."""
-        with self._changed:
-            # This may raise for lack of threads. The lease must then expire, because the caller
-            # never receives it, and the next lease must try again.
-            if not self._is_running:
-                daemon(self._run, "kvorum-leases").start()
-                self._is_running = True
-            self._schedule.add(lease, requested_at)
-            self._changed.notify()
-
-    def forget(self, lease: RenewalState) -> None:
-        """Stop renewing a lease without revoking it."""
-        with self._changed:
-            self._schedule.remove(lease)
-            self._changed.notify()
+        super().__init__(transport)
+        self._running = threading.Lock()  # held by the thread; others only look at it
+        self._wakeups = new_wakeups()
 
     def revoke(self, lease: RenewalState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return self._transport.call(op.revoke(lease.id))
 
+    def _ensure_running(self) -> None:
+        if not self._running.locked():
+            start_thread(self._run, "kvorum-leases")
+
+    def _wake(self) -> None:
+        self._wakeups.put(None)
+
     def _run(self) -> None:
-        while True:
-            with self._changed:
-                if not self._schedule or self._transport.is_closed:
-                    self._is_running = False
-                    return
-                self._changed.wait(self._schedule.delay())
-                requested_at = time.monotonic()
-                leases, request = self._schedule.due(requested_at)
-            if not leases:
-                continue
+        # A lease that is added while this thread exits starts no other, so look at the inbox again.
+        while self._inbox and self._running.acquire(blocking=False):
             try:
-                alive = self._transport.call(request)
-            except KvorumError as error:
-                with self._changed:
-                    self._schedule.on_failed(leases, error)
-            else:
-                with self._changed:
-                    self._schedule.on_renewed(leases, alive, requested_at)
+                while self._turn():
+                    self._sleep()
+            finally:
+                self._running.release()
+
+    def _sleep(self) -> None:
+        # After gevent's patch, the old kind of queue would block the greenlet that sends requests.
+        self._wakeups = new_wakeups()
+        if not self._inbox:
+            delay = self._schedule.delay()
+            wait_for_wakeup(self._wakeups, None if delay == math.inf else delay)
 
 
 class AsyncLease(BaseLease):
@@ -371,7 +472,7 @@ class AsyncLease(BaseLease):
     It is renewed by the event loop that granted it, for as long as that loop runs.
     """
 
-    def __init__(self, keeper: "_Renewer", lease_id: int, terms: Terms) -> None:
+    def __init__(self, keeper: "_TaskRenewer", lease_id: int, terms: Terms) -> None:
         super().__init__(lease_id, terms)
         self._keeper = keeper
 
@@ -382,11 +483,10 @@ class AsyncLease(BaseLease):
 
         In a forked child it does nothing and returns False.
         """
-        if not self._is_revocable:
+        if not self._state.begin_revocation():
             return False
-        self._is_revoking = True
         was_alive = await self._keeper.revoke(self._state)
-        self._is_revoking = False
+        self._state.on_revoked()
         return was_alive
 
     def forget(self) -> None:
@@ -397,6 +497,7 @@ class AsyncLease(BaseLease):
         self._keeper.forget(self._state)
 
     async def __aenter__(self) -> Self:
+        self._state.hold_while_referenced()
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -412,7 +513,7 @@ class AsyncLeaseKeeper:
 
     def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport
-        self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _Renewer] = {}
+        self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _TaskRenewer] = {}
 
     def grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> Opening[AsyncLease]:
         """Grant a lease for `ttl` (seconds or a timedelta), and start renewing it."""
@@ -420,69 +521,53 @@ class AsyncLeaseKeeper:
 
     async def _grant(self, ttl: op.Duration, time_limit: op.Duration | None) -> AsyncLease:
         terms = Terms.starting_now(ttl, time_limit)
-        return self.hold(await self._transport.call(op.grant(terms.ttl)), terms)
+        lease = self.hold(await self._transport.call(op.grant(terms.ttl)), terms)
+        state_of(lease).hold_until_revoked()
+        return lease
 
     def hold(self, lease_id: int, terms: Terms) -> AsyncLease:
-        """Start renewing a lease that has been granted."""
+        """Renew a lease that has been granted, for as long as something refers to the result."""
         owner = current_process(), asyncio.get_running_loop()
         # Change a copy, because the event loops of other threads may be doing the same.
         renewers = {key: each for key, each in self._renewers.items() if each.is_running}
         if owner not in renewers:
-            renewers[owner] = _Renewer(self._transport)
+            renewers[owner] = _TaskRenewer(self._transport)
         self._renewers = renewers
         lease = AsyncLease(renewers[owner], lease_id, terms)
         renewers[owner].add(state_of(lease), terms.requested_at)
         return lease
 
 
-class _Renewer:
+class _TaskRenewer(_Renewer):
+    _transport: AsyncTransport
+
     def __init__(self, transport: AsyncTransport) -> None:
-        self._transport = transport
-        self._schedule = RenewalSchedule()
+        super().__init__(transport)
+        self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()
-        self._task = asyncio.create_task(self._run(), name="kvorum-leases")
+        self._task: asyncio.Task[None] | None = None
 
     @property
     def is_running(self) -> bool:
-        """Whether the task that renews leases is alive.
-
-        The task exits when no leases remain or the client is closed.
-        """
-        return not self._task.done()
-
-    def add(self, lease: RenewalState, requested_at: float) -> None:
-        """Start renewing a lease whose grant was sent at `requested_at`."""
-        self._schedule.add(lease, requested_at)
-        self._changed.set()
-
-    def forget(self, lease: RenewalState) -> None:
-        """Stop renewing a lease without revoking it. Any thread may call this."""
-        lease.invalidate()
-        with suppress(RuntimeError):  # the event loop is closed, and renews nothing
-            self._task.get_loop().call_soon_threadsafe(self._remove, lease)
+        return self._task is not None and not self._task.done()
 
     async def revoke(self, lease: RenewalState) -> bool:
         """Stop renewing a lease and revoke it. Return whether it still existed."""
         self.forget(lease)
         return await self._transport.call(op.revoke(lease.id))
 
-    def _remove(self, lease: RenewalState) -> None:
-        self._schedule.remove(lease)
-        self._changed.set()
+    def _ensure_running(self) -> None:
+        if not self.is_running:
+            self._task = start_task(self._run, "kvorum-leases")
+
+    def _wake(self) -> None:
+        with suppress(RuntimeError):  # the event loop is closed, and renews nothing
+            self._loop.call_soon_threadsafe(self._changed.set)
 
     async def _run(self) -> None:
-        while self._schedule and not self._transport.is_closed:
+        while self._turn():
             self._changed.clear()
+            delay = self._schedule.delay()
             with suppress(TimeoutError):
-                async with asyncio.timeout(self._schedule.delay()):
+                async with asyncio.timeout(None if delay == math.inf else delay):
                     await self._changed.wait()
-            requested_at = time.monotonic()
-            leases, request = self._schedule.due(requested_at)
-            if not leases:
-                continue
-            try:
-                alive = await self._transport.call(request)
-            except KvorumError as error:
-                self._schedule.on_failed(leases, error)
-            else:
-                self._schedule.on_renewed(leases, alive, requested_at)

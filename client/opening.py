@@ -31,6 +31,7 @@ class Opening(Coroutine[Any, Any, C]):
 
     async def __aenter__(self) -> C:
         self._opened = await self._coroutine
+        await self._opened.__aenter__()
         return self._opened
 
     async def __aexit__(

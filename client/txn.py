@@ -89,9 +89,9 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
         self._check_open()
         return self
 
-    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is not None:
-            if not await self._discard(error_type):
+    async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
+        if error is not None:
+            if not await self._discard(error):
                 raise Conflict("the transaction read inconsistent values; nothing was written")
             return
         if self._buffer.is_open:
@@ -111,11 +111,11 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
             self._buffer.on_conflict()
             return False
 
-    async def _discard(self, error_type: type[BaseException]) -> bool:
+    async def _discard(self, error: BaseException) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""
         self._buffer.close()
         try:
-            return self._is_final(error_type) or await self._drive(self._buffer.check_reads())
+            return self._is_final(error) or await self._drive(self._buffer.check_reads())
         except Compacted:
             return False
 

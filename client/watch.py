@@ -12,20 +12,20 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Generator
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, Self
 
 from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.calls import ObservedCall
 from ..actors.clerk.forks import after_fork, current_process, is_forked_by_subprocess
+from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import (
     current_domain,
-    daemon,
     new_wakeups,
     park_if_forked,
-    start_quietly,
+    start_thread,
     wait_for_wakeup,
 )
 from ..kv.clerk.op.requests import bind
@@ -48,7 +48,7 @@ The delay gives the child time to call `exec`, or to close its inherited file de
 becoming a daemon.
 """
 
-_AnyFuture = Future[WatchResponse] | asyncio.Future[WatchResponse]
+_AnyFuture = ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]
 
 
 class _Calls:
@@ -104,7 +104,7 @@ class _Calls:
         request = bind(call.request, self._space, BYTES)
         future: _AnyFuture
         if call.stream is None:
-            future = self._transport.submit(request)
+            future = self._transport.observe(request)
         else:
             future, _ = self._streams[call.stream] = self._transport.open(request, call.stream)
         future.add_done_callback(partial(self._on_done, call))
@@ -117,8 +117,7 @@ class _Calls:
 
     def _cancel(self, stream: Stream) -> None:
         future, _ = self._streams[stream]
-        with suppress(RuntimeError):  # its event loop is closed
-            future.cancel()
+        future.cancel()
 
     def _on_done(self, call: WatchCall, future: _AnyFuture) -> None:
         if not future.cancelled():
@@ -186,6 +185,10 @@ class _TaskCalls(_Calls):
         if not self.is_closed and self.process.is_current:
             with suppress(RuntimeError):  # the event loop is closed
                 self.event_loop.call_soon_threadsafe(self.close)
+
+    def _cancel(self, stream: Stream) -> None:
+        with suppress(RuntimeError):  # the event loop is closed
+            super()._cancel(stream)
 
 
 class BaseWatch(ProcessLocal, Generic[V]):
@@ -255,6 +258,7 @@ class BaseWatch(ProcessLocal, Generic[V]):
         """Stop the watch, and end its iteration or callbacks."""
         self._is_closed = True
         self._calls.close()
+        self._finalizer.detach()  # Python ignores a signal handler's exception in a finalizer
 
     def __repr__(self) -> str:
         start, end = self._loop.range
@@ -264,22 +268,37 @@ class BaseWatch(ProcessLocal, Generic[V]):
     def _start(self) -> None:
         raise NotImplementedError
 
+    def _close_when_dropped(self, close: Callable[[], None]) -> None:
+        self._finalizer = weakref.finalize(self, close)
+        self._finalizer.atexit = False  # the application's exit handlers may still use the watch
+
     def _pop_event(self) -> Event[V]:
-        event: Event[Any] = self._events.popleft()
+        # An event stays queued while it is decoded, so that an interruption does not lose it.
+        event: Event[Any] = self._events[0]
         codec: Codec[Any] = self._codec
-        return event if codec is BYTES else decode_event(event, codec)
+        if codec is not BYTES:
+            try:
+                event = decode_event(event, codec)
+            except DecodeError:
+                del self._events[0]
+                raise
+        del self._events[0]
+        return event
 
     def _pop_events(self) -> list[Event[V]]:
         codec: Codec[Any] = self._codec
+        events: list[Event[Any]] = []
         if codec is BYTES:
-            events: list[Event[Any]] = list(self._events)
-            self._events.clear()
-            return events
-        events = [self._pop_event()]
-        with suppress(DecodeError):  # the event stays queued, so the next call raises it
-            while self._events:
-                events.append(decode_event(self._events[0], codec))
-                self._events.popleft()
+            events += self._events
+        else:
+            with suppress(DecodeError):  # the event stays queued until it is the first one
+                for event in self._events:
+                    events.append(decode_event(event, codec))
+        if not events:
+            return [self._pop_event()]
+        undecoded = list(self._events)[len(events) :]
+        self._events.clear()
+        self._events += undecoded
         return events
 
     def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
@@ -370,7 +389,7 @@ class Watch(BaseWatch[V]):
                 _resume_in_child.pop(self, None)
 
         def start(delay_s: float) -> None:
-            start_quietly(daemon(partial(run, delay_s), THREAD_NAME))
+            start_thread(partial(run, delay_s), THREAD_NAME)
 
         def resume() -> None:
             self._loop.rewind(self._checkpoint)
@@ -417,7 +436,7 @@ class Watch(BaseWatch[V]):
 
     def _connect(self) -> None:
         self._calls = _ThreadCalls(self._transport, self._loop, self._space)
-        weakref.finalize(self, self._calls.close)
+        self._close_when_dropped(self._calls.close)
 
 
 _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
@@ -494,9 +513,7 @@ class AsyncWatch(BaseWatch[V]):
             except Exception as error:  # noqa: BLE001 - passed to the application
                 self._report(error, on_error)
 
-        task = asyncio.create_task(run(), name=THREAD_NAME)
-        _tasks.add(task)
-        task.add_done_callback(_tasks.discard)
+        start_task(run, THREAD_NAME)
         return self
 
     async def aclose(self) -> None:
@@ -549,8 +566,4 @@ class AsyncWatch(BaseWatch[V]):
 
     def _connect(self) -> None:
         self._calls = _TaskCalls(self._transport, self._loop, self._space)
-        weakref.finalize(self, self._calls.close_soon)
-
-
-_tasks: set[asyncio.Task[None]] = set()
-"""Keeps the tasks of `each` alive, because an event loop holds only weak references."""
+        self._close_when_dropped(self._calls.close_soon)

@@ -58,7 +58,8 @@ class AsyncTransport:
         self._lock = threading.Lock()
         self._runners: dict[AbstractEventLoop, AsyncRunner] = {}
         self._latest: AsyncRunner | None = None
-        weakref.finalize(self, _close_when_idle, self._runners)
+        finalizer = weakref.finalize(self, _close_when_idle, self._runners)
+        finalizer.atexit = False  # the application's exit handlers may still send requests
         _transports.add(self)
 
     @property
@@ -74,7 +75,7 @@ class AsyncTransport:
         runner = self._runners.get(get_running_loop()) or self._attach(request)
         return runner.submit(request)
 
-    call = start = submit
+    call = start = observe = submit
 
     def wait(self, call: Future[T]) -> Future[T]:
         """Return the future unchanged, for the caller to await.

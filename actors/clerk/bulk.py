@@ -1,11 +1,11 @@
-"""An I/O loop that times out on a lack of progress, instead of on the age of each request."""
+"""An actor that times out on a lack of progress, instead of on the age of each request."""
 
 import time
 from collections.abc import Callable
 
-from ...kv.clerk.outcomes import Ok
+from ...kv.clerk.outcomes import Completion, Ok
 from .connections import ErrorFactory, Target
-from .threaded import Runner
+from .threaded import ClerkActor
 
 STALL_S = 60.0
 """Bulk work gives up once none of its requests has succeeded for this long."""
@@ -14,11 +14,11 @@ NOTICE_S = 5.0
 """How long a wait lasts before it is reported. It is reported again whenever it has doubled."""
 
 OnWait = Callable[[float], object]
-"""Called, on any thread, with the seconds for which no request has succeeded."""
+"""Called, on the actor's thread, with the seconds for which no request has succeeded."""
 
 
-class BulkRunner(Runner):
-    """The I/O loop of a `BulkClerk`, which documents the arguments."""
+class BulkActor(ClerkActor):
+    """The actor of a `BulkClerk`, which documents the arguments."""
 
     def __init__(
         self,
@@ -35,16 +35,16 @@ class BulkRunner(Runner):
         self._restart_wait()
 
     def _turn(self) -> None:
-        if self.router.has_work:
+        if self._connections.router.has_work:
             self._check_progress()
         else:  # the caller may have waited for its input or output
             self._restart_wait()
         super()._turn()
 
-    def _deliver(self) -> None:
-        if any(isinstance(outcome, Ok) for _, outcome in self._undelivered):
+    def _deliver(self, completed: list[Completion]) -> None:
+        if any(isinstance(outcome, Ok) for _, outcome in completed):
             self._restart_wait()
-        super()._deliver()
+        super()._deliver(completed)
 
     def _restart_wait(self) -> None:
         self._waiting_since = time.monotonic()
@@ -56,7 +56,7 @@ class BulkRunner(Runner):
         if self._connections.has_connected:
             limit_s = max(limit_s, STALL_S)
         if waited_s >= limit_s:
-            self.router.time_out_all()
+            self._connections.router.time_out_all()
         elif waited_s >= self._notice_s:
             self._notice_s = 2 * waited_s
             self._on_wait(waited_s)

@@ -13,7 +13,8 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
+from functools import partial
 from importlib import import_module
 from types import BuiltinFunctionType
 from typing import Any
@@ -56,11 +57,26 @@ def park_if_forked() -> None:
         threading.Event().wait()
 
 
-def daemon(function: Callable[[], object], name: str) -> threading.Thread:
-    """Create a thread that does not continue in a forked child."""
+def start_thread(function: Callable[[], object], name: str) -> None:
+    """Run a function on a new daemon thread, which does not continue in a forked child.
+
+    `Thread.start` waits for the new thread under a lock, so it is not safe where a signal handler
+    may run. It also switches greenlets, which must not run between `fork` and `exec`. It is
+    therefore called on a short-lived thread, which can be started in one step.
+
+    Raises:
+        RuntimeError: The process cannot start a thread.
+    """
+
+    def start() -> None:
+        try:
+            threading.Thread(target=run, name=name, daemon=True).start()
+        except RuntimeError:  # there was room for only one more thread
+            run()
 
     def run() -> None:
         _started_in.set(process)
+        park_if_forked()
         ident = _native(_thread, "get_ident")()
         if is_native:
             _native_threads.add(ident)
@@ -76,15 +92,11 @@ def daemon(function: Callable[[], object], name: str) -> threading.Thread:
 
     process = current_process()
     is_native = not is_green()
-    return threading.Thread(target=run, name=name, daemon=True)
-
-
-def start_quietly(thread: threading.Thread) -> None:
-    """Start a thread without switching greenlets, which must not run between `fork` and `exec`."""
-    if is_green():
-        import_module("gevent").spawn(thread.start)
+    spawn = partial(copy_context().run, start)  # Sentry passes its scope on in `Thread.start`
+    if is_native:
+        _thread.start_new_thread(spawn, ())
     else:
-        thread.start()
+        import_module("gevent").spawn(spawn)
 
 
 def new_poll() -> "select.poll":

@@ -771,7 +771,7 @@ class Clerk(BaseClerk[Transport, V]):
                     error.add_note("The transaction had already been committed.")
                     raise
             except Exception as error:
-                if transaction._discard(type(error)):  # noqa: SLF001 - not for applications
+                if transaction._discard(error):  # noqa: SLF001 - not for applications
                     raise
             finally:
                 buffer.close()
@@ -928,7 +928,7 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Recipes
 
-    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: float | None = None) -> Lock:
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None) -> Lock:
         """Return a distributed lock, which a `with` block acquires and releases.
 
         Example:
@@ -938,7 +938,7 @@ class Clerk(BaseClerk[Transport, V]):
         Args:
             name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
-            timeout: Raise `TimeoutError` after waiting this many seconds. None waits forever.
+            timeout: Raise `TimeoutError` after waiting this long; see `Lock.acquire`.
 
         Raises:
             ValueError: The name contains `//` or ends with `/`.
@@ -946,7 +946,7 @@ class Clerk(BaseClerk[Transport, V]):
         return Lock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
-        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: float | None = None
+        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
     ) -> Semaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
@@ -967,7 +967,7 @@ class Clerk(BaseClerk[Transport, V]):
         value: V | Text = "",
         *,
         ttl: Duration = 10.0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Election[V]:
         """Return a candidate for a leader election, for use in a `with` block.
 

@@ -90,9 +90,9 @@ class Transaction(BaseTransaction[Transport, V]):
         self._check_open()
         return self
 
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is not None:
-            if not self._discard(error_type):
+    def __exit__(self, _type: object, error: BaseException | None, *_: object) -> None:
+        if error is not None:
+            if not self._discard(error):
                 raise Conflict("the transaction read inconsistent values; nothing was written")
             return
         if self._buffer.is_open:
@@ -112,11 +112,11 @@ class Transaction(BaseTransaction[Transport, V]):
             self._buffer.on_conflict()
             return False
 
-    def _discard(self, error_type: type[BaseException]) -> bool:
+    def _discard(self, error: BaseException) -> bool:
         """Close the transaction after an error. Return False if its reads may be the cause."""
         self._buffer.close()
         try:
-            return self._is_final(error_type) or self._drive(self._buffer.check_reads())
+            return self._is_final(error) or self._drive(self._buffer.check_reads())
         except Compacted:
             return False
 

@@ -6,19 +6,17 @@ import threading
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from ...actors.clerk.forks import current_process
-from ...actors.clerk.threads import daemon, new_wakeups, park_if_forked, wait_for_wakeup
+from ...actors.clerk.tasks import start_task
+from ...actors.clerk.threads import new_wakeups, park_if_forked, start_thread, wait_for_wakeup
 
 SIGNAL_POLL_S = 0.5
 """The longest that `join` sleeps at a time.
 
 The kernel may deliver a signal to any thread, but Python handles it only when the main one wakes.
 """
-
-_tasks: set[asyncio.Task[None]] = set()
-"""Keeps tasks alive, because an event loop holds only weak references."""
 
 
 class AsyncGroup:
@@ -28,10 +26,9 @@ class AsyncGroup:
         self._running: set[asyncio.Task[Any]] = set()
 
     def spawn(self, function: Callable[[], Coroutine[Any, Any, None]], name: str) -> None:
-        task = asyncio.create_task(function(), name=name)
-        for tasks in _tasks, self._running:
-            tasks.add(task)
-            task.add_done_callback(tasks.discard)
+        task = start_task(function, name)
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
 
     async def join(self, deadline: float) -> bool:
         """Wait for all tasks except the caller. Return False if the deadline passes first."""
@@ -43,36 +40,56 @@ class AsyncGroup:
 
 
 class Group:
-    """A set of daemon threads."""
+    """A set of daemon threads. A signal handler may interrupt its methods, and call them."""
 
     def __init__(self) -> None:
-        self._running: set[threading.Thread] = set()
-        self._changed = threading.Condition()
-        self._process = current_process()
+        self._running: set[_GroupThread] = set()
 
     def spawn(self, function: Callable[[], None], name: str) -> None:
-        def run() -> None:
-            try:
-                function()
-            finally:
-                if self._process.is_current:  # a forked child may have inherited a held lock
-                    with self._changed:
-                        self._running.discard(thread)
-                        self._changed.notify_all()
-
-        thread = daemon(run, name)
-        with self._changed:
-            thread.start()
-            self._running.add(thread)
+        thread = _GroupThread()
+        start_thread(partial(thread.run, function), name)
+        self._running.add(thread)
+        self._forget_finished()
 
     def join(self, deadline: float) -> bool:
         """Wait for all threads except the caller. Return False if the deadline passes first."""
-        with self._changed:
-            while self._running - {threading.current_thread()}:
-                if time.monotonic() >= deadline:
-                    return False
-                self._changed.wait(min(deadline - time.monotonic(), SIGNAL_POLL_S))
-        return True
+        while True:
+            self._forget_finished()
+            others = [each for each in self._running.copy() if not each.is_current]
+            if not others:
+                return True
+            seconds = deadline - time.monotonic()
+            if seconds <= 0:
+                return False
+            others[0].wait(min(seconds, SIGNAL_POLL_S))
+
+    def _forget_finished(self) -> None:
+        self._running.difference_update([each for each in self._running.copy() if each.is_finished])
+
+
+class _GroupThread:
+    def __init__(self) -> None:
+        self.is_finished = False
+        self._thread: threading.Thread | None = None
+        self._finished = threading.Lock()
+        self._finished.acquire()
+
+    @property
+    def is_current(self) -> bool:
+        return self._thread is threading.current_thread()
+
+    def run(self, function: Callable[[], None]) -> None:
+        self._thread = threading.current_thread()
+        try:
+            function()
+        finally:
+            self._thread = None
+            self.is_finished = True
+            self._finished.release()
+
+    def wait(self, timeout: float) -> None:
+        if self._finished.acquire(timeout=timeout):
+            self._finished.release()
 
 
 class AsyncWakeups:

@@ -5,7 +5,7 @@ In a sharded space, each part of its range has a revision of its own.
 
 import threading
 from bisect import bisect_right
-from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -91,7 +91,7 @@ class Contents:
     def __init__(self, prefix: Text) -> None:
         self.snapshot = self._empty = CacheSnapshot([(*key_range(prefix), 0)], {})
         self._prefix = prefix
-        self._publishing = threading.Lock()
+        self._publishing = threading.RLock()  # a signal handler may refresh during a refresh
 
     def refresh(self) -> RequestSteps[None]:
         behind = list(self.snapshot.positions)
@@ -139,14 +139,25 @@ class Contents:
         starts = list(revisions)
         ends = [*starts[1:], end]
         positions = list(zip(starts, ends, revisions.values(), strict=True))
-        with self._publishing:
+
+        def with_scan(current: CacheSnapshot) -> CacheSnapshot:
             # The scan is newer than `before`, even if a restore has lowered the space's revision.
-            known = self._empty if self.snapshot is before else self.snapshot
-            self.snapshot = known.with_scan(positions, values)
+            known = self._empty if current is before else current
+            return known.with_scan(positions, values)
+
+        self._update(with_scan)
 
     def publish(self, positions: list[Position], events: list[Event]) -> None:
+        self._update(lambda current: current.with_events(positions, events))
+
+    def _update(self, change: Callable[[CacheSnapshot], CacheSnapshot]) -> None:
         with self._publishing:
-            self.snapshot = self.snapshot.with_events(positions, events)
+            while True:
+                current = self.snapshot
+                changed = change(current)
+                if self.snapshot is current:  # otherwise a signal handler has published meanwhile
+                    self.snapshot = changed
+                    return
 
 
 class BaseMirror:

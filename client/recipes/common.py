@@ -3,14 +3,13 @@
 import math
 import secrets
 import socket
-import threading
 import time
 from traceback import format_exception_only
 from typing import Any, AnyStr, Generic, TypeVar
 
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
-from ...kv.clerk.op import Item, Request, Text
+from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import to_bytes, to_milliseconds
 from ...kv.commands.transaction import Compare
 from ..errors import UsageError
@@ -83,41 +82,6 @@ class LeaseHolder(ProcessLocal, Generic[L]):
         """
         lease_id = self.lease.id
         return op.in_space(self._clerk.target.space, op.lease(self._key) == lease_id)
-
-
-class BaseLock(LeaseHolder[L]):
-    """The state of a lock, a semaphore or an election."""
-
-    def __init__(self, clerk: object, name: Text, ttl: op.Duration, timeout: float | None) -> None:
-        super().__init__(clerk)
-        self.token = 0
-        self._name = name
-        self._prefix = key_prefix(name, b"lock")
-        self._value = b""  # the value of this client's key, which an election publishes
-        self._holders_max = 1
-        self._ttl = ttl
-        self._timeout = timeout
-        self._in_use = threading.Lock()  # held from the start of acquire until release
-        self._is_held = False
-
-    def __repr__(self) -> str:
-        state = "not held"
-        if self._is_held:
-            state = f"{'lost' if self.is_lost else 'held'} token={self.token}"
-        return f"<{type(self).__name__} {self._name!r} {state}>"
-
-    def _newest(self, token: int = 0) -> Request[list[Item]]:
-        """Build a read of a waiter's key and of the keys just ahead of it, newest first.
-
-        The waiter is the one with this token, or the newest one if the token is 0.
-        """
-        return op.sort(
-            self._prefix,
-            by="create_revision",
-            max_create_revision=token,
-            reverse=True,
-            limit=self._holders_max + 1,
-        )
 
 
 def key_prefix(name: Text, kind: bytes) -> bytes:

@@ -6,7 +6,7 @@ import os
 import time
 from pathlib import Path
 
-from ...actors.clerk.threads import daemon, start_quietly
+from ...actors.clerk.threads import start_thread
 from ...client import Target
 from ...client.target import operator_target
 from ...config import EMBEDDED_CONFIG, ConfigError
@@ -63,7 +63,7 @@ class Attachment:
 
     def watch(self) -> None:
         """Start the thread that replaces the supervisor if it dies or loses its installation."""
-        start_quietly(daemon(self._watch, "kvorum-embedded"))
+        start_thread(self._watch, "kvorum-embedded")
 
     def _watch(self) -> None:
         delay_s = CHECK_INTERVAL_S

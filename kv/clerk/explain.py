@@ -13,6 +13,9 @@ from ..commands.watch import Changes
 KEY_SHOWN_BYTES_MAX = 64
 RANGES_SHOWN_MAX = 20
 
+CLERK_BUG = "the clerk's thread hit a bug; please report it, with this process's log"
+"""Replaces the message of `ErrorCode.INTERNAL`, which blames a node."""
+
 REVISION_ADVICE = "read without revisions, or limit the request to one shard key"
 
 SpaceRange = tuple[bytes, KeyRange]

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
-from kvorum import AsyncClerk, Clerk, Cluster, Credentials, op
+from kvorum import AsyncClerk, Clerk, Cluster, Credentials
 from kvorum.actors.clerk.aio import AsyncRunner
-from kvorum.actors.clerk.threaded import Runner
+from kvorum.actors.clerk.threaded import ClerkActor
 from kvorum.kv.clerk.router import Router
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
@@ -41,9 +41,10 @@ def results_kept(router: Router) -> tuple[BatchResult, ...]:
     return response.batches
 
 
-def runner_of(clerk: Clerk) -> Runner:
-    """Return a clerk's runner, creating it if the clerk has not connected yet."""
-    return clerk._transport._current_runner(op.get("key"))
+def actor_of(clerk: Clerk) -> ClerkActor:
+    """Return the actor of a clerk that has sent a request."""
+    assert clerk._transport._latest is not None
+    return clerk._transport._latest
 
 
 def async_runner_of(clerk: AsyncClerk) -> AsyncRunner:

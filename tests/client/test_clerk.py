@@ -1,15 +1,12 @@
 """The blocking Clerk against a real node."""
 
 import gc
-import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import timedelta
-from types import CodeType, FrameType
-from typing import Any, assert_type
+from typing import assert_type
 
 import pytest
 
@@ -19,6 +16,7 @@ from kvorum import (
     ClerkClosed,
     Cluster,
     Conflict,
+    InternalError,
     InvalidRequest,
     LeaseExpired,
     NotANumber,
@@ -29,15 +27,11 @@ from kvorum import (
     Unavailable,
     op,
 )
-from kvorum.actors.clerk import threaded
-from kvorum.actors.clerk.threaded import Runner
 from kvorum.kv.clerk.op import Item
-from tests.client.conftest import results_kept, run_in_fork, runner_of
+from tests.client.conftest import actor_of, results_kept, run_in_fork
 from tests.waiting import until
 
 NO_SERVER = ["127.0.0.1:1"]
-
-Trace = Callable[[FrameType, str, Any], Any]
 
 
 def test_text_is_stored_as_utf8_and_bytes_unchanged(clerk):
@@ -214,26 +208,7 @@ def test_many_threads_share_a_clerk(clerk):
     assert result.count(b"<") == 320
 
 
-def test_a_single_caller_runs_the_turns_itself(clerk, monkeypatch):
-    """The background thread stays asleep, which saves two context switches."""
-    clerk.put("k", "v")
-    runner = runner_of(clerk)
-    turn, threads = runner._turn, []
-
-    def count() -> None:
-        threads.append(threading.get_ident())
-        turn()
-
-    monkeypatch.setattr(runner, "_turn", count)
-    for number in range(20):
-        clerk.put("k", f"{number}")
-        assert clerk.get("k") == f"{number}".encode()
-
-    assert set(threads) == {threading.get_ident()}
-    assert runner._background_wakeups.empty() and runner._running_thread == threaded.NO_THREAD
-
-
-def test_pending_calls_complete_after_the_running_thread_returns(clerk):
+def test_threads_may_mix_futures_pipelines_and_blocking_calls(clerk):
 
     def work(name: int) -> None:
         for number in range(30):
@@ -262,80 +237,17 @@ def test_pending_calls_complete_after_the_running_thread_returns(clerk):
     ] * 8
 
 
-def test_ctrl_c_while_waiting_ends_only_that_call(monkeypatch):
-    with Clerk(NO_SERVER, timeout=0.3) as clerk:
-        runner = runner_of(clerk)
-        sleep = runner._sleep
+def test_after_a_bug_in_its_thread_the_next_call_starts_a_new_one(clerk, monkeypatch, caplog):
+    clerk.get("bug")
+    for call, error in (clerk.increment, OutcomeUnknown), (clerk.get, InternalError):
+        connections = actor_of(clerk)._connections
+        for method in "read", "write":
+            monkeypatch.setattr(connections.router, method, lambda *_: 1 / 0)
+        with pytest.raises(error, match="the clerk's thread hit a bug"):
+            call("bug")
+        assert clerk.put("bug", "1") and not connections.descriptors
 
-        def interrupt() -> None:
-            monkeypatch.setattr(runner, "_sleep", sleep)
-            raise KeyboardInterrupt
-
-        monkeypatch.setattr(runner, "_sleep", interrupt)
-        with pytest.raises(KeyboardInterrupt):
-            clerk.get("k")
-        with pytest.raises(Unavailable):
-            clerk.get("k")
-
-
-def test_ctrl_c_within_a_turn_closes_the_clerk(monkeypatch):
-    """The router may be inconsistent, so pending and later calls have to fail."""
-    with Clerk(NO_SERVER) as clerk:
-        connections = runner_of(clerk)._connections
-        decide = connections.step
-
-        def interrupt() -> None:
-            monkeypatch.setattr(connections, "step", decide)
-            raise KeyboardInterrupt
-
-        monkeypatch.setattr(connections, "step", interrupt)
-        with pytest.raises(KeyboardInterrupt):
-            clerk.get("k")
-        with pytest.raises(ClerkClosed):
-            clerk.get("k")
-        runner_of(clerk)._thread.join(30)
-        assert not runner_of(clerk)._thread.is_alive()
-
-
-@pytest.mark.parametrize("line", range(1, 25))
-def test_ctrl_c_at_any_line_leaves_no_call_hanging(line):
-    functions = (Runner.wait, Runner._run_turns, Runner._stop_running)
-    codes = {function.__code__ for function in functions}
-    with Clerk(NO_SERVER, timeout=0.02) as clerk:
-        with suppress(KeyboardInterrupt, Unavailable), _interrupted(codes, line):
-            clerk.get("k")
-        assert isinstance(_error_of_background_call(clerk), Unavailable | ClerkClosed)
-        with pytest.raises((Unavailable, ClerkClosed)):
-            clerk.get("k")
-
-
-@contextmanager
-def _interrupted(functions: set[CodeType], line: int) -> Iterator[None]:
-    """Raise KeyboardInterrupt before the n-th line that runs in these functions."""
-    remaining = line
-
-    def trace(frame: FrameType, event: str, _: object) -> Trace | None:
-        nonlocal remaining
-        if event == "line":
-            remaining -= 1
-            if remaining == 0:
-                raise KeyboardInterrupt
-        return trace if frame.f_code in functions else None
-
-    sys.settrace(trace)
-    try:
-        yield
-    finally:
-        sys.settrace(None)
-
-
-def _error_of_background_call(clerk: Clerk) -> BaseException | None:
-    try:
-        return clerk.submit(op.get("k")).exception(10)
-    except ClerkClosed as closed:
-        return closed
-    except TimeoutError as stuck:
-        return stuck
+    assert "ZeroDivisionError" in caplog.text
 
 
 def test_errors_name_the_limit_that_was_exceeded(clerk):
@@ -426,25 +338,25 @@ def test_a_forked_child_gets_its_own_session_and_leaves_the_parents_leases_alone
     clerk.put("forked/parent", "alive", lease=lease)
     next(watch)
     assert watch.poll(0) is None  # its waiting read is in flight during the fork
-    session = runner_of(clerk).router.session().id
+    session = actor_of(clerk)._connections.router.session().id
 
     def child() -> None:
         with clerk, lease, clerk.lease(30) as own:
             clerk.put("forked/child", "1", lease=own)
             assert next(watch).key == b"forked/child"
-            assert runner_of(clerk).router.session().id not in (0, session)
+            assert actor_of(clerk)._connections.router.session().id not in (0, session)
             assert lease.is_lost and not own.is_lost
 
     assert run_in_fork(child) == 0
     assert clerk.get("forked/parent") == b"alive" and not lease.is_lost
-    assert lease.revoke() and runner_of(clerk).router.session().id == session
+    assert lease.revoke() and actor_of(clerk)._connections.router.session().id == session
     watch.close()
 
 
 def test_the_thread_stops_when_an_unclosed_clerk_is_garbage_collected(cluster):
     clerk = Clerk(cluster.endpoints)
-    thread = runner_of(clerk)._thread
     clerk.get("k")
+    (thread,) = [each for each in threading.enumerate() if each.ident == actor_of(clerk)._thread_id]
     del clerk
     gc.collect()
 
@@ -463,12 +375,11 @@ def test_a_write_returns_its_revision(clerk):
 
 def test_an_idle_clerk_acknowledges_its_results(clerk):
     clerk.put("idle", "v")
-    runner = runner_of(clerk)
+    connections = actor_of(clerk)._connections
 
-    until(lambda: results_kept(runner.router) == ())
+    until(lambda: results_kept(connections.router) == ())
 
-    until(lambda: runner._running_thread == threaded.NO_THREAD and not runner._has_timer)
-    assert runner._connections.due() == float("inf")
+    until(lambda: connections.due() == float("inf"))
 
 
 def test_a_write_to_a_hung_node_has_an_unknown_outcome():

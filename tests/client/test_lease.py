@@ -2,8 +2,8 @@
 
 import asyncio
 import math
-import threading
 import time
+from concurrent.futures import Future
 from queue import SimpleQueue
 from unittest.mock import Mock, patch
 
@@ -24,7 +24,9 @@ def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_check
     schedule.add(state_of(lease), granted_at)
     assert not is_checked or lease.is_lost
 
-    schedule.on_failed([state_of(lease)], OutcomeUnknown("a long command is being applied"))
+    schedule.on_failed(
+        [state_of(lease)], OutcomeUnknown("a long command is being applied"), granted_at
+    )
     schedule.on_renewed([state_of(lease)], [True], time.monotonic())
 
     assert (lease.is_lost, bool(schedule)) == (is_checked, not is_checked)
@@ -98,14 +100,26 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
 
     def renew(request):
         requests.put(request)
-        return [False] * len(request.command.leases)  # which ends the thread
+        response = Future[list[bool]]()
+        response.set_result([False] * len(request.command.leases))  # which ends the thread
+        return response
 
-    keeper = LeaseKeeper(Mock(call=renew, is_closed=False))
+    keeper = LeaseKeeper(Mock(submit=renew, is_closed=False))
     due = Terms(TTL_S, time.monotonic() - TTL_S / 2, math.inf)
-    no_threads = patch.object(threading.Thread, "start", side_effect=RuntimeError)
+    no_threads = patch("_thread.start_new_thread", side_effect=RuntimeError)
     with no_threads, pytest.raises(RuntimeError):
         keeper.hold(1, due)
 
-    keeper.hold(2, due)
+    lease = keeper.hold(2, due)
 
-    assert requests.get(timeout=30).command == keep_alive(2).command
+    assert requests.get(timeout=30).command == keep_alive(lease).command
+
+
+def test_a_lease_is_renewed_again_in_time_although_a_renewal_gets_no_response():
+    now = time.monotonic()
+    lease, schedule = BaseLease(1, Terms(TTL_S, now, math.inf)), RenewalSchedule()
+    schedule.add(state_of(lease), now)
+
+    renewals = [second for second in range(TTL_S) if schedule.due(now + second)[0]]
+
+    assert len(renewals) == 2 and renewals[-1] < 0.75 * TTL_S

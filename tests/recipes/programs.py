@@ -47,6 +47,7 @@ class FaultyClerk(Clerk):
 def report(clerk: Clerk, name: str) -> None:
     """Make one fenced and one unfenced write under a lock."""
     with clerk.lock(name, ttl=TTL_S) as lock:
+        clerk.get(f"{name}/checked")
         clerk.txn(when=[lock.fence], then=[op.append(f"{name}/checked", f"{lock.token} ")])
         clerk.append(f"{name}/unchecked", f"{lock.token} ")
 

@@ -1,9 +1,12 @@
 """Locks whose holders and waiters are paused and killed."""
 
 import asyncio
+import gc
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from datetime import timedelta
 from random import Random
 
 import pytest
@@ -12,7 +15,7 @@ from kvorum import (
     AsyncClerk,
     AsyncLock,
     Clerk,
-    LeaseExpired,
+    Cluster,
     Lock,
     OutcomeUnknown,
     Unavailable,
@@ -21,15 +24,15 @@ from kvorum import (
 )
 from kvorum.kv.commands.transaction import Transaction
 from tests.client.faults.harness import Fault, Trial
-from tests.waiting import until
+from tests.waiting import async_until, until
 
-FAULT_POINTS = range(1, 5)
-"""The `report` program makes four requests."""
+FAULT_POINTS = range(1, 6)
+"""The `report` program makes five requests."""
 
 
 @pytest.mark.slow
 def test_fence_stops_the_write_of_a_paused_holder(clerk, run):
-    holder = run("report", "report", calls=1)  # the lock transaction
+    holder = run("report", "report", calls=2)  # its first request under the lock
     holder.wait()
     with clerk.lock("report") as lock:
         clerk.txn(when=[lock.fence], then=[op.append("report/checked", "new")])
@@ -121,24 +124,71 @@ async def test_waiters_are_woken_one_at_a_time_in_order_of_arrival(cluster):
 def test_timeout_and_exception_both_leave_the_queue(clerk):
     with suppress(ZeroDivisionError), clerk.lock("busy"):
         with pytest.raises(TimeoutError):
-            clerk.lock("busy", timeout=0.1).acquire()
+            clerk.lock("busy", timeout=timedelta(seconds=0.1)).acquire()
         with pytest.raises(TimeoutError):
             clerk.lock("busy").acquire(timeout=0)
-        assert clerk.count("busy//") == 1
+        until(lambda: clerk.count("busy//") == 1, seconds=5)  # sooner than the leases expire
         raise ZeroDivisionError
     assert clerk.count("busy//") == 0
 
 
-def test_waiter_with_an_expired_lease_does_not_get_the_lock(cluster, clerk):
-    with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as executor:
+@pytest.mark.parametrize("ttl", [2, 3600], ids=["at its next renewal", "when its turn comes"])
+def test_waiter_whose_lease_has_ended_rejoins_the_queue(cluster, clerk, ttl):
+    with ThreadPoolExecutor(1) as executor, cluster.clerk(timeout=30) as other:
+        waiter = other.lock("late", ttl=ttl)
         with clerk.lock("late") as lock:
-            waiting = executor.submit(other.lock("late").acquire)
+            waiting = executor.submit(waiter.acquire)
             until(lambda: clerk.count("late//") == 2)
-            for item in clerk.scan("late//"):
-                if item.lease != lock.lease.id:
-                    clerk.revoke(item.lease)
-        with pytest.raises(LeaseExpired):
-            waiting.result(60)
+            (lease,) = {item.lease for item in clerk.scan("late//")} - {lock.lease.id}
+            clerk.revoke(lease)
+            if ttl == 2:
+                until(lambda: clerk.count("late//") == 2)
+        assert waiting.result(60) > lock.token and clerk.txn(when=[waiter.fence]).succeeded
+        waiter.release()
+
+
+@pytest.mark.slow
+async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
+    with Cluster(nodes=1) as cluster:
+        async with cluster.async_clerk(60) as patient, cluster.async_clerk(0.2) as hasty:
+            for db in patient, hasty:
+                await db.put("connected", "", timeout=60)
+            cluster.pause("node1")
+            started_at = time.monotonic()
+            lock = hasty.lock("long", ttl=2)
+            acquiring = asyncio.create_task(lock.acquire(timeout=600))
+            with pytest.raises(TimeoutError):
+                await patient.lock("short", ttl=600).acquire(timeout=1)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(patient.lock("cancelled", ttl=600).acquire(), 1)
+            assert 2 <= time.monotonic() - started_at < 10
+            cluster.resume("node1")
+
+            assert await acquiring and not lock.is_lost
+            with cluster.clerk(60) as observer:
+                await async_until(lambda: observer.leases() == [lock.lease.id])
+
+
+def test_only_a_lock_from_a_bare_acquire_stays_held_without_a_reference(clerk):
+    bare, entered = clerk.lock("bare"), clerk.lock("entered")
+    bare.acquire()
+    entered.__enter__()
+    leases = [bare.lease._state, entered.lease._state]
+    del bare, entered
+    gc.collect()
+
+    assert [lease.is_held for lease in leases] == [True, False]
+
+
+def test_repr_does_not_give_up_a_lock_or_a_job_whose_renewal_is_overdue(clerk):
+    queue = clerk.queue("repr")
+    queue.put("job")
+    with clerk.lock("repr", ttl=600) as lock, queue.take() as job:
+        for holder, lease in (lock, lock.lease), (job, job._claim.lease):
+            lease._state.valid_until = 0
+            assert "lost" in repr(holder)
+            lease._state.on_renewed(time.monotonic())
+            assert not holder.is_lost
 
 
 def test_waiter_whose_key_was_deleted_rejoins_the_queue(cluster, clerk):

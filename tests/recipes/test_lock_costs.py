@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, op
+from kvorum import Clerk, op
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import decode
@@ -78,15 +78,16 @@ def test_lock_works_in_a_space_that_was_recreated_as_sharded(cluster, clerk):
 
 
 @pytest.mark.parametrize("space", ["", "sharded"])
-def test_woken_waiter_whose_lease_was_reissued_does_not_get_the_lock(clerk, space):
+def test_woken_waiter_whose_lease_was_reissued_rejoins_the_queue(clerk, space):
     db = clerk.space(space)
     db.put("cost//lock/holder", "")
     with ThreadPoolExecutor(1) as executor:
-        waiting = wait_in_line(executor, db, db.lock("cost", ttl=TTL_S))
+        lock = db.lock("cost", ttl=TTL_S)
+        waiting = wait_in_line(executor, db, lock)
         clerk.call(Request(ReissueLeases()))
         db.delete("cost//lock/holder")
-        with pytest.raises(LeaseExpired):
-            waiting.result(60)
+        assert waiting.result(60) and db.txn(when=[lock.fence]).succeeded
+        assert clerk.keep_alive(lock.lease) == [True]
     clerk.batch(map(op.revoke, clerk.leases()))
     until(lambda: not db.count("cost//"))
 

@@ -1,8 +1,6 @@
 # Generated from client/recipes/base.py by `make generate`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
-import math
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
@@ -78,28 +76,14 @@ def read_clock(clerk: ClerkLike[Any], key: bytes) -> tuple[int, int]:
     return revision, now_ms
 
 
-def wait_for_change(
-    clerk: ClerkLike[Any],
-    key_range: tuple[bytes, bytes],
-    after: int,
-    deadline: float = math.inf,
-    *,
-    puts: bool = True,
-) -> bool:
-    """Wait for a key in `key_range` to change after revision `after`.
-
-    Returns False if `deadline`, on the monotonic clock, passes first. Returns True after a change,
-    and also if a change may have been missed, for example because the revision was compacted.
-    If `puts` is False, only deletions count.
-    """
-    if time.monotonic() >= deadline:
-        return False
+def wait_for_change(clerk: ClerkLike[Any], key_range: tuple[bytes, bytes], after: int) -> None:
+    """Wait until a key in `key_range` has changed after a revision, or may have changed."""
     start, end = key_range
-    with clerk.watch(start=start, end=end, after=after, puts=puts) as watch:
+    with clerk.watch(start=start, end=end, after=after) as watch:
         try:
-            return watch.poll(deadline - time.monotonic()) is not None
+            watch.poll()
         except Compacted:
-            return True
+            return
 
 
 def abandon(lease: Lease) -> None:

@@ -22,7 +22,7 @@ class Election(Lock, Generic[V]):
         value: V | Text = "",
         *,
         ttl: op.Duration = 10.0,
-        timeout: float | None = None,
+        timeout: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "election")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
@@ -34,7 +34,6 @@ class Election(Lock, Generic[V]):
 
         Raises:
             TimeoutError: Another candidate led for the whole timeout that was set on the election.
-            LeaseExpired: This candidate lost its place in the queue.
             UsageError: This candidate already leads or is campaigning.
         """
         return self.acquire()

@@ -6,25 +6,41 @@ revision is both the client's position in the queue and its fencing token. A wai
 key before its own, so a release wakes one client instead of all of them.
 
 One write grants the lease and creates the key, and another revokes the lease. Waiters only read.
+A waiter holds nothing, so one that loses its place in the queue takes a new one at the end.
 """
 
-import secrets
+import math
 import time
 from contextlib import suppress
-from typing import Any, NamedTuple, Self
+from typing import Any, Self
 
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Request, Text
-from ...errors import Compacted, KvorumError, LeaseExpired, NotApplied, UsageError
-from ...lease import Lease, Terms
-from ..common import BaseLock, check_count, deadline_after, key_prefix, random_lease_id
-from .base import ClerkLike, check_clerk, is_sharded, read_together, wait_for_change
+from ...errors import (
+    Compacted,
+    KvorumError,
+    LeaseExpired,
+    NotApplied,
+    OutcomeUnknown,
+    Overloaded,
+    Unavailable,
+    UsageError,
+)
+from ...lease import RENEWALS_PER_TTL, Lease, Terms, state_of
+from ..background import Group
+from ..common import check_count, key_prefix, random_lease_id, together
+from ..lock_state import BaseLock, Patience, Place, Stage
+from .base import ClerkLike, check_clerk, is_sharded
 
+LEAVE_S = 0.25
+"""How long a waiter that gives up waits for its key to be deleted. That goes on afterwards."""
 
-class _Release(NamedTuple):
-    key: bytes
-    lease: Lease
-    was_lost: bool  # when `release` was first called
+RETRY_S = 0.1
+"""The pause before a waiter joins the queue again."""
+
+_PLACE_LOST = "this client has lost its place in the queue of waiters"
+
+_Place = Place[Lease]
 
 
 class Lock(BaseLock[Lease]):
@@ -45,23 +61,24 @@ class Lock(BaseLock[Lease]):
         name: Text,
         *,
         ttl: op.Duration = 10.0,
-        timeout: float | None = None,
+        timeout: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "lock")
         super().__init__(clerk.with_codec("bytes"), name, ttl, timeout)
-        self._failed_release: _Release | None = None
 
-    def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> int:
+    def acquire(self, *, blocking: bool = True, timeout: op.Duration | None = None) -> int:
         """Wait for the lock, and return the fencing token.
 
         Args:
             blocking: If False, return 0 at once when another client holds the lock. A token is
                 never 0, so `if lock.acquire(blocking=False):` works as with `threading.Lock`.
-            timeout: Seconds to wait, or 0 to try once. Defaults to the timeout set on the lock.
+            timeout: How long to wait for other holders, or for an unavailable cluster. Defaults to
+                the timeout set on the lock. 0 tries once, and None waits forever; with those, the
+                first request has the clerk's timeout.
 
         Raises:
-            TimeoutError: Another client held the lock for the whole timeout.
-            LeaseExpired: This client lost its place in the queue, for example while it was paused.
+            TimeoutError: Another client held the lock for the whole timeout. If the cluster did not
+                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
             UsageError: This instance already holds the lock or is waiting for it.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
@@ -69,32 +86,9 @@ class Lock(BaseLock[Lease]):
         """
         if not blocking and timeout is not None:
             raise ValueError("pass either blocking=False or a timeout, not both")
-        if not self._in_use.acquire(blocking=False):
-            raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-        timeout = self._timeout if timeout is None else timeout
-        deadline = deadline_after(timeout if blocking else 0)
-        token = 0
-        # The time keeps a semaphore's waiters in order, so that each watches a narrow range.
-        key = self._prefix + b"%016x%s" % (time.time_ns(), secrets.token_hex(8).encode())
-        leases: list[Lease] = []
-        try:
-            revision, queue = self._join(key, leases)
-            token = self._wait_for_turn(key, leases[0], revision, queue, deadline)
-        finally:
-            if not token:
-                self._in_use.release()
-                if leases:
-                    with suppress(KvorumError):  # the lease then expires
-                        self._leave(key, leases[0])
-        if token:
-            self.token = token
-            self._key = key
-            self._lease = leases[0]
-            self._is_held = True
-            self._failed_release = None
-        elif blocking:
-            raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
-        return token
+        if not blocking:
+            return self._try_acquire(Patience(0), is_in_block=False)
+        return self._acquire(self._timeout if timeout is None else timeout, is_in_block=False)
 
     def release(self) -> None:
         """Release the lock to the next waiter.
@@ -106,111 +100,198 @@ class Lock(BaseLock[Lease]):
             LeaseExpired: The lock had already been lost, so others may have held it meanwhile.
             UsageError: This instance does not hold the lock.
         """
-        release = self._failed_release
-        is_repeated = release is not None
-        if release is None:
-            if not self._is_held:
-                raise UsageError(f"cannot release {self!r}, because it is not held")
-            release = _Release(self._key, self.lease, self.is_lost)
-            self._is_held = False
-            self._in_use.release()
-        self._failed_release = None
+        place = self._place
+        if place is None or place.stage is Stage.GONE:
+            raise UsageError(f"cannot release {self!r}, because it is not held")
         try:
-            was_alive = self._leave(release.key, release.lease)
-        except BaseException:
-            if not self._is_held:  # unless this instance has been acquired again meanwhile
-                self._failed_release = release
+            place.begin_leaving()
+        except BaseException:  # an interruption must not leave the lease to be renewed forever
+            place.begin_leaving()
             raise
-        # A repeated call may find the lease ended by the first one, which is not a loss.
-        if not was_alive and (release.was_lost or not is_repeated):
-            raise LeaseExpired("the lock was lost before it was released", key=release.key)
+        was_alive = self._leave(place)
+        if not place.on_left(was_alive=was_alive):
+            raise LeaseExpired("the lock was lost before it was released", key=place.key)
 
     def locked(self) -> bool:
         """Return whether a new `acquire` would have to wait, for this client or any other."""
         return self._clerk.call(op.count(self._prefix)) >= self._holders_max
 
     def __enter__(self) -> Self:
-        self.acquire()
+        self._acquire(self._timeout, is_in_block=True)
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if not self._is_held and self._failed_release is None:  # released inside the block
-            return
+        place = self._place
         try:
             self.release()
+        except UsageError:  # it was released inside the block
+            return
         except KvorumError:
             if error_type is None:  # otherwise keep the block's own exception
                 raise
+        except BaseException:  # an interruption, which may have come before the release began
+            if place:
+                place.begin_leaving()
+            raise
 
-    def _leave(self, key: bytes, lease: Lease) -> bool:
-        """Leave the queue of waiters, and return whether the lease was still alive."""
-        was_alive = lease.revoke()
-        if was_alive and is_sharded(self._clerk):
-            with suppress(KvorumError):  # its region deletes the key too, but only a little later
-                self._clerk.call(op.delete(key))
-        return was_alive
+    def _acquire(self, timeout: op.Duration | None, *, is_in_block: bool) -> int:
+        token = self._try_acquire(Patience(timeout), is_in_block=is_in_block)
+        if not token:
+            raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
+        return token
 
-    def _join(self, key: bytes, leases: list[Lease]) -> tuple[int, list[Item]]:
-        """Join the queue of waiters with a new lease, and return the result of `_enqueue`.
+    def _try_acquire(self, patience: Patience, *, is_in_block: bool) -> int:
+        """Return the fencing token once this client holds the lock, or 0 at the deadline."""
+        if self._is_held or not self._acquiring.acquire(blocking=False):
+            raise UsageError(f"{self!r} is already in use; create one lock for each holder")
+        try:
+            while True:
+                try:
+                    return self._queue_once(patience, is_in_block=is_in_block)
+                except LeaseExpired:
+                    if not patience.seconds_left:
+                        return 0
+                except (OutcomeUnknown, Overloaded, Unavailable):
+                    if not (patience.outlasts_outages and patience.seconds_left):
+                        raise
+                time.sleep(RETRY_S)
+        finally:
+            self._acquiring.release()
 
-        The lease is added to `leases` if it may have been granted, even if this call fails.
-        """
+    def _queue_once(self, patience: Patience, *, is_in_block: bool) -> int:
+        """Like `_try_acquire`, but raise `LeaseExpired` if this client loses its place."""
+        place: _Place = Place(self._prefix)
+        try:
+            revision, queue = self._join(place, patience)
+            token = self._wait_for_turn(place, revision, queue, patience)
+            if token:
+                self._on_acquired(place, token, is_in_block=is_in_block)
+            else:
+                self._give_up(place, math.inf if patience.tries_once else LEAVE_S)
+        except BaseException as error:
+            self._give_up(place, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
+            raise
+        return token
+
+    def _join(self, place: _Place, patience: Patience) -> tuple[int, list[Item]]:
+        """Join the queue of waiters with a new lease, and return the result of `_enqueue`."""
         link = self._clerk._link  # noqa: SLF001 - not for applications
         space = self._clerk.target.space
         router = link.transport.router
         if space and not (router and router.shards.has_used(space)):
-            self._clerk.call(op.contains(key))  # reveals whether the space is sharded
+            # This reveals whether the space is sharded.
+            self._clerk.call(patience.limit(op.contains(place.key)))
+        terms = Terms.starting_now(self._ttl, None)
         if not is_sharded(self._clerk):
             lease_id = random_lease_id()
-            terms = Terms.starting_now(self._ttl, None)
+            grant = op.grant(terms.ttl, lease=lease_id)
             may_exist = True
             try:
-                return self._enqueue(key, lease_id, op.grant(terms.ttl, lease=lease_id))
+                return self._enqueue(place.key, lease_id, patience, grant)
             except NotApplied:
                 may_exist = False
                 if not is_sharded(self._clerk):  # it may have been recreated as a sharded space
                     raise
             finally:
                 if may_exist:
-                    leases.append(link.lease_keeper.hold(lease_id, terms))
-        leases.append(self._clerk.lease(self._ttl))  # leases are in another region
-        return self._enqueue(key, leases[0].id)
+                    place.attach(link.lease_keeper.hold(lease_id, terms))
+        # Leases are in another region, so the grant needs a write of its own.
+        lease_id = self._clerk.call(patience.limit(op.grant(terms.ttl)))
+        place.attach(link.lease_keeper.hold(lease_id, terms))
+        return self._enqueue(place.key, lease_id, patience)
 
-    def _enqueue(self, key: bytes, lease_id: int, *first: Request[Any]) -> tuple[int, list[Item]]:
+    def _enqueue(
+        self, key: bytes, lease_id: int, patience: Patience, *first: Request[Any]
+    ) -> tuple[int, list[Item]]:
         """Run the requests `first` and create this client's key, in one transaction.
 
         Return the revision, and the newest keys in the queue of waiters, starting with this one.
         """
         steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
-        transaction = self._clerk.txn(then=steps)
+        transaction = self._clerk.call(patience.limit(op.txn(then=steps)))
         *_, revision, queue = transaction.results
         return revision, queue
 
     def _wait_for_turn(
-        self, key: bytes, lease: Lease, revision: int, queue: list[Item], deadline: float
+        self, place: _Place, revision: int, queue: list[Item], patience: Patience
     ) -> int:
-        """Return the fencing token once this client holds the lock, or 0 at the deadline."""
+        """Return the fencing token once no other key is in the way, or 0 at the deadline."""
+        lease = place.lease
+        assert lease is not None
         has_waited = False
         while len(queue) > self._holders_max:
             own, *older = queue
-            keys = [item.key for item in older]  # one of them must go, whatever older ones do
-            predecessors = min(keys), max(keys) + b"\0"
-            if not wait_for_change(self._clerk, predecessors, revision, deadline, puts=False):
+            if not self._wait_for_deletion(older, revision, lease, patience):
                 return 0
-            with suppress(Compacted):  # a slow read has outlasted the history
-                newest = self._newest(own.create_revision)
-                revision, (queue,) = read_together(self._clerk, newest)
             has_waited = True
-            # Join the queue again if the key is gone, or if a restore has attached it to another
-            # lease. Joining fails if this client's lease has ended.
-            if not queue or (queue[0].key, queue[0].lease) != (key, lease.id):
-                revision, queue = self._enqueue(key, lease.id, op.delete(key))
+            with suppress(Compacted):  # a slow read has outlasted the history
+                read = together(self._newest(own.create_revision))
+                revision, transaction = self._clerk.call(patience.limit(read))
+                (queue,) = transaction.results
+            # The key may have been deleted, or a restore may have attached it to another lease.
+            if not queue or (queue[0].key, queue[0].lease) != (place.key, lease.id):
+                raise LeaseExpired(_PLACE_LOST)
         # In a sharded space, a key is deleted a moment after its lease ends, so finding the key
         # does not prove that the lease still exists.
-        must_check = has_waited and is_sharded(self._clerk)
-        if must_check and not self._clerk.call(op.time_to_live(lease, keys=False)):
-            raise LeaseExpired("the lease ended while this client waited for the lock", key=key)
+        if has_waited and is_sharded(self._clerk):
+            look_up = op.time_to_live(lease, keys=False)
+            if not self._clerk.call(patience.limit(look_up)):
+                raise LeaseExpired(_PLACE_LOST)
+        if not state_of(lease).is_valid:
+            self._renew(lease, patience)
         return int(queue[0].create_revision)
+
+    def _wait_for_deletion(
+        self, older: list[Item], after: int, lease: Lease, patience: Patience
+    ) -> bool:
+        """Wait until one of these keys may have been deleted. Return False at the deadline."""
+        if not patience.seconds_left:
+            return False
+        patience.on_waiting()
+        keys = [item.key for item in older]
+        end = max(keys) + b"\0"
+        with self._clerk.watch(start=min(keys), end=end, after=after, puts=False) as watch:
+            while seconds := min(patience.seconds_left, lease.ttl / RENEWALS_PER_TTL):
+                try:
+                    if watch.poll(seconds) is not None:
+                        return True
+                except Compacted:
+                    return True
+                if not state_of(lease).is_held:  # a renewal has found that it has ended
+                    raise LeaseExpired(_PLACE_LOST)
+        return False
+
+    def _renew(self, lease: Lease, patience: Patience) -> None:
+        """Renew a lease that an outage has left overdue, or the lock would seem lost at once."""
+        requested_at = time.monotonic()
+        (is_alive,) = self._clerk.call(patience.limit(op.keep_alive(lease)))
+        if not is_alive:
+            raise LeaseExpired(_PLACE_LOST)
+        state_of(lease).on_renewed(requested_at)
+
+    def _give_up(self, place: _Place, wait_s: float, *, was_lost: bool = False) -> None:
+        """Leave the queue in the background, and wait a limited time for that."""
+
+        def leave() -> None:
+            with suppress(KvorumError):  # the lease then expires
+                self._leave(place)
+                if was_lost:  # after a restore, the key outlives its original lease
+                    self._clerk.call(op.delete(place.key))
+
+        place.begin_leaving()
+        if place.lease is not None:
+            leaving = Group()
+            leaving.spawn(leave, "kvorum-lock")
+            leaving.join(time.monotonic() + wait_s)
+
+    def _leave(self, place: _Place) -> bool:
+        """Leave the queue of waiters, and return whether the lease was still alive."""
+        assert place.lease is not None
+        was_alive = place.lease.revoke()
+        if was_alive and is_sharded(self._clerk):
+            with suppress(KvorumError):  # its region deletes the key too, but only a little later
+                self._clerk.call(op.delete(place.key))
+        return was_alive
 
 
 class Semaphore(Lock):
@@ -227,7 +308,7 @@ class Semaphore(Lock):
         limit: int,
         *,
         ttl: op.Duration = 10.0,
-        timeout: float | None = None,
+        timeout: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "semaphore")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)

@@ -5,7 +5,6 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
-from weakref import finalize
 
 from ....actors.clerk.forks import current_process
 from ....kv.clerk import op
@@ -62,7 +61,7 @@ class AsyncJobAttempt:
         self._unconfirmed_completions = 0
         # The step that `fail` or `requeue` has sent, until the cluster confirms it.
         self._unconfirmed_step: Step | None = None
-        self._on_dropped: Any = None
+        self._owns_lease = False
 
     # For the job
 
@@ -71,6 +70,12 @@ class AsyncJobAttempt:
         if self._is_finished:
             return "finished"
         return "lost" if self._is_overdue or self._claim.lease.is_lost else "claimed"
+
+    def peek_state(self) -> str:
+        """Like `state`, but without giving up a lease that may still be renewed."""
+        if self._is_finished:
+            return "finished"
+        return "claimed" if self._is_claimed else "lost"
 
     def fence(self) -> Compare:
         is_taken = op.in_space(self._claimer.space, op.exists(self._claim.key))
@@ -127,8 +132,7 @@ class AsyncJobAttempt:
 
         The lease is no longer renewed once the attempt ends or is garbage-collected.
         """
-        self._on_dropped = finalize(self, state_of(self._claim.lease).invalidate)
-        self._on_dropped.atexit = False
+        self._owns_lease = True
 
     def conclude(self, error: str | None) -> Step | None:
         """Return the step that ends the attempt after its handler has returned or failed.
@@ -247,5 +251,6 @@ class AsyncJobAttempt:
             self._free_lease()
 
     def _free_lease(self) -> None:
-        if self._on_dropped and self._on_dropped.detach():
-            self._claimer.close(is_reusable=self._unconfirmed_step is None)
+        if self._owns_lease:
+            holds_no_job = self._is_finished and self._unconfirmed_step is None
+            self._claimer.close(is_reusable=holds_no_job)

@@ -43,7 +43,8 @@ class AsyncClaimer(BaseClaimer):
     async def claim(self, demand: Demand) -> list[ClaimedJob]:
         """End attempts and claim jobs, in one write.
 
-        After an error, the next call of `claim` or `leave` returns any jobs that were claimed.
+        Until the caller confirms the jobs with `on_jobs_received`, as after an error, the next call
+        of `claim` or `leave` returns them to the queue.
         """
         if self._surveys.is_due:
             await self.survey()
@@ -75,13 +76,17 @@ class AsyncClaimer(BaseClaimer):
         # jobs are still due. Another worker must then be woken for them.
         if self.look.is_timer_late and not written.is_full:
             await self._write(partial(self.tickets.wake, 1))
-        self._unconfirmed = []
         if claims:
             self._idleness.on_jobs_claimed()
+        else:
+            self._unconfirmed = []
         if not self.look.next:
             is_timer_set = self._is_timer_set(offer)
             self._idleness.on_drained(is_timer_set=is_timer_set, is_full=written.is_full)
         return claims
+
+    def on_jobs_received(self) -> None:
+        self._unconfirmed = []
 
     async def finish(self, endings: Sequence[Ending]) -> None:
         """End attempts. Repeating this does no harm."""

@@ -66,16 +66,10 @@ class _Held:
 
 
 class Dispatcher:
-    """Follows a worker's claims until the cluster has confirmed their end.
-
-    Attributes:
-        stop_at: When the grace period ends. It is infinite until the worker is asked to stop.
-        is_stopping: Whether the worker has been asked to stop.
-    """
+    """Follows a worker's claims until the cluster has confirmed their end."""
 
     def __init__(self, batch_max: int, time_limit: float) -> None:
-        self.stop_at = math.inf
-        self.is_stopping = False
+        self._stop_deadlines: list[float] = []
         self._batch_max = batch_max
         self._time_limit = time_limit
         self._runners = 0
@@ -91,9 +85,20 @@ class Dispatcher:
         return next((state for state, claims in self._in.items() if key in claims), None)
 
     def stop(self, deadline: float) -> None:
-        """Claim and start no more jobs, and abort those that still run at the deadline."""
-        self.stop_at = min(self.stop_at, deadline)
-        self.is_stopping = True
+        """Claim and start no more jobs, and abort those that still run at the deadline.
+
+        This is a single step, so any thread or signal handler may call it without a lock.
+        """
+        self._stop_deadlines.append(deadline)
+
+    @property
+    def is_stopping(self) -> bool:
+        return bool(self._stop_deadlines)
+
+    @property
+    def stop_at(self) -> float:
+        """When the grace period ends. It is infinite until the worker is asked to stop."""
+        return min(self._stop_deadlines, default=math.inf)
 
     def may_exit(self, now: float) -> bool:
         """Return whether a stopping worker has nothing left that is worth waiting for."""

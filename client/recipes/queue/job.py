@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Generic, Protocol, Self
 
 from ....kv.clerk import op
+from ....kv.clerk.interruptions import is_interruption
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.values import Codec, V, decode_value
 from ....kv.commands.transaction import Compare
@@ -17,6 +18,7 @@ class AsyncAttemptLike(Protocol):
     """An `AsyncJobAttempt`, or its proxy in a child process."""
 
     def state(self) -> str: ...
+    def peek_state(self) -> str: ...
     def fence(self) -> Compare: ...
     async def done(self, writes: Sequence[Request[Any]]) -> None: ...
     async def requeue(self, wait_ms: int) -> None: ...
@@ -111,9 +113,17 @@ class AsyncJob(ProcessLocal, Generic[V]):
         return self
 
     async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
+        try:
+            await self._leave_block(error)
+        except BaseException as second_error:
+            if is_interruption(second_error):  # it may have come before the attempt was ended
+                await self._leave_block(error or second_error)
+            raise
+
+    async def _leave_block(self, error: BaseException | None) -> None:
         text = None if error is None else describe_failure(error)
         is_interrupt = not isinstance(error, Exception | SystemExit | None)
         await self._attempt.leave_block(text, is_interrupt=is_interrupt)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.id!r} {self._attempt.state()}>"
+        return f"<{type(self).__name__} {self.id!r} {self._attempt.peek_state()}>"

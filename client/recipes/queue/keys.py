@@ -30,6 +30,7 @@ from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
 
 from ....kv.clerk import op
+from ....kv.clerk.interruptions import is_interruption
 from ....kv.clerk.op import Duration, Item, Request
 from ....kv.clerk.op.values import V, key_range, to_milliseconds, to_seconds
 from ....kv.commands.command import Bound, Key, Value
@@ -413,7 +414,9 @@ class Tickets:
             return delay_ms(_doubled(self._backoff, failures - 1))
         try:
             return delay_ms(self._backoff(failures), "backoff")
-        except Exception:  # it would otherwise fail every `take` that tries to recover the job
+        except Exception as error:  # it would otherwise fail every `take` that recovers the job
+            if is_interruption(error):
+                raise
             logger.exception("backoff(%d) has failed, so the default backoff applies", failures)
             return delay_ms(default_backoff(failures))
 

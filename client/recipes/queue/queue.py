@@ -153,8 +153,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
         claimer = AsyncClaimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
         job = None
-        claimer.reuse_lease()
         try:
+            claimer.reuse_lease()
             while time.monotonic() < deadline:
                 if job := await self._claim(claimer, is_waiting=True):
                     return job
@@ -269,11 +269,15 @@ class AsyncQueue(AttributeHints, Generic[V]):
         )
         await self._check_permissions()
         loops = AsyncWorkerLoops(self._clerk, self._claimer(), options)
-        if background:
+        if not background:
+            await loops.run_until_signal()
+            return None
+        try:
             await loops.start()
             return AsyncWorker(loops)
-        await loops.run_until_signal()
-        return None
+        except BaseException:  # the interrupted caller has no means to stop the worker
+            loops.stop_within(0)
+            raise
 
     async def length(self) -> int:
         """Return how many jobs are waiting, including delayed ones. See also `counts`."""
@@ -384,13 +388,18 @@ class AsyncQueue(AttributeHints, Generic[V]):
     async def _claim(self, claimer: AsyncClaimer, *, is_waiting: bool) -> AsyncJob[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
-        with suppress(LeaseExpired):
-            for claim in await claimer.claim(Demand(limit=1, free=int(is_waiting))):
-                limited = claimer.limit(claim, self._time_limit)
-                attempt = AsyncJobAttempt(self._clerk, claimer, limited, self._time_limit)
-                attempt.own_lease()
-                return AsyncJob(self._clerk.codec, limited, attempt)
-        return None
+        try:
+            claims = await claimer.claim(Demand(limit=1, free=int(is_waiting)))
+        except LeaseExpired:
+            return None
+        if not claims:
+            return None
+        claim = claimer.limit(claims[0], self._time_limit)
+        attempt = AsyncJobAttempt(self._clerk, claimer, claim, self._time_limit)
+        attempt.own_lease()
+        job = AsyncJob(self._clerk.codec, claim, attempt)
+        claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
+        return job
 
     async def _change(
         self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]

@@ -106,7 +106,7 @@ class AsyncWorkerLoops:
         self._claimer = claimer
         self._process = current_process()
 
-        self._lock = threading.RLock()  # reentrant, because a signal handler may stop the worker
+        self._lock = threading.Lock()  # only the loops take it, and never the application's code
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
         self._running: dict[bytes, _Running] = {}  # what the timer loop needs to abort each job
 
@@ -132,9 +132,10 @@ class AsyncWorkerLoops:
         self._add_runner(first)
         for _ in range(self.options.concurrency - 1):
             self._add_runner(self._new_runner())
+        # The timer loop comes before the loops that it ends, in case this method is interrupted.
+        self._spawn(self._timers, self._timer_loop, "kvorum-worker")
         self._spawn(self._request_loops, self._claim_loop, "kvorum-worker")
         self._spawn(self._request_loops, self._send_loop, "kvorum-worker")
-        self._spawn(self._timers, self._timer_loop, "kvorum-worker")
 
     async def run_until_signal(self) -> None:
         if not can_handle_signals():
@@ -148,10 +149,9 @@ class AsyncWorkerLoops:
                 await self.join(math.inf)
 
     def stop_within(self, seconds: float) -> None:
-        if not self._process.is_current:  # a forked child may have inherited a held lock
+        if not self._process.is_current:
             return
-        with self._lock:
-            self._dispatcher.stop(time.monotonic() + seconds)
+        self._dispatcher.stop(time.monotonic() + seconds)
         self._for_claims.wake()
         self._for_runners.wake(self.options.concurrency)
         self._for_timers.wake()
@@ -195,6 +195,7 @@ class AsyncWorkerLoops:
         except Exception as error:
             self._on_written(demand.endings, error)
             raise
+        self._claimer.on_jobs_received()
         with self._lock:
             self._dispatcher.on_claimed(jobs, time.monotonic())
             is_idle = self._claimer.may_sleep and self._dispatcher.free > 0

@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from ....actors.clerk.forks import current_process
-from ....actors.clerk.threads import daemon, park_if_forked
+from ....actors.clerk.threads import park_if_forked, start_thread
 from ....platforms import descendants
 from . import guardian
 from .channel import Channel, Logged, Returned
@@ -76,7 +76,7 @@ class ChildProcess:
             self._child = _start_child(descriptors, group=self._guardian.pid)
             on_error.pop_all()
         self.channel = Channel(own_end)
-        daemon(self._read_messages, "kvorum-child").start()
+        start_thread(self._read_messages, "kvorum-child")
 
     @property
     def is_reaped(self) -> bool:

@@ -10,6 +10,7 @@ from contextvars import copy_context
 from functools import partial
 
 from ....actors.clerk.forks import current_process
+from ....actors.clerk.tasks import start_task
 from .calls import Call, Failure
 from .stacks import Frame, coroutine_stack, thread_stack
 
@@ -33,7 +34,7 @@ class AsyncInlineRunner:
 
     async def run(self, call: Call) -> Failure | None:
         # The function gets a task of its own, so that cancelling it does not end the caller's.
-        self._task = asyncio.create_task(self._call(call), name="kvorum-handler")
+        self._task = start_task(partial(self._call, call), "kvorum-handler")
         try:
             return await self._task
         except asyncio.CancelledError:

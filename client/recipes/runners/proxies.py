@@ -34,7 +34,7 @@ class Parent:
         self.is_interrupted = False
         self._channel = channel
         self._process = current_process()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal handler's call must fail, and not hang
         self._is_open = True
 
     def ask(self, function: Callable[[Any], Any]) -> Any:  # noqa: ANN401 - any result
@@ -86,8 +86,14 @@ class ParentAttempt:
         self._process = current_process()
 
     def state(self) -> str:
+        return self._ask_for_state("state")
+
+    def peek_state(self) -> str:
+        return self._ask_for_state("peek_state")
+
+    def _ask_for_state(self, method: str) -> str:
         try:
-            return str(self._parent.ask(methodcaller("state")))
+            return str(self._parent.ask(methodcaller(method)))
         except CallEnded:
             return "lost"
 
@@ -123,6 +129,9 @@ class AsyncParentAttempt:
 
     def state(self) -> str:
         return self._attempt.state()
+
+    def peek_state(self) -> str:
+        return self._attempt.peek_state()
 
     def fence(self) -> Compare:
         return self._attempt.fence()

@@ -49,10 +49,9 @@ class BaseRunner:
         self._abort_at = min(self._abort_at, time.monotonic() + grace)
         for supervisor in self._supervisors.copy():
             supervisor.wake()
-        if not self.is_stopping:
-            self.is_stopping = True
-            if self._watch is not None:
-                self._watch.close()
+        self.is_stopping = True
+        if self._watch is not None:
+            self._watch.close()
 
 
 class BaseScheduler(ProcessLocal, Generic[R]):

@@ -11,6 +11,7 @@ from ....messages.client import LEASE as LEASE_READ
 from ....messages.client import LINEARIZABLE, STALE
 from ....messages.history import prefix_end
 from ...commands.command import NAME_BYTES_MAX, Key, Name, Value
+from ..interruptions import is_interruption
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -169,6 +170,8 @@ def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
     try:
         return codec.decode(value)
     except Exception as error:
+        if is_interruption(error):
+            raise
         message = f"the {codec.name} codec cannot decode the value of {key!r}: {error}"
         raise DecodeError(message) from error
 

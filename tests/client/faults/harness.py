@@ -4,13 +4,14 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, InvalidStateError
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
 from kvorum import AsyncClerk, Clerk, Compacted, NotApplied, OutcomeUnknown, Unavailable, op
+from kvorum.actors.clerk.calls import ObservedCall
 from kvorum.client import Request
 from kvorum.kv.commands.leases import Grant
 from kvorum.kv.commands.transaction import Transaction
@@ -78,6 +79,7 @@ class Trial:
         wrappers: dict[str, Callable[..., Any]] = {"call": self._call, "submit": self._submit}
         if isinstance(clerk, AsyncClerk):
             wrappers = dict.fromkeys(("call", "submit"), self._submit_async)
+        wrappers["observe"] = wrappers["submit"]
         wrappers["open"] = partial(self._open, wrappers["submit"])
         for name, wrapper in wrappers.items():
             setattr(clerk._transport, name, partial(wrapper, getattr(clerk._transport, name)))
@@ -144,8 +146,8 @@ class Trial:
         def deliver_or_fail(batch, revision, offset):
             is_open.wait(WAIT_S)
             if batch.changes and not future.done() and (error := self._intercept(request)[1]):
-                with suppress(InvalidStateError):  # another thread has closed the watch
-                    future.set_exception(error)
+                fail = future.complete if isinstance(future, ObservedCall) else future.set_exception
+                fail(error)
             if not future.done():
                 deliver(batch, revision, offset)
 

@@ -25,6 +25,7 @@ BLOCKING["async_until"] = until
 def _short_pauses(monkeypatch):
     for prefix in ("", "_sync."):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.{prefix}lock.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.scheduler.{prefix}runs.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}worker.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}attempt.RETRY_S", 0)
@@ -37,10 +38,10 @@ def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:
     with cluster.clerk(WAIT_S) as db:
         trial.attach(db)
         BLOCKING[name](db, trial)
-        for thread in set(threading.enumerate()) - before:
-            if thread.name != "kvorum-clerk":
-                thread.join(WAIT_S)
-                assert not thread.is_alive(), "a lease or a cache was left running"
+        until(
+            lambda: {each.name for each in set(threading.enumerate()) - before} <= {"kvorum-clerk"},
+            what="the threads of leases and caches to exit",
+        )
 
 
 def run_async(cluster: Cluster, name: str, trial: Trial) -> None:

@@ -153,8 +153,8 @@ class Queue(AttributeHints, Generic[V]):
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
         claimer = Claimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
         job = None
-        claimer.reuse_lease()
         try:
+            claimer.reuse_lease()
             while time.monotonic() < deadline:
                 if job := self._claim(claimer, is_waiting=True):
                     return job
@@ -245,11 +245,15 @@ class Queue(AttributeHints, Generic[V]):
         )
         self._check_permissions()
         loops = WorkerLoops(self._clerk, self._claimer(), options)
-        if background:
+        if not background:
+            loops.run_until_signal()
+            return None
+        try:
             loops.start()
             return Worker(loops)
-        loops.run_until_signal()
-        return None
+        except BaseException:  # the interrupted caller has no means to stop the worker
+            loops.stop_within(0)
+            raise
 
     def length(self) -> int:
         """Return how many jobs are waiting, including delayed ones. See also `counts`."""
@@ -360,13 +364,18 @@ class Queue(AttributeHints, Generic[V]):
     def _claim(self, claimer: Claimer, *, is_waiting: bool) -> Job[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
-        with suppress(LeaseExpired):
-            for claim in claimer.claim(Demand(limit=1, free=int(is_waiting))):
-                limited = claimer.limit(claim, self._time_limit)
-                attempt = JobAttempt(self._clerk, claimer, limited, self._time_limit)
-                attempt.own_lease()
-                return Job(self._clerk.codec, limited, attempt)
-        return None
+        try:
+            claims = claimer.claim(Demand(limit=1, free=int(is_waiting)))
+        except LeaseExpired:
+            return None
+        if not claims:
+            return None
+        claim = claimer.limit(claims[0], self._time_limit)
+        attempt = JobAttempt(self._clerk, claimer, claim, self._time_limit)
+        attempt.own_lease()
+        job = Job(self._clerk.codec, claim, attempt)
+        claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
+        return job
 
     def _change(
         self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]

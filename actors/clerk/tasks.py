@@ -1,0 +1,30 @@
+"""The background tasks of the asyncio client, which run on the application's event loop."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+_tasks: set[asyncio.Task[Any]] = set()
+"""Keeps tasks alive, because an event loop holds only weak references."""
+
+
+def start_task(function: Callable[[], Awaitable[T]], name: str) -> asyncio.Task[T]:
+    """Run a function in a new task, but not before the caller has yielded to the event loop.
+
+    With `asyncio.eager_task_factory`, `create_task` alone would run it at once, before the caller
+    has finished setting it up.
+    """
+    is_created = False
+
+    async def run() -> T:
+        if not is_created:
+            await asyncio.sleep(0)
+        return await function()
+
+    task = asyncio.create_task(run(), name=name)
+    is_created = True
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task

@@ -1,0 +1,148 @@
+"""The parts of a lock that never wait, and so need no blocking twin."""
+
+import math
+import secrets
+import threading
+import time
+from enum import Enum, auto
+from typing import Generic, TypeVar
+
+from ...kv.clerk import op
+from ...kv.clerk.op import Item, Request, Text
+from ...kv.clerk.op.values import to_seconds
+from ..lease import state_of
+from .common import L, LeaseHolder, key_prefix
+
+REQUEST_S_MIN = 0.5
+"""A request gets this long even near the deadline, so that a short timeout can get a free lock."""
+
+T = TypeVar("T")
+
+
+class Patience:
+    """How long one call of `acquire` waits for other holders, and for an unavailable cluster.
+
+    A positive timeout covers both. With None or 0, requests have the clerk's timeout, so that a
+    wrong address is reported. Once a client is waiting without a timeout, it outlasts any outage.
+
+    Attributes:
+        outlasts_outages: Whether a failed request is a reason to try again.
+    """
+
+    def __init__(self, timeout: op.Duration | None) -> None:
+        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
+        self.tries_once = not seconds > 0
+        self.outlasts_outages = timeout is not None and not self.tries_once
+        self._deadline = time.monotonic() + seconds
+
+    @property
+    def seconds_left(self) -> float:
+        return max(0.0, self._deadline - time.monotonic())
+
+    def on_waiting(self) -> None:
+        self.outlasts_outages = True
+
+    def limit(self, request: Request[T]) -> Request[T]:
+        """Make a request time out at the deadline, and no earlier."""
+        if not self.outlasts_outages:
+            return request
+        return request._replace(timeout=max(self.seconds_left, REQUEST_S_MIN))
+
+
+class Stage(Enum):
+    """What has become of a place in the queue."""
+
+    WAITING = auto()
+    HOLDING = auto()
+    LEAVING = auto()  # its lease is no longer renewed, but may not have been revoked
+    GONE = auto()
+
+
+class Place(Generic[L]):
+    """A client's place in a lock's queue: a key, and the lease that it is attached to.
+
+    Attributes:
+        lease: None until the lease may have been granted.
+    """
+
+    def __init__(self, prefix: bytes) -> None:
+        # The time keeps a semaphore's waiters in order, so that each watches a narrow range.
+        self.key = prefix + b"%016x%s" % (time.time_ns(), secrets.token_hex(8).encode())
+        self.lease: L | None = None
+        self.stage = Stage.WAITING
+        self._was_lost = False  # when it began to leave
+        self._attempts_to_leave = 0
+
+    def attach(self, lease: L) -> None:
+        self.lease = lease
+
+    def on_acquired(self) -> None:
+        self.stage = Stage.HOLDING
+
+    def begin_leaving(self) -> None:
+        """Stop renewing the lease. This can be repeated, also by a signal handler."""
+        is_lost = self.lease is None or self.lease.is_lost
+        if self.stage in (Stage.WAITING, Stage.HOLDING):
+            self.stage = Stage.LEAVING
+            self._was_lost = is_lost
+        self._attempts_to_leave += 1
+        if self.lease is not None:
+            state_of(self.lease).begin_revocation()
+
+    def on_left(self, *, was_alive: bool) -> bool:
+        """Record the revocation of the lease. Return False if the lock had been lost before."""
+        self.stage = Stage.GONE
+        # A repeated release may find the lease ended by another one, which is not a loss.
+        return was_alive or (self._attempts_to_leave > 1 and not self._was_lost)
+
+
+class BaseLock(LeaseHolder[L]):
+    """The state of a lock, a semaphore or an election."""
+
+    def __init__(
+        self, clerk: object, name: Text, ttl: op.Duration, timeout: op.Duration | None
+    ) -> None:
+        super().__init__(clerk)
+        self.token = 0
+        self._name = name
+        self._prefix = key_prefix(name, b"lock")
+        self._value = b""  # the value of this client's key, which an election publishes
+        self._holders_max = 1
+        self._ttl = ttl
+        self._timeout = timeout
+        self._acquiring = threading.Lock()  # nothing ever waits for it
+        self._place: Place[L] | None = None  # the last one that has held the lock
+
+    def __repr__(self) -> str:
+        state = "not held"
+        if self._is_held:
+            state = f"{state_of(self.lease).describe()} token={self.token}"
+        return f"<{type(self).__name__} {self._name!r} {state}>"
+
+    @property
+    def _is_held(self) -> bool:
+        return self._place is not None and self._place.stage is Stage.HOLDING
+
+    def _on_acquired(self, place: Place[L], token: int, *, is_in_block: bool) -> None:
+        assert place.lease is not None
+        # If the end of a block is interrupted, nothing else would ever release its lock.
+        if not is_in_block:
+            state_of(place.lease).hold_until_revoked()
+        place.on_acquired()
+        self.token = token
+        self._key = place.key
+        self._lease = place.lease
+        self._place = place
+
+    def _newest(self, token: int = 0) -> Request[list[Item]]:
+        """Build a read of a waiter's key and of the keys just ahead of it, newest first.
+
+        The waiter is the one with this token, or the newest one if the token is 0.
+        """
+        return op.sort(
+            self._prefix,
+            by="create_revision",
+            max_create_revision=token,
+            reverse=True,
+            limit=self._holders_max + 1,
+        )
