@@ -1,6 +1,7 @@
 """AsyncClerk, the client of a Kvorum cluster."""
 
 import asyncio
+import inspect
 import math
 import random
 from asyncio import Future
@@ -39,6 +40,7 @@ from .admin.admin import AsyncAdmin
 from .base import BaseClerk, BasePipeline, default_links
 from .codecs import resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from .functions import check_has_run, check_not_generator
 from .get_many import GetMany
 from .lease import AsyncLease
 from .link import AsyncLink, drive, perform
@@ -761,12 +763,15 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             Conflict: All 32 attempts had a conflict.
             OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
                 raised even if the function has caught it.
+            TypeError: A blocking clerk got a coroutine function, or an asyncio clerk got a
+                blocking one. Nothing was written.
         """
+        check_not_generator(function, "the function of transact")
         for attempt in range(ATTEMPTS_MAX):
             buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = AsyncTransaction(self._transport, buffer, self._space, self._codec)
             try:
-                result = await function(transaction)
+                result = await _run_function(function, transaction)
                 if buffer.committed is None and buffer.commit_error is None:
                     await transaction.commit()
                 if buffer.committed:
@@ -1244,6 +1249,19 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
+
+
+async def _run_function(
+    function: Callable[[AsyncTransaction[V]], Awaitable[T]], transaction: AsyncTransaction[V]
+) -> T:
+    returned = function(transaction)
+    # async-only: begin
+    if not inspect.isawaitable(returned):
+        raise TypeError(f"AsyncClerk.transact needs an `async def` function, not {function!r}")
+    # async-only: end
+    result = await returned
+    check_has_run(result, "the function of transact")
+    return result
 
 
 class AsyncPipeline(BasePipeline[AsyncTransport]):

@@ -8,6 +8,7 @@ from typing import Any
 import msgpack
 
 from ..kv.clerk.op.values import BYTES, Codec
+from .functions import check_blocking
 
 
 def _encode_text(value: str | bytes) -> bytes:
@@ -41,6 +42,8 @@ _BY_NAME: dict[str, Codec[Any]] = {
 def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
     """Look up a built-in codec by name. If `codec` is already a `Codec`, return it unchanged."""
     if isinstance(codec, Codec):
+        check_blocking(codec.encode, "a codec's encode")
+        check_blocking(codec.decode, "a codec's decode")
         return codec
     if codec not in _BY_NAME:
         names = ", ".join(map(repr, _BY_NAME))

@@ -34,6 +34,7 @@ from ..kv.clerk.op.values import BYTES, Codec, V
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
+from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
 from .steps import AnyTransport
 
@@ -282,11 +283,16 @@ class BaseWatch(ProcessLocal, Generic[V]):
                 self._events.popleft()
         return events
 
-    def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
+    def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> object:
         if on_error is None:
             logger.error("%r has stopped: %s", self, error)
-        else:
-            on_error(error)
+            return None
+        return on_error(error)
+
+
+def _check_callbacks(*callbacks: object) -> None:
+    for callback in callbacks:
+        check_not_generator(callback, "a callback")
 
 
 class Watch(BaseWatch[V]):
@@ -347,9 +353,10 @@ class Watch(BaseWatch[V]):
                 outside the process, such as sending mail.
 
         Raises:
-            TypeError: The callback is a coroutine function, which needs an `AsyncClerk`.
+            TypeError: One of the functions is a coroutine function, which needs an `AsyncClerk`.
         """
-        if inspect.iscoroutinefunction(callback):
+        _check_callbacks(callback, on_error)
+        if is_coroutine_function(callback) or is_coroutine_function(on_error):
             raise TypeError("an async callback needs the watch of an AsyncClerk")
 
         def run(delay_s: float) -> None:
@@ -361,11 +368,11 @@ class Watch(BaseWatch[V]):
                         if not self._loop.is_divided:  # that takes a pass over all events
                             self._checkpoint = self._loop.positions
                         try:
-                            callback(self._pop_event())
+                            check_has_run(callback(self._pop_event()), "the callback")
                         except Exception:
                             logger.exception("the callback of %r failed", self)
             except Exception as error:  # noqa: BLE001 - passed to the application
-                self._report(error, on_error)
+                check_has_run(self._report(error, on_error), "on_error")
             finally:
                 _resume_in_child.pop(self, None)
 
@@ -480,6 +487,7 @@ class AsyncWatch(BaseWatch[V]):
             on_error: Called if the watch itself fails, for example with `Compacted`. By default
                 the error is logged.
         """
+        _check_callbacks(callback, on_error)
 
         async def run() -> None:
             try:
@@ -492,7 +500,8 @@ class AsyncWatch(BaseWatch[V]):
             except ClerkClosed:
                 return
             except Exception as error:  # noqa: BLE001 - passed to the application
-                self._report(error, on_error)
+                if inspect.isawaitable(result := self._report(error, on_error)):
+                    await result
 
         task = asyncio.create_task(run(), name=THREAD_NAME)
         _tasks.add(task)

@@ -40,6 +40,7 @@ from ..admin._sync.admin import Admin
 from ..base import BaseClerk, BasePipeline, default_links
 from ..codecs import resolve_codec
 from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from ..functions import check_has_run, check_not_generator
 from ..get_many import GetMany
 from ..lease import Lease
 from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
@@ -756,12 +757,15 @@ class Clerk(BaseClerk[Transport, V]):
             Conflict: All 32 attempts had a conflict.
             OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
                 raised even if the function has caught it.
+            TypeError: A blocking clerk got a coroutine function, or an asyncio clerk got a
+                blocking one. Nothing was written.
         """
+        check_not_generator(function, "the function of transact")
         for attempt in range(ATTEMPTS_MAX):
             buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = Transaction(self._transport, buffer, self._space, self._codec)
             try:
-                result = function(transaction)
+                result = _run_function(function, transaction)
                 if buffer.committed is None and buffer.commit_error is None:
                     transaction.commit()
                 if buffer.committed:
@@ -1232,6 +1236,13 @@ class Clerk(BaseClerk[Transport, V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
+
+
+def _run_function(function: Callable[[Transaction[V]], T], transaction: Transaction[V]) -> T:
+    returned = function(transaction)
+    result = returned
+    check_has_run(result, "the function of transact")
+    return result
 
 
 class Pipeline(BasePipeline[Transport]):

@@ -43,6 +43,7 @@ from ....kv.commands.sequences import (
     PutStamped,
 )
 from ....kv.commands.validate import LIST_LENGTH_MAX
+from ...functions import check_blocking
 from ..common import shorten
 from ..scheduler.schedules import CLOCK_ERROR_MS
 
@@ -225,6 +226,7 @@ class Tickets:
     """Names the keys of one queue, and builds the requests that change them."""
 
     def __init__(self, root: bytes, max_attempts: int | None, backoff: Backoff) -> None:
+        check_blocking(backoff, "backoff")
         self.root = root
         self.waiting = root + b"waiting".ljust(_PREFIX_BYTES - 1, b"-") + b"/"
         self.dead = root + b"dead".ljust(_PREFIX_BYTES - 1, b"-") + b"/"

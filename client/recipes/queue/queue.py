@@ -14,6 +14,7 @@ from ....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, 
 from ....kv.commands.command import Bound
 from ....kv.commands.sequences import DeleteFirst
 from ...errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
+from ...functions import check_not_generator
 from ...hints import AttributeHints
 from ...txn import AsyncTransaction
 from ..base import AsyncClerkLike, check_clerk, read_clock, read_together
@@ -205,7 +206,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         concurrency: int = 1,
         grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
-        processes: Literal[True],
+        processes: bool = False,
         max_jobs_per_child: int | None = None,
     ) -> None: ...
     @overload
@@ -216,7 +217,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         concurrency: int = 1,
         grace: op.Duration = GRACE_S,
         background: Literal[True],
-        processes: Literal[True],
+        processes: bool = False,
         max_jobs_per_child: int | None = None,
     ) -> AsyncWorker: ...
     # async-only: end
@@ -237,7 +238,8 @@ class AsyncQueue(AttributeHints, Generic[V]):
         unavailable, the worker logs warnings and keeps trying.
 
         Args:
-            handler: A function or a coroutine function. A blocking one runs on another thread.
+            handler: A function or a coroutine function. A blocking one runs on another thread,
+                and gets a blocking `Job`.
             concurrency: How many jobs may run at the same time.
             grace: After a signal, running jobs get this long to finish, and then go back to the
                 queue. A second signal ends the grace period.
@@ -245,7 +247,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
                 outside the main thread, which alone can handle them.
             processes: Run the handler in `concurrency` child processes, one job at a time in each.
                 It may then hold the GIL or crash, and the time limit kills it. Each child imports
-                the handler's module. A blocking handler gets a blocking `Job` there.
+                the handler's module.
             max_jobs_per_child: Replace a child process after this many attempts, whatever their
                 outcome, to free the memory that the handler leaks. None keeps it.
 
@@ -259,8 +261,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
             check_count(max_jobs_per_child, "max_jobs_per_child")
             if not processes:
                 raise ValueError("max_jobs_per_child needs child processes; pass processes=True")
-        if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
-            raise TypeError(f"a handler cannot be a generator function: {handler!r}")
+        check_not_generator(handler, "a handler")
         with suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(handler).bind(None)
         grace_s = delay_ms(grace, "grace") / 1000

@@ -23,6 +23,7 @@ from ....actors.clerk.forks import current_process
 from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
 from ...errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
+from ...functions import is_coroutine_function
 from ...hints import ProcessLocal
 from ..background import AsyncGroup, AsyncWakeups
 from ..base import AsyncClerkLike
@@ -37,6 +38,7 @@ from .claims import ClaimedJob, Demand, Ending
 from .dispatcher import RETRY_S, Dispatcher, WorkOptions
 from .job import AsyncJob
 from .keys import Step
+from .mixed import LoopAttempt, MixedJob
 
 logger = logging.getLogger("kvorum")
 
@@ -105,6 +107,7 @@ class AsyncWorkerLoops:
         self._clerk = clerk
         self._claimer = claimer
         self._process = current_process()
+        self._is_mixed = is_coroutine_function(options.handler) != is_coroutine_function(self.start)
 
         self._lock = threading.RLock()  # reentrant, because a signal handler may stop the worker
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
@@ -260,7 +263,7 @@ class AsyncWorkerLoops:
         may_start = not claim.lease.is_lost
         failure = None
         if may_start:
-            job = AsyncJob(self._clerk.codec, claim, attempt)
+            job = self._new_job(claim, attempt)
             failure = await runner.run(Call((job,), partial(JobArgument.of, claim), attempt))
         if not self._process.is_current:
             return False
@@ -279,6 +282,15 @@ class AsyncWorkerLoops:
         finally:
             self._end(claim, step)
         return True
+
+    def _new_job(self, claim: ClaimedJob, attempt: AsyncJobAttempt) -> object:
+        if not self._is_mixed:
+            return AsyncJob(self._clerk.codec, claim, attempt)
+        # sync-only: return MixedJob(self._clerk.codec, claim, attempt)
+        # async-only: begin
+        forwarder: Any = LoopAttempt(attempt)
+        return MixedJob(self._clerk.codec, claim, forwarder)
+        # async-only: end
 
     def _log_failure(self, running: _Running, failure: Failure) -> None:
         claim, attempt, _ = running

@@ -8,15 +8,17 @@ import pickle
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from contextlib import closing
 from multiprocessing import spawn
 from typing import Any
 
 from ....actors.clerk.forks import after_fork, current_process
+from ...functions import is_coroutine_function
 from ..queue._sync.job import Job
 from ..queue.claims import ClaimedJob
 from ..queue.job import AsyncJob
+from ..queue.mixed import MixedJob
 from ..scheduler._sync.runs import Run
 from ..scheduler.runs import AsyncRun
 from .calls import Failure, JobArgument, RunArgument, is_importing
@@ -74,7 +76,8 @@ class _Program:
         is_importing.set(False)
         log_handler.install()  # again, because the import may have configured logging
         remove_logging_hooks()
-        self._is_async = setup.is_async and _is_coroutine_function(self._function)
+        self._is_async = setup.is_async and is_coroutine_function(self._function)
+        self._is_mixed = setup.is_async != is_coroutine_function(self._function)
 
     def call(self, start: Start) -> Returned:
         parent = Parent(self._channel)
@@ -108,6 +111,8 @@ class _Program:
         attempt = ParentAttempt(parent, self._codec)
         if self._is_async:
             return AsyncJob(self._codec, claim, AsyncParentAttempt(attempt))
+        if self._is_mixed:
+            return MixedJob(self._codec, claim, attempt)
         return Job(self._codec, claim, attempt)
 
 
@@ -122,11 +127,6 @@ class _Loader(pickle.Unpickler):
         if module in ("__main__", "__mp_main__"):
             spawn.prepare(self._main)  # it does nothing the second time
         return super().find_class(module, name)
-
-
-def _is_coroutine_function(function: Callable[..., object]) -> bool:
-    candidates = function, inspect.unwrap(function), type(function).__call__
-    return any(map(inspect.iscoroutinefunction, candidates))
 
 
 def _describe(error: BaseException) -> Returned:

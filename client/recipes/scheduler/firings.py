@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from ....kv.clerk.op import Duration, Item
 from ....kv.clerk.op.values import to_seconds
+from ...functions import check_not_generator
 from .schedules import CLOCK_ERROR_MS, Schedule, to_datetime
 
 Outcome = Literal["running", "succeeded", "failed", "lost"]
@@ -260,8 +261,7 @@ def latest_success(attempts: Iterable[Attempt], known: Success | None = None) ->
 
 def takes_run(function: Callable[..., object]) -> bool:
     """Return whether a job's function has a required parameter, or a first one named `run`."""
-    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError(f"a job cannot be a generator function: {function!r}")
+    check_not_generator(function, "a job")
     try:
         signature = inspect.signature(function)
     except ValueError:  # some built-in functions have none

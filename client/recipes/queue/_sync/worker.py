@@ -23,6 +23,7 @@ from .....actors.clerk.forks import current_process
 from .....kv.clerk import op
 from .....kv.clerk.op.values import to_seconds
 from ....errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
+from ....functions import is_coroutine_function
 from ....hints import ProcessLocal
 from ..._sync.base import ClerkLike
 from ...background import Group, Wakeups
@@ -34,6 +35,7 @@ from ...runners.signals import can_handle_signals, stopping_on_signals
 from ..claims import ClaimedJob, Demand, Ending
 from ..dispatcher import RETRY_S, Dispatcher, WorkOptions
 from ..keys import Step
+from ..mixed import MixedJob
 from .attempt import JobAttempt
 from .claimer import Claimer
 from .job import Job
@@ -103,6 +105,7 @@ class WorkerLoops:
         self._clerk = clerk
         self._claimer = claimer
         self._process = current_process()
+        self._is_mixed = is_coroutine_function(options.handler) != is_coroutine_function(self.start)
 
         self._lock = threading.RLock()  # reentrant, because a signal handler may stop the worker
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
@@ -258,7 +261,7 @@ class WorkerLoops:
         may_start = not claim.lease.is_lost
         failure = None
         if may_start:
-            job = Job(self._clerk.codec, claim, attempt)
+            job = self._new_job(claim, attempt)
             failure = runner.run(Call((job,), partial(JobArgument.of, claim), attempt))
         if not self._process.is_current:
             return False
@@ -277,6 +280,11 @@ class WorkerLoops:
         finally:
             self._end(claim, step)
         return True
+
+    def _new_job(self, claim: ClaimedJob, attempt: JobAttempt) -> object:
+        if not self._is_mixed:
+            return Job(self._clerk.codec, claim, attempt)
+        return MixedJob(self._clerk.codec, claim, attempt)
 
     def _log_failure(self, running: _Running, failure: Failure) -> None:
         claim, attempt, _ = running
