@@ -51,6 +51,23 @@ def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
     return _BY_NAME[codec]
 
 
+def are_equal(first: object, second: object) -> bool:
+    """Compare decoded values like `==`, except that True and False differ from 1 and 0."""
+    return first == second and _mark_booleans(first) == _mark_booleans(second)
+
+
+def _mark_booleans(value: object) -> object:
+    if isinstance(value, bool):
+        return bool, value
+    if isinstance(value, dict):
+        return {_mark_booleans(key): _mark_booleans(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return tuple(map(_mark_booleans, value))
+    if isinstance(value, set | frozenset):
+        return frozenset(map(_mark_booleans, value))
+    return value
+
+
 def _reduce(codec: Codec[Any]) -> tuple[Any, ...]:
     """Pickle a built-in codec by name, because the client recognizes it by its identity."""
     is_built_in = _BY_NAME.get(codec.name) is codec

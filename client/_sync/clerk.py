@@ -38,7 +38,7 @@ from ...messages.codec import INTEGER_MAX
 from .. import hints
 from ..admin._sync.admin import Admin
 from ..base import BaseClerk, BasePipeline, default_links
-from ..codecs import resolve_codec
+from ..codecs import are_equal, resolve_codec
 from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
 from ..functions import check_has_run, check_not_generator
 from ..get_many import GetMany
@@ -331,6 +331,9 @@ class Clerk(BaseClerk[Transport, V]):
         `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
         the key's TTL or lease.
 
+        Values match if their encodings or their decoded values are equal, so the order of a JSON
+        object's keys does not matter. A boolean never matches a number.
+
         Raises:
             TooLarge: The key or one of the values exceeds the cluster's limit.
         """
@@ -340,7 +343,9 @@ class Clerk(BaseClerk[Transport, V]):
             return False
         # Equal values can have different encodings, such as JSON with other spacing or key order.
         with suppress(DecodeError):
-            while (item := self.lookup(key, timeout=timeout)) and item.value == expected:
+            while item := self.lookup(key, timeout=timeout):
+                if not are_equal(item.value, expected):
+                    break
                 unchanged = op.mod_revision(key) == item.mod_revision
                 if (self.txn([unchanged], [op.put(key, value)], timeout=timeout)).succeeded:
                     return True
@@ -712,6 +717,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         Returns:
             Whether the compares held, and the result of each request in the branch that ran.
+            It is true only if they held, so it can be the condition of an `if`.
 
         Raises:
             TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit

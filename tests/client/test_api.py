@@ -141,3 +141,15 @@ def test_in_checks_for_a_key_unless_it_would_block_an_event_loop(clerk):
     assert "contained" in clerk and "not contained" not in clerk
     with pytest.raises(TypeError, match=r"await clerk\.exists"):
         assert "contained" in AsyncClerk()  # type: ignore[operator]
+
+
+def test_result_of_a_conditional_write_is_false_if_it_has_failed(clerk):
+    for request in (
+        op.txn([op.missing("once")], [op.put("once", "1")], [op.get("once")]),
+        op.create("once", "1"),
+        op.compare_and_set("once", None, "1"),
+    ):
+        for variant in request, op.with_revision(request):
+            clerk.delete("once")
+            assert clerk.call(variant)
+            assert not clerk.call(variant)

@@ -130,3 +130,18 @@ def test_compare_and_set_matches_an_equal_value_with_another_encoding(space):
     assert not db.compare_and_set("k", {"a": 2}, "wrong")
     assert db.compare_and_set("k", {"a": 2, "b": 1}, "new")
     assert db.get("k") == "new"
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected", "matches"),
+    [
+        (1, True, False),
+        ({"paid": [False]}, {"paid": [0]}, False),
+        ({1: "a"}, {True: "a"}, False),
+        ({"a": True, "b": 1}, {"b": 1.0, "a": True}, True),
+    ],
+)
+def test_compare_and_set_tells_booleans_from_numbers(clerk, stored, expected, matches):
+    db = clerk.with_codec("msgpack")
+    db.put("typed", stored)
+    assert db.compare_and_set("typed", expected, "new") == matches

@@ -455,7 +455,10 @@ def txn(
 def compare_and_set(
     key: Text, expected: object, value: object, *, timeout: float | None = None
 ) -> Request[bool]:
-    """Set a key if its value is `expected`. The result is whether it was set."""
+    """Set a key if its value is `expected`. The result is whether it was set.
+
+    Unlike `Clerk.compare_and_set`, it compares only the encoded values.
+    """
     encoded = encode_key(key)
 
     def build(codec: "Codec[Any]") -> Command:

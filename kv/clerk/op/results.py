@@ -12,10 +12,16 @@ _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
 class WithRevision(NamedTuple, Generic[T]):
-    """A result, together with the store's revision when it was produced."""
+    """A result, together with the store's revision when it was produced.
+
+    Its truth value is that of `result`.
+    """
 
     revision: int
     result: T
+
+    def __bool__(self) -> bool:
+        return bool(self.result)
 
 
 class Item(NamedTuple, Generic[V]):
@@ -68,7 +74,7 @@ class ScopedPage(Page[Any]):
 
 
 class TxnResult(NamedTuple):
-    """The result of a transaction.
+    """The result of a transaction. Its truth value is `succeeded`.
 
     Attributes:
         succeeded: Whether all compares held.
@@ -77,6 +83,9 @@ class TxnResult(NamedTuple):
 
     succeeded: bool
     results: list[Any]
+
+    def __bool__(self) -> bool:
+        return bool(self.succeeded)
 
 
 class Event(NamedTuple, Generic[V]):
