@@ -7,10 +7,11 @@ import json
 import os
 import select
 import subprocess
+import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager, suppress
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
@@ -78,6 +79,7 @@ def kvorum_cluster(
     for name in ("KVORUM_USER", "KVORUM_PASSWORD", "KVORUM_PUBLIC_KEY"):  # of the real cluster
         monkeypatch.delenv(name, raising=False)
     with ExitStack() as redirections:
+        redirections.enter_context(_own_fork_server())
         for each in list(default_links):
             if not each.transport.is_closed:
                 redirections.enter_context(each.redirect(Target(cluster.endpoints)))
@@ -132,6 +134,31 @@ def kvorum_etcd() -> Iterator[EtcdServer]:
             yield EtcdServer("127.0.0.1", int(result["urls"][0].rpartition(":")[2]))
         finally:
             process.terminate()
+
+
+@contextmanager
+def _own_fork_server() -> Iterator[None]:
+    """Give `multiprocessing` a new fork server for one test. It starts only if it is used.
+
+    A fork server's children inherit its environment and its preloaded clerks. Those of a server
+    that began before the test would therefore use the real cluster.
+    """
+    from multiprocessing import forkserver  # noqa: PLC0415
+
+    server: Any = forkserver.ForkServer()
+    shared: Any = forkserver._forkserver  # noqa: SLF001 - it has no public name
+    server.set_forkserver_preload(shared._preload_modules)  # noqa: SLF001
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("connect_to_new_process", "ensure_running", "set_forkserver_preload"):
+            patch.setattr(forkserver, name, getattr(server, name))
+        yield
+
+    def stop() -> None:
+        with suppress(FileNotFoundError):  # `multiprocessing` removes the socket at exit
+            server._stop()  # noqa: SLF001
+
+    # Stopping waits for the server's children, and the test may have left a pool running.
+    threading.Thread(target=stop, name="kvorum-fork-server", daemon=True).start()
 
 
 def _reset(cluster: "Cluster") -> bool:

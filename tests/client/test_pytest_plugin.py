@@ -92,6 +92,38 @@ def test_clerks_created_at_import_use_the_fixtures_cluster(tmp_path, monkeypatch
     assert (clerk.count(), clerk.space("real").count()) == (0, 1)
 
 
+FORK_SERVER_TESTS = """
+import multiprocessing, kvorum
+
+db = kvorum.Clerk()
+context = multiprocessing.get_context("forkserver")
+context.set_forkserver_preload([__name__])
+
+def hit():
+    return db.increment("hits")
+
+def hit_in_child():
+    with context.Pool(1) as pool:
+        return pool.apply(hit)
+
+def test_before():
+    assert hit_in_child() == 1
+
+def test_redirected(kvorum_clerk):
+    assert hit_in_child() == 1 and kvorum_clerk.exists("hits")
+
+def test_after():
+    assert hit_in_child() == 2
+"""
+
+
+def test_running_fork_server_does_not_bypass_the_fixture(tmp_path, monkeypatch, cluster, clerk):
+    clerk.create_space("forked")
+    monkeypatch.setenv("KVORUM_ENDPOINTS", f"kvorum://{cluster.endpoints[0]}/forked")
+
+    check_passes(tmp_path, FORK_SERVER_TESTS)
+
+
 EMBEDDED_TESTS = """
 import asyncio, subprocess, sys
 import kvorum
