@@ -21,23 +21,44 @@ from ..errors import (
 from ..link import drive
 from .background import AsyncGroup
 from .base import AsyncClerkLike, check_clerk
-from .cache_contents import BaseCache, BaseMirror
+from .cache_contents import BaseCache, BaseMirror, CacheSnapshot
 
 logger = logging.getLogger("kvorum")
 
 RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
 
+RELOAD_S = 1.0
+"""How long a forked child waits for the cluster, before it serves the keys that it inherited."""
+
+_TEMPORARY = Compacted, OutcomeUnknown, Overloaded, Unavailable
+
 
 class _Mirror(BaseMirror):
     """Keeps a snapshot up to date with a watch."""
 
-    def __init__(self, clerk: AsyncClerkLike[bytes], prefix: Text) -> None:
-        super().__init__(clerk._link, prefix)  # noqa: SLF001 - not for applications
+    def __init__(
+        self, clerk: AsyncClerkLike[bytes], prefix: Text, inherited: CacheSnapshot | None = None
+    ) -> None:
+        super().__init__(clerk._link, prefix, inherited)  # noqa: SLF001 - not for applications
         self._clerk = clerk
 
     async def start(self) -> Self:
         await drive(self.contents.load(), self._clerk.call)
+        AsyncGroup().spawn(self._follow, "kvorum-cache")
+        return self
+
+    async def successor(self) -> "_Mirror":
+        """Start the mirror that replaces this outdated one."""
+        if self.is_redirected or self.stop_reason:
+            self.stop()
+            return await _Mirror(self._clerk, self._prefix).start()
+        return await _Mirror(self._clerk, self._prefix, self.contents.snapshot).resume()
+
+    async def resume(self) -> Self:
+        """Like `start`, but keep the inherited keys if the cluster is unavailable."""
+        with suppress(*_TEMPORARY):
+            await drive(self.contents.load(RELOAD_S), self._clerk.call)
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
 
@@ -49,7 +70,7 @@ class _Mirror(BaseMirror):
                         await self._apply_events()
                         return
                     await drive(self.contents.load(math.inf), self._clerk.call)
-                except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
+                except _TEMPORARY:
                     await asyncio.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
@@ -120,8 +141,7 @@ class AsyncCache(BaseCache[V]):
                 "this cache belongs to the parent process or to another cluster; open a new one"
             )
             # async-only: end
-            # sync-only: mirror.stop()
-            # sync-only: mirror = _Mirror(self._clerk, self._prefix).start()
+            # sync-only: mirror = mirror.successor()
             # sync-only: if self._mirror and not self._mirror.is_outdated:  # another thread won
             # sync-only:     mirror.stop()
             # sync-only:     return self._mirror

@@ -88,8 +88,9 @@ class CacheSnapshot(NamedTuple):
 class Contents:
     """Holds the latest snapshot of a prefix, and produces the reads that load and refresh it."""
 
-    def __init__(self, prefix: Text) -> None:
-        self.snapshot = self._empty = CacheSnapshot([(*key_range(prefix), 0)], {})
+    def __init__(self, prefix: Text, inherited: CacheSnapshot | None = None) -> None:
+        self._empty = CacheSnapshot([(*key_range(prefix), 0)], {})
+        self.snapshot = inherited or self._empty
         self._prefix = prefix
         self._publishing = threading.Lock()
 
@@ -152,8 +153,8 @@ class Contents:
 class BaseMirror:
     """The state of a snapshot that is kept up to date, in one process and from one cluster."""
 
-    def __init__(self, link: AnyLink, prefix: Text) -> None:
-        self.contents = Contents(prefix)
+    def __init__(self, link: AnyLink, prefix: Text, inherited: CacheSnapshot | None) -> None:
+        self.contents = Contents(prefix, inherited)
         self.stop_reason = ""
         self._prefix = prefix
         self._watch: BaseWatch | None = None
@@ -163,8 +164,13 @@ class BaseMirror:
 
     @property
     def is_outdated(self) -> bool:
-        """Whether the process has forked, or a pytest fixture has redirected the clerk."""
-        return not self._process.is_current or self._generation != self._link.generation
+        """Whether the process has forked, or the clerk has been redirected."""
+        return not self._process.is_current or self.is_redirected
+
+    @property
+    def is_redirected(self) -> bool:
+        """Whether a pytest fixture has pointed the clerk at another cluster."""
+        return self._generation != self._link.generation
 
     def stop(self) -> None:
         self.stop_reason = self.stop_reason or "the cache is closed"

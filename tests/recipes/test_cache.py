@@ -1,10 +1,12 @@
 """The cache recipe."""
 
 import os
+import signal
 
 import pytest
 
-from kvorum import ClerkClosed, UsageError, op
+from kvorum import ClerkClosed, Cluster, UsageError, op
+from tests.client.conftest import run_in_fork
 from tests.cluster.harness.clients import fails
 from tests.waiting import until
 
@@ -82,3 +84,21 @@ def test_first_read_in_a_forked_child_is_current(clerk):
             finally:
                 os._exit(status)
         assert os.waitpid(child, 0)[1] == 0
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_child_forked_during_an_outage_serves_the_inherited_keys_and_catches_up():
+    with Cluster(1) as cluster, cluster.clerk(30) as db:
+        db.put("colour", "red")
+        with db.cache() as cache:
+            pid = cluster.pid("node1")
+            cluster.pause("node1")
+
+            def read():
+                assert cache["colour"] == b"red"
+                os.kill(pid, signal.SIGCONT)
+                db.put("colour", "blue")
+                until(lambda: cache["colour"] == b"blue")
+
+            assert run_in_fork(read) == 0

@@ -21,7 +21,7 @@ from ...errors import (
     UsageError,
 )
 from ..background import Group
-from ..cache_contents import BaseCache, BaseMirror
+from ..cache_contents import BaseCache, BaseMirror, CacheSnapshot
 from .base import ClerkLike, check_clerk
 
 logger = logging.getLogger("kvorum")
@@ -29,16 +29,37 @@ logger = logging.getLogger("kvorum")
 RETRY_S = 0.1
 """The pause before a cache tries again to follow changes."""
 
+RELOAD_S = 1.0
+"""How long a forked child waits for the cluster, before it serves the keys that it inherited."""
+
+_TEMPORARY = Compacted, OutcomeUnknown, Overloaded, Unavailable
+
 
 class _Mirror(BaseMirror):
     """Keeps a snapshot up to date with a watch."""
 
-    def __init__(self, clerk: ClerkLike[bytes], prefix: Text) -> None:
-        super().__init__(clerk._link, prefix)  # noqa: SLF001 - not for applications
+    def __init__(
+        self, clerk: ClerkLike[bytes], prefix: Text, inherited: CacheSnapshot | None = None
+    ) -> None:
+        super().__init__(clerk._link, prefix, inherited)  # noqa: SLF001 - not for applications
         self._clerk = clerk
 
     def start(self) -> Self:
         drive(self.contents.load(), self._clerk.call)
+        Group().spawn(self._follow, "kvorum-cache")
+        return self
+
+    def successor(self) -> "_Mirror":
+        """Start the mirror that replaces this outdated one."""
+        if self.is_redirected or self.stop_reason:
+            self.stop()
+            return _Mirror(self._clerk, self._prefix).start()
+        return _Mirror(self._clerk, self._prefix, self.contents.snapshot).resume()
+
+    def resume(self) -> Self:
+        """Like `start`, but keep the inherited keys if the cluster is unavailable."""
+        with suppress(*_TEMPORARY):
+            drive(self.contents.load(RELOAD_S), self._clerk.call)
         Group().spawn(self._follow, "kvorum-cache")
         return self
 
@@ -50,7 +71,7 @@ class _Mirror(BaseMirror):
                         self._apply_events()
                         return
                     drive(self.contents.load(math.inf), self._clerk.call)
-                except (Compacted, OutcomeUnknown, Overloaded, Unavailable):
+                except _TEMPORARY:
                     time.sleep(RETRY_S)
         except KvorumError as error:
             if not isinstance(error, ClerkClosed):
@@ -114,8 +135,7 @@ class Cache(BaseCache[V]):
         if mirror is None:
             raise UsageError("the cache is not open; use it in a `with` block or call open()")
         if mirror.is_outdated:
-            mirror.stop()
-            mirror = _Mirror(self._clerk, self._prefix).start()
+            mirror = mirror.successor()
             if self._mirror and not self._mirror.is_outdated:  # another thread won
                 mirror.stop()
                 return self._mirror
