@@ -1,5 +1,6 @@
 """When a scheduled job fires. Times are Unix milliseconds."""
 
+from collections import deque
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from itertools import takewhile
@@ -15,6 +16,9 @@ NEVER_MS = 253_370_764_800_000
 
 CLOCK_ERROR_MS = 20_000
 """If a recorded time is this far in the future, the clock has been set back since."""
+
+SEARCH_YEARS = 50
+"""A schedule has ended if clock changes skip all of its times for this long."""
 
 NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -74,10 +78,49 @@ class Cron:
         return f"{self._expression} {self.timezone}"
 
     def _firings(self, after_ms: int) -> Iterator[int]:
-        for firing in CronSim(self._expression, to_datetime(after_ms, self.timezone)):
-            firing_ms = round(firing.timestamp()) * 1000
-            if firing_ms > after_ms:  # in a repeated hour, a fixed time means its first occurrence
+        """Yield the firings after a time, each later than the one before."""
+        start = to_datetime(after_ms, self.timezone)
+        if self.timezone is UTC or self._has_fixed_time():
+            candidates: Iterator[int] = map(_to_ms, CronSim(self._expression, start))
+        else:
+            candidates = self._clock_matches(start)
+        last_ms = after_ms
+        for firing_ms in candidates:
+            if firing_ms > last_ms:
+                last_ms = firing_ms
                 yield firing_ms
+
+    def _has_fixed_time(self) -> bool:
+        """Return whether Debian's cron fires once even if a clock change skips or repeats it."""
+        fields = self._expression.split()
+        return len(fields) == 5 and not any(field.startswith("*") for field in fields[:2])
+
+    def _clock_matches(self, start: datetime) -> Iterator[int]:
+        """Yield each moment at which the local clock matches, beginning no later than `start`.
+
+        CronSim gets no time zone here, because it can loop forever if the clock is not set back on
+        the hour. In Pacific/Chatham, that happens at 03:45.
+        """
+        # If the clock is about to be set back, it will show earlier times again.
+        setback = start.replace(fold=1).astimezone(UTC) - start.astimezone(UTC)
+        repeats = deque[int]()
+        last_year = start.year
+        for reading in CronSim(self._expression, start.replace(tzinfo=None) - setback):
+            first = reading.replace(tzinfo=self.timezone, fold=0)
+            first_ms = _to_ms(first)
+            is_skipped = to_datetime(first_ms, self.timezone) != first
+            if is_skipped:
+                if reading.year > last_year + SEARCH_YEARS:
+                    break
+                continue
+            last_year = reading.year
+            while repeats and repeats[0] < first_ms:
+                yield repeats.popleft()
+            yield first_ms
+            second_ms = _to_ms(first.replace(fold=1))
+            if second_ms > first_ms:
+                repeats.append(second_ms)
+        yield from repeats
 
 
 Schedule = Interval | Cron
@@ -85,6 +128,10 @@ Schedule = Interval | Cron
 
 def to_datetime(time_ms: int, timezone: tzinfo = UTC) -> datetime:
     return datetime.fromtimestamp(time_ms / 1000, timezone)
+
+
+def _to_ms(time: datetime) -> int:
+    return round(time.timestamp()) * 1000
 
 
 def _resolve(timezone: str | tzinfo) -> tzinfo:

@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 
 from kvorum.client.recipes.scheduler.firings import Attempt, Definition, JobState, Options
-from kvorum.client.recipes.scheduler.schedules import Cron, Interval
+from kvorum.client.recipes.scheduler.schedules import NEVER_MS, Cron, Interval, to_datetime
 
 MINUTE_MS = 60_000
 
@@ -121,3 +121,30 @@ def test_removing_a_job_does_not_repeat_the_firings_of_another_schedule():
     assert seconds(old.run(5_000)) == [2, 4]
     old.state = Process(JobState(), Interval(60), 5_000).state
     assert seconds(old.run(6_000)) == [6]
+
+
+@pytest.mark.parametrize(
+    ("zone", "day"),
+    [
+        ("Pacific/Chatham", "2027-04-03"),
+        ("Pacific/Chatham", "2027-09-25"),
+        ("Australia/Lord_Howe", "2027-04-03"),
+        ("Australia/Lord_Howe", "2027-10-02"),
+        ("Antarctica/Troll", "2027-10-30"),
+        ("America/Havana", "2027-11-06"),
+    ],
+)
+def test_cron_follows_the_clock_through_unusual_changes(zone, day):
+    start_ms = int(datetime.fromisoformat(f"{day}T00:00Z").timestamp()) * 1000
+    times = range(start_ms, start_ms + 2 * 86_400_000, 300_000)
+    for hour in range(5):
+        for fields, minutes in ("*/15", (0, 15, 30, 45)), ("0 50", (50,)):
+            cron = Cron(f"{fields} {hour} * * *", zone)
+            clocks = {ms: to_datetime(ms, cron.timezone) for ms in times}
+            firings = [ms for ms, at in clocks.items() if at.hour == hour and at.minute in minutes]
+            assert [cron.after(ms) for ms in firings[:-1]] == firings[1:]
+            assert cron.catch_up(start_ms - 1, times[-1]) == (len(firings), firings[-1])
+
+
+def test_cron_whose_times_are_always_skipped_never_fires():
+    assert Cron("*/30 2 * 3 0L", "Europe/Berlin").after(1_800_000_000_000) == NEVER_MS
