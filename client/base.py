@@ -234,7 +234,7 @@ class BasePipeline(AttributeHints, ProcessLocal, Generic[T]):
     _hints = PIPELINE_METHODS
 
     def __init__(
-        self, transport: T, space: bytes, codec: Codec[Any], timeout: float | None
+        self, transport: T, space: bytes, codec: Codec[Any], timeout: Duration | None
     ) -> None:
         self._transport = transport
         self._space = space

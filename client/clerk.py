@@ -186,7 +186,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Return a key's value.
 
@@ -223,7 +223,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None:
         """Return a key's value together with its revisions and lease, or None if it is missing."""
         return await self._call(
@@ -236,7 +236,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Return whether a key exists."""
         return await self._call(
@@ -267,7 +267,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         keep_lease: bool = False,
         must_exist: bool = False,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Set a key's value, and return the new revision.
 
@@ -311,7 +311,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
 
@@ -326,7 +326,12 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
 
     async def compare_and_set(
-        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+        self,
+        key: Text,
+        expected: V | Text | None,
+        value: V | Text,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if its current value is `expected`. Return whether it was set.
 
@@ -361,14 +366,14 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         value: Text,
         *,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     async def append(
-        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     async def append(
-        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+        self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
@@ -389,7 +394,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     async def increment(
@@ -399,7 +404,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[True],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None: ...
     async def increment(
         self,
@@ -408,7 +413,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
@@ -425,16 +430,16 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     @overload
     async def delete(
-        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+        self, key: Text, *, previous: Literal[False] = False, timeout: Duration | None = None
     ) -> bool: ...
     @overload
     async def delete(
-        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     @overload
-    async def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    async def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     async def delete(
-        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+        self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Delete a key, and return whether it existed.
 
@@ -452,7 +457,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await self._call(op.previous(request) if previous else request)
 
     async def ttl(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self,
+        key: Text,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> float | None:
         """Return the seconds until a key expires, or None if it has no TTL or does not exist.
 
@@ -460,7 +469,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.ttl(key, consistency=consistency, timeout=timeout))
 
-    async def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+    async def expire(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
 
         `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
@@ -471,7 +480,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.expire(key, ttl, timeout=timeout))
 
-    async def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+    async def persist(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Remove a key's TTL. Return False if it has none or does not exist."""
         return await self._call(op.persist(key, timeout=timeout))
 
@@ -500,7 +509,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Any]:
         """Return the values of several keys, in order and as of one moment.
 
@@ -530,7 +539,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
@@ -547,7 +556,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         result = await self._call(request)
         return result.revision
 
-    async def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+    async def delete_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> int:
         """Atomically delete several keys, and return how many of them existed.
 
         Raises:
@@ -558,7 +567,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             raise TypeError("delete_many takes a list of keys; use delete for a single key")
         return (await self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
 
-    async def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+    async def delete_range(self, start: Text, end: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
         An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
@@ -566,7 +575,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.delete_range(start, end, timeout=timeout))
 
-    async def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+    async def delete_prefix(self, prefix: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys with a prefix, and return how many there were."""
         return await self._call(op.delete_prefix(prefix, timeout=timeout))
 
@@ -585,7 +594,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncIterator[Item[V]]:
         """Iterate over a range in key order. It reads one page at a time, all at one revision.
 
@@ -643,7 +652,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Item[V]]:
         """Return the items of a range in the given order, or only the first `limit` of them.
 
@@ -679,7 +688,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         end: Text = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Count the keys with a prefix, or in `[start, end)`; by default all keys.
 
@@ -704,7 +713,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         then: Iterable[Request[Any]] = (),
         otherwise: Iterable[Request[Any]] = (),
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.TxnResult:
         """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
@@ -735,7 +744,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
                 return await self._call(request._replace(consistency=LINEARIZABLE))
         return await self._call(request)
 
-    def transaction(self, *, timeout: float | None = None) -> AsyncTransaction[V]:
+    def transaction(self, *, timeout: Duration | None = None) -> AsyncTransaction[V]:
         """Begin an optimistic transaction, for use in an `async with` block.
 
         Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
@@ -751,7 +760,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         self,
         function: Callable[[AsyncTransaction[V]], Awaitable[T]],
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> T:
         """Run a function in a transaction, and return its result.
 
@@ -813,7 +822,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
-        progress: float | None = None,
+        progress: Duration | None = None,
     ) -> AsyncWatch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -874,7 +883,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return self._link.lease_keeper.grant(ttl, time_limit)
 
-    async def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+    async def grant(self, ttl: Duration, *, lease: int = 0, timeout: Duration | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
 
         The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
@@ -885,7 +894,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
-    async def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+    async def keep_alive(
+        self, *leases: SupportsIndex, timeout: Duration | None = None
+    ) -> list[bool]:
         """Renew up to 1,024 leases once.
 
         Returns:
@@ -897,7 +908,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.keep_alive(*leases, timeout=timeout))
 
-    async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+    async def revoke(self, lease: SupportsIndex, *, timeout: Duration | None = None) -> bool:
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
         Keys in sharded spaces are deleted shortly afterwards.
@@ -908,7 +919,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.revoke(lease, timeout=timeout))
 
-    async def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+    async def attach(
+        self, key: Text, lease: SupportsIndex, *, timeout: Duration | None = None
+    ) -> int:
         """Attach a key to a lease without changing its value, and return the new revision.
 
         A lease of 0 detaches the key.
@@ -924,13 +937,13 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         lease: SupportsIndex,
         *,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.LeaseInfo | None:
         """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
         return await self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     async def leases(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[int]:
         """Return the IDs of all leases, in ascending order."""
         ids: list[int] = []
@@ -1074,7 +1087,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         shard_separator: Text | None = None,
         replicas: int | None = None,
         splittable: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
@@ -1112,7 +1125,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         )
         return await perform(self, create_space(request))
 
-    async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+    async def drop_space(self, name: Text, *, timeout: Duration | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.
 
         An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
@@ -1124,7 +1137,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await perform(self, drop_space(name, timeout))
 
     async def spaces(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
         """List the cluster's named keyspaces."""
         return await self._call(op.spaces(consistency=consistency, timeout=timeout))
@@ -1211,7 +1224,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: float | None = None) -> "AsyncPipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> "AsyncPipeline":
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.

@@ -7,6 +7,7 @@ from typing import Any
 
 from ..kv.clerk import op
 from ..kv.clerk.op import Consistency, Request
+from ..kv.clerk.op.values import Duration
 from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, confirmations
 from ..kv.commands.validate import LIST_LENGTH_MAX
 from .errors import Compacted, Conflict, KvorumError, TooLarge, check_one_shard
@@ -26,7 +27,7 @@ class GetMany:
         keys: list[bytes],
         default: object,
         consistency: Consistency,
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> None:
         self._transport = transport
         self._space = space

@@ -33,7 +33,7 @@ class ReadOptions(TypedDict, total=False):
 
     revision: int
     consistency: Consistency
-    timeout: float | None
+    timeout: Duration | None
 
 
 class GetOptions(ReadOptions, total=False):
@@ -49,4 +49,4 @@ class PutOptions(TypedDict, total=False):
     lease: SupportsIndex
     keep_lease: bool
     must_exist: bool
-    timeout: float | None
+    timeout: Duration | None

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from ..kv.clerk import op
 from ..kv.clerk.op import Request, SpaceInfo, Text
 from ..kv.clerk.op.admin import list_regions
+from ..kv.clerk.op.values import Duration, to_seconds
 from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
@@ -21,11 +22,12 @@ def create_space(request: Request[bool]) -> ClientSteps[bool]:
     return is_created
 
 
-def drop_space(name: Text, timeout: float | None) -> ClientSteps[bool]:
+def drop_space(name: Text, timeout: Duration | None) -> ClientSteps[bool]:
     existed = yield from call(op.drop_space(name, timeout=timeout))
     listing = list_regions(name, timeout=timeout)
     transport = yield from current_transport()
-    deadline = time.monotonic() + (transport.timeout if timeout is None else timeout)
+    seconds = transport.timeout if timeout is None else to_seconds(timeout, "timeout")
+    deadline = time.monotonic() + seconds
     while True:
         listed = yield from call(listing)
         if not any(space.is_dropping for space in listed.spaces):

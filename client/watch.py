@@ -30,7 +30,7 @@ from ..actors.clerk.threads import (
 )
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.results import Event, WatchResponse, decode_event
-from ..kv.clerk.op.values import BYTES, Codec, V
+from ..kv.clerk.op.values import BYTES, Codec, Duration, V, to_seconds
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
@@ -313,7 +313,7 @@ class Watch(BaseWatch[V]):
             if not self._loop.has_started:
                 self._calls.sleep(math.inf)
 
-    def poll(self, timeout: float = math.inf) -> Event[V] | None:
+    def poll(self, timeout: Duration = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
@@ -323,7 +323,7 @@ class Watch(BaseWatch[V]):
         """
         return self._pop_event() if self._wait(timeout) else None
 
-    def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+    def poll_batch(self, timeout: Duration = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
         A revision is split across batches only at an event that raises `DecodeError`.
@@ -404,9 +404,9 @@ class Watch(BaseWatch[V]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _wait(self, timeout: float) -> bool:
+    def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._checkpoint = self._loop.positions
             if self._calls.domain != current_domain():
@@ -457,7 +457,7 @@ class AsyncWatch(BaseWatch[V]):
         self._connect()
         self._calls.advance()  # start now, not when the first event is requested
 
-    async def poll(self, timeout: float = math.inf) -> Event[V] | None:
+    async def poll(self, timeout: Duration = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
@@ -467,7 +467,7 @@ class AsyncWatch(BaseWatch[V]):
         """
         return self._pop_event() if await self._wait(timeout) else None
 
-    async def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+    async def poll_batch(self, timeout: Duration = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
         A revision is split across batches only at an event that raises `DecodeError`.
@@ -534,9 +534,9 @@ class AsyncWatch(BaseWatch[V]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    async def _wait(self, timeout: float) -> bool:
+    async def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._advance()
             if not self._events:

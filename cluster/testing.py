@@ -20,6 +20,7 @@ from ..client.errors import KvorumError, PermissionDenied
 from ..client.target import TIMEOUT_S
 from ..config import Config, ConfigError
 from ..host.processes import ChildState
+from ..kv.clerk.op.values import Duration, to_seconds
 from ..net.addresses import is_free
 from ..net.curve import configured_encryption
 from ..net.keys import make_key
@@ -48,7 +49,7 @@ class Cluster:
     """
 
     def __init__(
-        self, nodes: int = 3, *, config: Path | None = None, timeout: float = 30.0
+        self, nodes: int = 3, *, config: Path | None = None, timeout: Duration = 30.0
     ) -> None:
         """Start a cluster and wait until it serves requests.
 
@@ -72,7 +73,8 @@ class Cluster:
         self._starter = resources.enter_context(ThreadPoolExecutor(1, "cluster"))
         self._cleanup = weakref.finalize(self, _cleanup, os.getpid(), self._processes, resources)
         try:
-            self._start_all(Selector(config, self.directory, nodes), time.monotonic() + timeout)
+            deadline = time.monotonic() + to_seconds(timeout, "timeout")
+            self._start_all(Selector(config, self.directory, nodes), deadline)
         except BaseException:
             self.stop()
             raise
@@ -92,26 +94,27 @@ class Cluster:
         """The connection settings for a client that does not log in."""
         return Target(self.endpoints, None, configured_encryption(self._config))
 
-    def clerk(self, timeout: float = TIMEOUT_S) -> Clerk:
+    def clerk(self, timeout: Duration = TIMEOUT_S) -> Clerk:
         """Create a client whose requests time out after `timeout` seconds.
 
         The caller must close it.
         """
         return Clerk(self._target, timeout=timeout)
 
-    def async_clerk(self, timeout: float = TIMEOUT_S) -> AsyncClerk:
+    def async_clerk(self, timeout: Duration = TIMEOUT_S) -> AsyncClerk:
         """Create an asyncio client, which the caller must close."""
         return AsyncClerk(self._target, timeout=timeout)
 
-    def leader(self, timeout: float = 10.0) -> str:
+    def leader(self, timeout: Duration = 10.0) -> str:
         """Wait for a leader and return its name. Raises `ClusterFailed` after `timeout` seconds."""
-        deadline = time.monotonic() + timeout
+        seconds = to_seconds(timeout, "timeout")
+        deadline = time.monotonic() + seconds
         endpoints = dict(zip(self.names, self.endpoints, strict=True))
         while time.monotonic() < deadline:
             reports = poll_once(endpoints, 0.2, self._target.encryption).values()
             if leader := leadership(report.status for report in reports).leader:
                 return leader
-        raise ClusterFailed(f"no leader was elected within {timeout:g} s")
+        raise ClusterFailed(f"no leader was elected within {seconds:g} s")
 
     def start(self, name: str) -> None:
         """Start a node that was killed or stopped. Does nothing if the node is running."""

@@ -110,6 +110,8 @@ class KvorumScheduler(Scheduler):
         if not isinstance(self._prefix, str):
             raise ImproperlyConfigured(f"kvorum_prefix must be a string, not {self._prefix!r}")
         ttl = app.conf.get("kvorum_ttl", TTL_S)
+        if isinstance(ttl, timedelta):
+            ttl = ttl.total_seconds()
         if not (isinstance(ttl, int | float) and 1 <= ttl < math.inf):
             raise ImproperlyConfigured(f"kvorum_ttl must be a number, at least 1, not {ttl!r}")
         self._leadership = _Leadership(self._connect, f"{self._prefix}active", ttl)

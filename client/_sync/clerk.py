@@ -185,7 +185,7 @@ class Clerk(BaseClerk[Transport, V]):
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Return a key's value.
 
@@ -220,7 +220,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None:
         """Return a key's value together with its revisions and lease, or None if it is missing."""
         return self._call(
@@ -233,7 +233,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Return whether a key exists."""
         return self._call(
@@ -264,7 +264,7 @@ class Clerk(BaseClerk[Transport, V]):
         keep_lease: bool = False,
         must_exist: bool = False,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Set a key's value, and return the new revision.
 
@@ -308,7 +308,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
 
@@ -323,7 +323,12 @@ class Clerk(BaseClerk[Transport, V]):
         return self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
 
     def compare_and_set(
-        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+        self,
+        key: Text,
+        expected: V | Text | None,
+        value: V | Text,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if its current value is `expected`. Return whether it was set.
 
@@ -358,14 +363,14 @@ class Clerk(BaseClerk[Transport, V]):
         value: Text,
         *,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     def append(
-        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     def append(
-        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+        self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
@@ -386,7 +391,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     def increment(
@@ -396,7 +401,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[True],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None: ...
     def increment(
         self,
@@ -405,7 +410,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
@@ -422,16 +427,16 @@ class Clerk(BaseClerk[Transport, V]):
 
     @overload
     def delete(
-        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+        self, key: Text, *, previous: Literal[False] = False, timeout: Duration | None = None
     ) -> bool: ...
     @overload
     def delete(
-        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     @overload
-    def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     def delete(
-        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+        self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Delete a key, and return whether it existed.
 
@@ -449,7 +454,11 @@ class Clerk(BaseClerk[Transport, V]):
         return self._call(op.previous(request) if previous else request)
 
     def ttl(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self,
+        key: Text,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> float | None:
         """Return the seconds until a key expires, or None if it has no TTL or does not exist.
 
@@ -457,7 +466,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.ttl(key, consistency=consistency, timeout=timeout))
 
-    def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+    def expire(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
 
         `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
@@ -468,7 +477,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.expire(key, ttl, timeout=timeout))
 
-    def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+    def persist(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Remove a key's TTL. Return False if it has none or does not exist."""
         return self._call(op.persist(key, timeout=timeout))
 
@@ -495,7 +504,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Any]:
         """Return the values of several keys, in order and as of one moment.
 
@@ -525,7 +534,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
@@ -542,7 +551,7 @@ class Clerk(BaseClerk[Transport, V]):
         result = self._call(request)
         return result.revision
 
-    def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+    def delete_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> int:
         """Atomically delete several keys, and return how many of them existed.
 
         Raises:
@@ -553,7 +562,7 @@ class Clerk(BaseClerk[Transport, V]):
             raise TypeError("delete_many takes a list of keys; use delete for a single key")
         return (self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
 
-    def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+    def delete_range(self, start: Text, end: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
         An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
@@ -561,7 +570,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.delete_range(start, end, timeout=timeout))
 
-    def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+    def delete_prefix(self, prefix: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys with a prefix, and return how many there were."""
         return self._call(op.delete_prefix(prefix, timeout=timeout))
 
@@ -580,7 +589,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Iterator[Item[V]]:
         """Iterate over a range in key order. It reads one page at a time, all at one revision.
 
@@ -637,7 +646,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Item[V]]:
         """Return the items of a range in the given order, or only the first `limit` of them.
 
@@ -673,7 +682,7 @@ class Clerk(BaseClerk[Transport, V]):
         end: Text = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Count the keys with a prefix, or in `[start, end)`; by default all keys.
 
@@ -698,7 +707,7 @@ class Clerk(BaseClerk[Transport, V]):
         then: Iterable[Request[Any]] = (),
         otherwise: Iterable[Request[Any]] = (),
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.TxnResult:
         """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
@@ -729,7 +738,7 @@ class Clerk(BaseClerk[Transport, V]):
                 return self._call(request._replace(consistency=LINEARIZABLE))
         return self._call(request)
 
-    def transaction(self, *, timeout: float | None = None) -> Transaction[V]:
+    def transaction(self, *, timeout: Duration | None = None) -> Transaction[V]:
         """Begin an optimistic transaction, for use in a `with` block.
 
         Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
@@ -745,7 +754,7 @@ class Clerk(BaseClerk[Transport, V]):
         self,
         function: Callable[[Transaction[V]], T],
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> T:
         """Run a function in a transaction, and return its result.
 
@@ -807,7 +816,7 @@ class Clerk(BaseClerk[Transport, V]):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
-        progress: float | None = None,
+        progress: Duration | None = None,
     ) -> Watch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -868,7 +877,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._link.lease_keeper.grant(ttl, time_limit)
 
-    def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+    def grant(self, ttl: Duration, *, lease: int = 0, timeout: Duration | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
 
         The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
@@ -879,7 +888,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
-    def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+    def keep_alive(self, *leases: SupportsIndex, timeout: Duration | None = None) -> list[bool]:
         """Renew up to 1,024 leases once.
 
         Returns:
@@ -891,7 +900,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.keep_alive(*leases, timeout=timeout))
 
-    def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+    def revoke(self, lease: SupportsIndex, *, timeout: Duration | None = None) -> bool:
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
         Keys in sharded spaces are deleted shortly afterwards.
@@ -902,7 +911,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.revoke(lease, timeout=timeout))
 
-    def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+    def attach(self, key: Text, lease: SupportsIndex, *, timeout: Duration | None = None) -> int:
         """Attach a key to a lease without changing its value, and return the new revision.
 
         A lease of 0 detaches the key.
@@ -918,13 +927,13 @@ class Clerk(BaseClerk[Transport, V]):
         lease: SupportsIndex,
         *,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.LeaseInfo | None:
         """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
         return self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     def leases(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[int]:
         """Return the IDs of all leases, in ascending order."""
         ids: list[int] = []
@@ -1068,7 +1077,7 @@ class Clerk(BaseClerk[Transport, V]):
         shard_separator: Text | None = None,
         replicas: int | None = None,
         splittable: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
@@ -1106,7 +1115,7 @@ class Clerk(BaseClerk[Transport, V]):
         )
         return perform(self, create_space(request))
 
-    def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+    def drop_space(self, name: Text, *, timeout: Duration | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.
 
         An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
@@ -1118,7 +1127,7 @@ class Clerk(BaseClerk[Transport, V]):
         return perform(self, drop_space(name, timeout))
 
     def spaces(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
         """List the cluster's named keyspaces."""
         return self._call(op.spaces(consistency=consistency, timeout=timeout))
@@ -1205,7 +1214,7 @@ class Clerk(BaseClerk[Transport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: float | None = None) -> "Pipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> "Pipeline":
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.

@@ -7,6 +7,7 @@ from typing import Any
 
 from ...kv.clerk import op
 from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
+from ...kv.clerk.op.values import Duration
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
@@ -24,7 +25,7 @@ Node = str | int
 
 
 def read_statuses(
-    endpoints: Iterable[str] | None = None, *, timeout: float | None = None
+    endpoints: Iterable[str] | None = None, *, timeout: Duration | None = None
 ) -> ClientSteps[dict[str, Status | None]]:
     transport = yield from current_transport()
     if endpoints is None:
@@ -46,7 +47,7 @@ def read_raft_view(
     after: int = 0,
     every: int = 1,
     region: int = SYSTEM_REGION,
-    timeout: float = STATUS_TIMEOUT_S,
+    timeout: Duration = STATUS_TIMEOUT_S,
 ) -> ClientSteps[wire.RaftView]:
     """Return a node's Raft state and the Raft messages that it has recently recorded.
 
@@ -68,7 +69,7 @@ def read_raft_view(
 
 
 def read_samples(
-    node: Node, *, timeout: float = STATUS_TIMEOUT_S
+    node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
 ) -> ClientSteps[tuple[wire.TraceRow, ...]]:
     """Return a node's metrics for each second of the last ten minutes.
 
@@ -79,7 +80,9 @@ def read_samples(
     return response.rows
 
 
-def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientSteps[wire.ClientList]:
+def read_clients(
+    node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
+) -> ClientSteps[wire.ClientList]:
     """Return the most recently active client sessions, and the key ranges watched on a node.
 
     Raises:
@@ -91,7 +94,7 @@ def read_clients(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientStep
     return clients
 
 
-def defragment(endpoint: str, *, timeout: float) -> ClientSteps[str]:
+def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
     """Have a node replace its files with compact copies. Return why it could not, or else "".
 
     `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
@@ -106,7 +109,7 @@ def defragment(endpoint: str, *, timeout: float) -> ClientSteps[str]:
     return response.error
 
 
-def _log_in(endpoint: str, timeout: float) -> ClientSteps[None]:
+def _log_in(endpoint: str, timeout: Duration) -> ClientSteps[None]:
     transport = yield from current_transport()
     if credentials := transport.target.credentials:
         if not credentials.secret:
@@ -118,7 +121,7 @@ def _log_in(endpoint: str, timeout: float) -> ClientSteps[None]:
 
 
 def list_members(
-    node: Node | None = None, *, timeout: float | None = None
+    node: Node | None = None, *, timeout: Duration | None = None
 ) -> ClientSteps[list[ListedMember]]:
     if node is not None:
         response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
@@ -134,7 +137,9 @@ def list_members(
     return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
 
 
-def read_peers(node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> ClientSteps[list[PeerReport]]:
+def read_peers(
+    node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
+) -> ClientSteps[list[PeerReport]]:
     """Return a status report for each region replica on a node. Reports are up to 1 s old."""
     response: wire.PeerList = yield from ask(node, wire.PeersRequest, timeout)
     return _peer_reports(response)
@@ -172,7 +177,7 @@ def node_id(node: Node) -> ClientSteps[int]:
 
 
 def ask(
-    node: Node, build: Callable[[int], ClientRequest], timeout: float | None
+    node: Node, build: Callable[[int], ClientRequest], timeout: Duration | None
 ) -> ClientSteps[Any]:
     """Send a request to one node, and return its response."""
     endpoint = yield from _resolve(node, timeout)
@@ -180,7 +185,7 @@ def ask(
 
 
 def ask_all(
-    endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: float | None
+    endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: Duration | None
 ) -> ClientSteps[dict[str, Any]]:
     """Send a request to several nodes at once. Return each one's response or error, by endpoint.
 
@@ -197,7 +202,7 @@ def ask_all(
     return dict(zip(requests, results, strict=True))
 
 
-def _resolve(node: Node, timeout: float | None) -> ClientSteps[str]:
+def _resolve(node: Node, timeout: Duration | None) -> ClientSteps[str]:
     if isinstance(node, str) and ":" in node:
         return node
     statuses = yield from read_statuses(timeout=timeout)

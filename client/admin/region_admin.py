@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from ...kv.clerk.op import Consistency, Request, Text
 from ...kv.clerk.op.admin import list_regions
-from ...kv.clerk.op.values import encode_key, space_name
+from ...kv.clerk.op.values import Duration, encode_key, space_name, to_seconds
 from ...kv.commands.regions import (
     MergeRegions,
     MovePeer,
@@ -47,12 +47,12 @@ class _Change:
     """
 
     def __init__(
-        self, name: str, timeout: float | None, is_affected: Callable[[RegionInfo], bool]
+        self, name: str, timeout: Duration | None, is_affected: Callable[[RegionInfo], bool]
     ) -> None:
         self._name = name
         self._is_affected = is_affected
         self._needs_progress = timeout is None
-        self._wait = ProgressWait(timeout)
+        self._wait = ProgressWait(None if timeout is None else to_seconds(timeout, "timeout"))
         self._polled_at = time.monotonic()
 
     def request(self, request: Request[T]) -> ClientSteps[T]:
@@ -87,7 +87,7 @@ def list_all(
     *,
     include_sealed: bool = False,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> ClientSteps[list[RegionInfo]]:
     spaces, records = yield from read_catalog(space, consistency, timeout)
     reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
@@ -95,7 +95,9 @@ def list_all(
     return [each for each in regions if include_sealed or is_current(each)]
 
 
-def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -> ClientSteps[bool]:
+def split(
+    space: Text, key: Text, *, keep: bool = True, timeout: Duration | None
+) -> ClientSteps[bool]:
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     change = _Change("the split", timeout, lambda each: holds_key(each, name, command.key))
@@ -114,7 +116,7 @@ def split(space: Text, key: Text, *, keep: bool = True, timeout: float | None) -
         yield from change.pause()
 
 
-def merge(first: int, second: int, *, timeout: float | None) -> ClientSteps[int]:
+def merge(first: int, second: int, *, timeout: Duration | None) -> ClientSteps[int]:
     change = _Change("the merge", timeout, lambda each: each.id in (first, second))
     _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
@@ -133,7 +135,7 @@ def merge(first: int, second: int, *, timeout: float | None) -> ClientSteps[int]
         yield from change.pause()
 
 
-def move(region: int, source: Node, target: Node, *, timeout: float | None) -> ClientSteps[bool]:
+def move(region: int, source: Node, target: Node, *, timeout: Duration | None) -> ClientSteps[bool]:
     change = _Change("the move", timeout, lambda each: each.id == region)
     source_id = yield from node_id(source)
     target_id = yield from node_id(target)
@@ -162,7 +164,7 @@ def move(region: int, source: Node, target: Node, *, timeout: float | None) -> C
     return is_new
 
 
-def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[None]:
+def transfer(region: int, node: Node, *, timeout: Duration | None) -> ClientSteps[None]:
     change = _Change("the transfer", timeout, lambda each: each.id == region)
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
@@ -181,7 +183,7 @@ def transfer(region: int, node: Node, *, timeout: float | None) -> ClientSteps[N
 
 
 def recover(
-    region: int, node: Node, *, empty: bool = False, timeout: float | None
+    region: int, node: Node, *, empty: bool = False, timeout: Duration | None
 ) -> ClientSteps[int]:
     change = _Change("the recovery", timeout, lambda each: each.id == region)
     survivor_id = yield from node_id(node)
@@ -212,7 +214,7 @@ def recover(
 def read_catalog(
     space: Text,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> ClientSteps[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
     spaces: dict[bytes, ShardedSpace] = {}
     records: list[RegionRecord] = []

@@ -11,7 +11,7 @@ from typing import Any, AnyStr, Generic, TypeVar
 from ...actors.clerk.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
-from ...kv.clerk.op.values import to_bytes, to_milliseconds
+from ...kv.clerk.op.values import to_bytes, to_milliseconds, to_seconds
 from ...kv.commands.transaction import Compare
 from ..errors import UsageError
 from ..hints import ProcessLocal
@@ -195,9 +195,9 @@ def _cut_middle(text: AnyStr, length: int) -> AnyStr:
     return text[:half] + gap + text[len(gap) - half :]
 
 
-def deadline_after(timeout: float | None) -> float:
-    """Convert a timeout in seconds to a deadline on the monotonic clock. None waits forever."""
-    return math.inf if timeout is None else time.monotonic() + timeout
+def deadline_after(timeout: op.Duration | None) -> float:
+    """Convert a timeout to a deadline on the monotonic clock. None waits forever."""
+    return math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
 
 
 def seconds_until(due_ms: float, now_ms: int) -> float:

@@ -9,6 +9,7 @@ from typing import Generic, NamedTuple, TypeVar, cast
 
 from ...messages.client import ClientReply, ClientRequest, ErrorResponse
 from ...messages.errors import ErrorCode
+from .op.values import Duration
 from .outcomes import NEVER, Completion, Failed, Ok, Token, rejected
 
 T = TypeVar("T")
@@ -28,7 +29,7 @@ class NodeRequest(NamedTuple, Generic[T]):
 
     endpoint: str
     build: Callable[[int], ClientRequest]  # takes the request ID
-    timeout: float | None = None
+    timeout: Duration | None = None
     connect_s: float = NEVER  # after this long, it fails as soon as the node is unreachable
 
     def returns(self, response: ClientReply, _revision: int = 0) -> T:

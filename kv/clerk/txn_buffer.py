@@ -21,7 +21,7 @@ from . import op
 from .op import Item, Page, Request, Text
 from .op.pagination import Paginator
 from .op.results import ScopedPage
-from .op.values import key_range
+from .op.values import Duration, key_range
 
 T = TypeVar("T")
 
@@ -84,7 +84,7 @@ class TxnBuffer:
 
     def __init__(
         self,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         sharding_of: Callable[[bytes], Sharding | None] = lambda _: None,
     ) -> None:
         self.committed: bool | None = None
@@ -238,7 +238,9 @@ class TxnBuffer:
 
 
 def confirmations(
-    items: Mapping[SpaceKey, tuple[Item | None, int]], ranges: list[Compare], timeout: float | None
+    items: Mapping[SpaceKey, tuple[Item | None, int]],
+    ranges: list[Compare],
+    timeout: Duration | None,
 ) -> list[Request[op.TxnResult]]:
     """Build the reads that all succeed only if the items and ranges were current at one moment.
 

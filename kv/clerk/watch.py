@@ -25,7 +25,7 @@ from ..commands.watch import ESTABLISHED, NOW, Changes
 from .op import Request, Text
 from .op.requests import read_changes
 from .op.results import Event, ScopedWatchResponse, WatchResponse, make_events
-from .op.values import key_range, to_bytes
+from .op.values import Duration, key_range, to_bytes, to_seconds
 from .stream import Stream
 
 Position = tuple[bytes, bytes, int]
@@ -82,13 +82,14 @@ class WatchLoop:
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
-        progress: float | None = None,
+        progress: Duration | None = None,
     ) -> None:
         if key is not None:
             if prefix is not None or start or end:
                 raise ValueError("watch either a key, a prefix or a range, not several")
             start, end = key, to_bytes(key) + b"\0"
-        if progress is not None and not progress > 0:
+        progress_s = math.inf if progress is None else to_seconds(progress, "progress")
+        if not progress_s > 0:
             raise ValueError(f"progress must be a positive number of seconds, not {progress}")
         self.range = key_range(prefix, start, end)
         self.events: deque[Event] = deque()
@@ -96,7 +97,7 @@ class WatchLoop:
         self.is_divided = False
         self._is_pinned = False  # its revisions come from the regions that serve it
         self._template = read_changes(previous=previous, puts=puts, deletes=deletes)
-        self._progress_s = progress or math.inf
+        self._progress_s = progress_s
         self._segments = [Segment(*self.range, NOW if after is None else after)]
         self._requested: deque[int] = deque()  # by `request_progress`, which any thread may call
         self._is_notifying = False  # the segments have a wanted revision
@@ -227,7 +228,7 @@ class WatchLoop:
         return None
 
     def _request(
-        self, segment: Segment, after: int, timeout: float | None
+        self, segment: Segment, after: int, timeout: Duration | None
     ) -> Request[WatchResponse]:
         template = self._template.command
         assert isinstance(template, Changes)

@@ -67,7 +67,7 @@ def test_blocking_worker_runs_a_coroutine_function(clerk, caplog, processes):
 
 
 class AsyncCallable:
-    async def __call__(self, _): ...
+    async def __call__(self, _) -> None: ...
 
 
 def generator(_):

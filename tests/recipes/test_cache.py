@@ -92,7 +92,7 @@ def test_child_forked_during_an_outage_serves_the_inherited_keys_and_catches_up(
     with Cluster(1) as cluster, cluster.clerk(30) as db:
         db.put("colour", "red")
         with db.cache() as cache:
-            pid = cluster.pid("node1")
+            pid = cluster._node("node1").pid
             cluster.pause("node1")
 
             def read():

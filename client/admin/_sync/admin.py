@@ -15,7 +15,7 @@ from ....kv.clerk.op.admin import (
     transfer_leadership,
 )
 from ....kv.clerk.op.requests import bind
-from ....kv.clerk.op.values import BYTES
+from ....kv.clerk.op.values import BYTES, Duration
 from ....messages.client import Counters, CountersRequest, ListedMember, Status, StatusRequest
 from ....messages.meta import Alarm
 from ..._sync.link import perform
@@ -56,7 +56,7 @@ class Admin(Linked[Transport]):
 
     # Monitoring
 
-    def status(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> Status:
+    def status(self, node: Node, *, timeout: Duration = STATUS_TIMEOUT_S) -> Status:
         """Return a node's role, term and log indexes.
 
         Raises:
@@ -66,7 +66,7 @@ class Admin(Linked[Transport]):
         return status
 
     def statuses(
-        self, endpoints: Iterable[str] | None = None, *, timeout: float = STATUS_TIMEOUT_S
+        self, endpoints: Iterable[str] | None = None, *, timeout: Duration = STATUS_TIMEOUT_S
     ) -> dict[str, Status | None]:
         """Request the status of several nodes at once.
 
@@ -82,12 +82,12 @@ class Admin(Linked[Transport]):
         """
         return perform(self, nodes.read_statuses(endpoints, timeout=timeout))
 
-    def leader(self, *, timeout: float = STATUS_TIMEOUT_S) -> str | None:
+    def leader(self, *, timeout: Duration = STATUS_TIMEOUT_S) -> str | None:
         """Return the leader's name, or None if no known node claims to lead the latest term."""
         statuses = self.statuses(timeout=timeout)
         return leadership(filter(None, statuses.values())).leader
 
-    def counters(self, node: Node, *, timeout: float = STATUS_TIMEOUT_S) -> dict[str, int]:
+    def counters(self, node: Node, *, timeout: Duration = STATUS_TIMEOUT_S) -> dict[str, int]:
         """Return a dict from metric name to value, with all of a node's counters and gauges.
 
         Raises:
@@ -99,7 +99,7 @@ class Admin(Linked[Transport]):
     # Membership
 
     def members(
-        self, node: Node | None = None, *, timeout: float | None = None
+        self, node: Node | None = None, *, timeout: Duration | None = None
     ) -> list[ListedMember]:
         """List the members of the cluster.
 
@@ -124,7 +124,7 @@ class Admin(Linked[Transport]):
         learner: bool = False,
         new: bool = False,
         force: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Add a node to the cluster's desired membership, or update its addresses or role.
 
@@ -154,7 +154,7 @@ class Admin(Linked[Transport]):
         self._call(request)
 
     def remove_member(
-        self, node: int, *, force: bool = False, timeout: float | None = None
+        self, node: int, *, force: bool = False, timeout: Duration | None = None
     ) -> None:
         """Remove the node with this ID from the cluster's desired membership.
 
@@ -167,7 +167,7 @@ class Admin(Linked[Transport]):
         """
         self._call(remove_member(node, force=force, timeout=timeout))
 
-    def transfer_leadership(self, node: int = 0, *, timeout: float | None = None) -> None:
+    def transfer_leadership(self, node: int = 0, *, timeout: Duration | None = None) -> None:
         """Ask the leader to transfer leadership to the node with this ID.
 
         With the default ID of 0, the most up-to-date voter is chosen. The call returns once the
@@ -183,7 +183,7 @@ class Admin(Linked[Transport]):
         *,
         include_sealed: bool = False,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[RegionInfo]:
         """List the regions of one sharded space, or of all spaces, ordered by space and key.
 
@@ -200,7 +200,12 @@ class Admin(Linked[Transport]):
         return perform(self, steps)
 
     def split_region(
-        self, space: Text, key: Text, *, keep: bool = True, timeout: float | None = REGION_TIMEOUT_S
+        self,
+        space: Text,
+        key: Text,
+        *,
+        keep: bool = True,
+        timeout: Duration | None = REGION_TIMEOUT_S,
     ) -> bool:
         """Split the region that holds `key` in two, and wait until the split is complete.
 
@@ -219,7 +224,7 @@ class Admin(Linked[Transport]):
         return perform(self, region_admin.split(space, key, keep=keep, timeout=timeout))
 
     def merge_regions(
-        self, first: int, second: int, *, timeout: float | None = REGION_TIMEOUT_S
+        self, first: int, second: int, *, timeout: Duration | None = REGION_TIMEOUT_S
     ) -> int:
         """Merge two neighboring regions, and return the new region's ID once it serves requests.
 
@@ -235,7 +240,12 @@ class Admin(Linked[Transport]):
         return perform(self, region_admin.merge(first, second, timeout=timeout))
 
     def move_region(
-        self, region: int, source: Node, target: Node, *, timeout: float | None = REGION_TIMEOUT_S
+        self,
+        region: int,
+        source: Node,
+        target: Node,
+        *,
+        timeout: Duration | None = REGION_TIMEOUT_S,
     ) -> bool:
         """Move a region's replica from one node to another, and wait until it has moved.
 
@@ -255,7 +265,7 @@ class Admin(Linked[Transport]):
         return perform(self, region_admin.move(region, source, target, timeout=timeout))
 
     def transfer_region(
-        self, region: int, node: Node, *, timeout: float | None = REGION_TIMEOUT_S
+        self, region: int, node: Node, *, timeout: Duration | None = REGION_TIMEOUT_S
     ) -> None:
         """Make a node the leader of a region, and wait until it is.
 
@@ -274,7 +284,7 @@ class Admin(Linked[Transport]):
         node: Node,
         *,
         empty: bool = False,
-        timeout: float | None = REGION_TIMEOUT_S,
+        timeout: Duration | None = REGION_TIMEOUT_S,
     ) -> int:
         """Replace a region that has permanently lost its quorum, and return the new region's ID.
 
@@ -302,7 +312,7 @@ class Admin(Linked[Transport]):
 
     # Maintenance
 
-    def compact(self, revision: int, *, timeout: float | None = None) -> None:
+    def compact(self, revision: int, *, timeout: Duration | None = None) -> None:
         """Discard key versions from before a revision. The revision itself stays readable.
 
         Unsharded spaces share one revision counter, so they are all compacted together. If this
@@ -323,12 +333,12 @@ class Admin(Linked[Transport]):
                 " or storage.history_ms"
             ) from None
 
-    def alarms(self, *, timeout: float | None = None) -> list[Alarm]:
+    def alarms(self, *, timeout: Duration | None = None) -> list[Alarm]:
         """List the active alarms."""
         return self._call(list_alarms(timeout=timeout))
 
     def set_alarm(
-        self, kind: int, member: int = 0, *, active: bool, timeout: float | None = None
+        self, kind: int, member: int = 0, *, active: bool, timeout: Duration | None = None
     ) -> bool:
         """Raise or disarm an alarm. Return False if it was already in that state.
 

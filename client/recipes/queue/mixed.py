@@ -45,8 +45,8 @@ class MixedJob(Job[V]):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *exception: Any) -> None:  # noqa: ANN401 - as for `__exit__`
-        await asyncio.to_thread(self.__exit__, *exception)
+    async def __aexit__(self, _type: object, error: BaseException | None, *_: object) -> None:
+        await asyncio.to_thread(self.__exit__, _type, error)
 
 
 class LoopAttempt:

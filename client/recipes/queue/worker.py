@@ -76,7 +76,7 @@ class AsyncWorker(ProcessLocal):
         if _running_for.get() is not self._loops:  # a handler would wait for itself
             await self.wait()
 
-    async def wait(self, *, timeout: float | None = None) -> bool:
+    async def wait(self, *, timeout: op.Duration | None = None) -> bool:
         """Wait until the worker has stopped. Return False if `timeout` seconds pass first."""
         return await self._loops.join(deadline_after(timeout))
 

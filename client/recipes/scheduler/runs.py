@@ -82,7 +82,7 @@ class AsyncJobRunner(BaseRunner):
                 await runner.prepare()
                 await runner.close()
 
-    async def join(self, timeout: float | None) -> bool:
+    async def join(self, timeout: op.Duration | None) -> bool:
         if _running_for.get() is self:  # a job that stops its scheduler would wait for itself
             return self.is_stopping
         return await self._group.join(deadline_after(timeout))

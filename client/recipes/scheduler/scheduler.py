@@ -63,7 +63,7 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
             raise
         runner.start()
 
-    async def stop(self, *, timeout: float | None = None) -> bool:
+    async def stop(self, *, timeout: op.Duration | None = None) -> bool:
         """Claim no more firings, and wait for the running ones.
 
         Returns:
@@ -76,7 +76,9 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
         runner.stop()
         return await runner.join(timeout)
 
-    async def wait(self, *, timeout: float | None = None, grace: op.Duration = GRACE_S) -> bool:
+    async def wait(
+        self, *, timeout: op.Duration | None = None, grace: op.Duration = GRACE_S
+    ) -> bool:
         """Wait until the scheduler has stopped, in a process that does nothing but run jobs.
 
         On the main thread, SIGTERM and Ctrl-C stop the scheduler. The runs in progress then get

@@ -16,7 +16,7 @@ from ...commands.regions import CreateShardedSpace, ListRegions
 from ...commands.spaces import CreateSpace, DropSpace, ListSpaces
 from .requests import Request
 from .results import CatalogPage, SpaceInfo
-from .values import Codec, Consistency, Text, consistency_code, space_name, to_bytes
+from .values import Codec, Consistency, Duration, Text, consistency_code, space_name, to_bytes
 
 
 def create_space(
@@ -28,7 +28,7 @@ def create_space(
     shard_separator: Text | None = None,
     replicas: int | None = None,
     splittable: bool | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[bool]:
     """Create a keyspace. The result is False if it already exists, whatever its options."""
     if not sharded:
@@ -47,13 +47,13 @@ def create_space(
     return Request(CreateShardedSpace(space_name(name), *options), timeout)
 
 
-def drop_space(name: Text, *, timeout: float | None = None) -> Request[bool]:
+def drop_space(name: Text, *, timeout: Duration | None = None) -> Request[bool]:
     """Delete a keyspace and all of its keys. The result is whether it existed."""
     return Request(DropSpace(space_name(name)), timeout)
 
 
 def spaces(
-    *, consistency: Consistency = "linearizable", timeout: float | None = None
+    *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[list[SpaceInfo]]:
     """List the named keyspaces."""
 
@@ -68,7 +68,7 @@ def list_regions(
     after: int = 0,
     *,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[CatalogPage]:
     """Read one page of the region catalog, starting after region ID `after`.
 
@@ -83,7 +83,7 @@ def list_regions(
     return Request(command, timeout, consistency_code(consistency), parse)
 
 
-def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
+def compact(revision: int, *, timeout: Duration | None = None) -> Request[bool]:
     """Discard the history before a revision.
 
     In a sharded space, this fails with `CrossShard` unless the space has `splittable=False`.
@@ -91,7 +91,7 @@ def compact(revision: int, *, timeout: float | None = None) -> Request[bool]:
     return Request(Compact(revision), timeout)
 
 
-def raise_revision(revision: int, *, timeout: float | None = None) -> Request[bool]:
+def raise_revision(revision: int, *, timeout: Duration | None = None) -> Request[bool]:
     """Advance the revision that all unsharded spaces share to `revision`, and compact history.
 
     A restore from backup uses this so that clients never see the revision go backwards. The result
@@ -128,7 +128,7 @@ def set_member(
     learner: bool = False,
     new: bool = False,
     force: bool = False,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[bool]:
     """Add a member, or update its addresses. See `Admin.set_member`."""
     fields = to_bytes(name), to_bytes(client), to_bytes(peer)
@@ -141,13 +141,15 @@ def set_zone(node: int, zone: str) -> Request[bool]:
     return Request(SetZone(node, to_bytes(zone)))
 
 
-def remove_member(node: int, *, force: bool = False, timeout: float | None = None) -> Request[bool]:
+def remove_member(
+    node: int, *, force: bool = False, timeout: Duration | None = None
+) -> Request[bool]:
     """Remove a member. See `Admin.remove_member`."""
     return Request(RemoveMember(node, int(force)), timeout)
 
 
 def set_outage(
-    node: int, *, active: bool, force: bool = False, timeout: float | None = None
+    node: int, *, active: bool, force: bool = False, timeout: Duration | None = None
 ) -> Request[bool]:
     """Announce that a voter is about to be stopped or wiped, or withdraw that (`active=False`).
 
@@ -159,20 +161,20 @@ def set_outage(
     return Request(SetOutage(node, int(active), int(force)), timeout)
 
 
-def transfer_leadership(node: int = 0, *, timeout: float | None = None) -> Request[bool]:
+def transfer_leadership(node: int = 0, *, timeout: Duration | None = None) -> Request[bool]:
     """Ask the leader to hand over to `node`; with 0, to the most up-to-date voter."""
     return Request(MoveLeader(node), timeout)
 
 
 def set_alarm(
-    kind: int, member: int = 0, *, active: bool, timeout: float | None = None
+    kind: int, member: int = 0, *, active: bool, timeout: Duration | None = None
 ) -> Request[bool]:
     """Raise or disarm an alarm. The result is False if it was already in that state."""
     return Request(SetAlarm(kind, Signed(member), int(active)), timeout)
 
 
 def list_alarms(
-    *, consistency: Consistency = "linearizable", timeout: float | None = None
+    *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[list[Alarm]]:
     """List the active alarms."""
     level = consistency_code(consistency)

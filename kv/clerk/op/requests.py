@@ -58,7 +58,7 @@ class Request(NamedTuple, Generic[T]):
     """An operation that has not been sent yet, and whose result will be a T."""
 
     command: Command
-    timeout: float | None = None  # None uses the clerk's timeout
+    timeout: Duration | None = None  # None uses the clerk's timeout
     consistency: int | None = None  # None for a write
     parse: Callable[[Any, Codec[Any]], T] | None = None  # converts the server's result
     recode: Callable[[Codec[Any]], Command] | None = None  # rebuilds `command` under a codec
@@ -86,7 +86,7 @@ def get(
     *,
     revision: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[Any]:
     """Read a key's value.
 
@@ -108,7 +108,7 @@ def lookup(
     *,
     revision: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[Item[Any] | None]:
     """Read a key's value and metadata. A missing key yields None."""
     encoded = encode_key(key)
@@ -121,7 +121,7 @@ def contains(
     *,
     revision: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[bool]:
     """Check whether a key exists. For a transaction's condition, use `exists`."""
     command = Get(encode_key(key), revision)
@@ -142,7 +142,7 @@ def page(  # noqa: PLR0913
     min_mod_revision: int = 0,
     max_mod_revision: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[Page[Any]]:
     """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
@@ -179,7 +179,7 @@ def sort(  # noqa: PLR0913
     min_mod_revision: int = 0,
     max_mod_revision: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[list[Item[Any]]]:
     """Read a whole range in the given order, or the first `limit` keys in that order."""
     if by not in SORT_OPTIONS:
@@ -204,7 +204,7 @@ def count(
     revision: int = 0,
     offset: int = 0,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[int]:
     """Count the keys with a prefix, or in `[start, end)`."""
     low, high = map(Bound, key_range(prefix, start, end))
@@ -221,7 +221,7 @@ def read_changes(
     puts: bool = True,
     deletes: bool = True,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[WatchResponse[Any]]:
     """Read one page of the changes to the keys in `[start, end)` since revision `after`.
 
@@ -264,7 +264,7 @@ def put(
     keep_lease: bool = False,
     keep_value: bool = False,
     must_exist: bool = False,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[int]:
     """Set a key's value. The result is the new revision.
 
@@ -296,19 +296,19 @@ def put_many(
     *,
     ttl: Duration | None = None,
     lease: SupportsIndex = 0,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[TxnResult]:
     """Set up to 1,024 keys in one transaction."""
     puts = [put(key, value, ttl=ttl, lease=lease) for key, value in items.items()]
     return txn(then=puts, timeout=timeout)
 
 
-def attach(key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> Request[int]:
+def attach(key: Text, lease: SupportsIndex, *, timeout: Duration | None = None) -> Request[int]:
     """Attach an existing key to a lease, or detach it with lease 0."""
     return put(key, lease=lease, keep_value=True, timeout=timeout)
 
 
-def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[int]:
+def append(key: Text, value: Text, *, timeout: Duration | None = None) -> Request[int]:
     """Append to a key's value. The result is the new revision."""
     command = Append(encode_key(key), to_bytes(value))
 
@@ -324,7 +324,7 @@ def append(key: Text, value: Text, *, timeout: float | None = None) -> Request[i
 
 
 def increment(
-    key: Text, amount: int = 1, *, ttl: Duration | None = None, timeout: float | None = None
+    key: Text, amount: int = 1, *, ttl: Duration | None = None, timeout: Duration | None = None
 ) -> Request[int]:
     """Add to a counter. The result is the new count."""
     command = Increment(
@@ -342,17 +342,17 @@ def increment(
     return Request(command, timeout, None, None, recode)
 
 
-def delete(key: Text, *, timeout: float | None = None) -> Request[bool]:
+def delete(key: Text, *, timeout: Duration | None = None) -> Request[bool]:
     """Delete a key. The result is whether it existed."""
     return Request(Delete(encode_key(key)), timeout)
 
 
-def delete_range(start: Text, end: Text, *, timeout: float | None = None) -> Request[int]:
+def delete_range(start: Text, end: Text, *, timeout: Duration | None = None) -> Request[int]:
     """Delete all keys in `[start, end)`. The result is how many there were."""
     return Request(DeleteRange(Bound(to_bytes(start)), Bound(to_bytes(end))), timeout)
 
 
-def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]:
+def delete_prefix(prefix: Text, *, timeout: Duration | None = None) -> Request[int]:
     """Delete all keys with a prefix. The result is how many there were."""
     return delete_range(*key_range(to_bytes(prefix)), timeout=timeout)
 
@@ -360,18 +360,18 @@ def delete_prefix(prefix: Text, *, timeout: float | None = None) -> Request[int]
 # TTLs
 
 
-def expire(key: Text, ttl: Duration, *, timeout: float | None = None) -> Request[bool]:
+def expire(key: Text, ttl: Duration, *, timeout: Duration | None = None) -> Request[bool]:
     """Give a key a new TTL. The result is False if the key does not exist."""
     return Request(Expire(encode_key(key), to_milliseconds(ttl)), timeout)
 
 
-def persist(key: Text, *, timeout: float | None = None) -> Request[bool]:
+def persist(key: Text, *, timeout: Duration | None = None) -> Request[bool]:
     """Remove a key's TTL. The result is False if it has none or does not exist."""
     return Request(Expire(encode_key(key), 0), timeout)
 
 
 def ttl(
-    key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[float | None]:
     """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
 
@@ -382,7 +382,7 @@ def ttl(
 
 
 def clock(
-    *, consistency: Consistency = "linearizable", timeout: float | None = None
+    *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[int]:
     """Read the clock by which keys and leases expire, in milliseconds.
 
@@ -396,7 +396,7 @@ def clock(
 
 
 def wall_clock(
-    *, consistency: Consistency = "linearizable", timeout: float | None = None
+    *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[int]:
     """Read the serving node's Unix time, in milliseconds. That node is normally the leader.
 
@@ -414,7 +414,7 @@ def txn(
     otherwise: Iterable[Request[Any]] = (),
     *,
     consistency: Consistency | None = None,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[TxnResult]:
     """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
@@ -453,7 +453,7 @@ def txn(
 
 
 def compare_and_set(
-    key: Text, expected: object, value: object, *, timeout: float | None = None
+    key: Text, expected: object, value: object, *, timeout: Duration | None = None
 ) -> Request[bool]:
     """Set a key if its value is `expected`. The result is whether it was set.
 
@@ -480,7 +480,7 @@ def create(
     *,
     ttl: Duration | None = None,
     lease: SupportsIndex = 0,
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[bool]:
     """Set a key if it does not exist. The result is whether it was set."""
     request = txn([missing(key)], [put(key, value, ttl=ttl, lease=lease)])
@@ -502,12 +502,12 @@ _DEFERRED: Codec[Any] = BYTES._replace(encode=encode_if_text)
 # Leases
 
 
-def grant(ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> Request[int]:
+def grant(ttl: Duration, *, lease: int = 0, timeout: Duration | None = None) -> Request[int]:
     """Grant a lease. The result is its ID, or 0 if the requested ID is taken."""
     return Request(Grant(lease, to_milliseconds(ttl)), timeout)
 
 
-def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[bool]]:
+def keep_alive(*leases: SupportsIndex, timeout: Duration | None = None) -> Request[list[bool]]:
     """Renew leases. The result has one bool per lease: False if the lease no longer exists.
 
     A renewal may be executed before writes that were submitted earlier, unless the renewal is part
@@ -517,7 +517,7 @@ def keep_alive(*leases: SupportsIndex, timeout: float | None = None) -> Request[
     return Request(command, timeout, RENEW, lambda raw, _: list(map(bool, raw)))
 
 
-def renew_leases(*leases: SupportsIndex, timeout: float | None = None) -> Request[list[float]]:
+def renew_leases(*leases: SupportsIndex, timeout: Duration | None = None) -> Request[list[float]]:
     """Renew leases. The result has each lease's TTL in seconds, or 0 if it no longer exists.
 
     This is the same request as `keep_alive`, whose result has only bools.
@@ -526,7 +526,7 @@ def renew_leases(*leases: SupportsIndex, timeout: float | None = None) -> Reques
     return Request(command, timeout, RENEW, lambda raw, _: [ttl_ms / 1000 for ttl_ms in raw])
 
 
-def revoke(lease: SupportsIndex, *, timeout: float | None = None) -> Request[bool]:
+def revoke(lease: SupportsIndex, *, timeout: Duration | None = None) -> Request[bool]:
     """Revoke a lease and delete its keys. The result is whether it existed."""
     return Request(Revoke(index(lease)), timeout)
 
@@ -537,7 +537,7 @@ def time_to_live(
     keys: bool = True,
     sharded: bool = True,
     consistency: Consistency = "linearizable",
-    timeout: float | None = None,
+    timeout: Duration | None = None,
 ) -> Request[LeaseInfo | None]:
     """Read a lease's remaining time and, with `keys`, its keys. A missing lease yields None.
 
@@ -558,7 +558,7 @@ def time_to_live(
 
 
 def list_leases(
-    after: int = 0, *, consistency: Consistency = "linearizable", timeout: float | None = None
+    after: int = 0, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[list[int]]:
     """List the first 1,000 lease IDs above `after`."""
     return Request(

@@ -140,7 +140,7 @@ class Queue(AttributeHints, Generic[V]):
         (job_id,), request = self._add([value], delay, id)
         return Request(request.command, parse=lambda *_: job_id)
 
-    def take(self, *, timeout: float | None = None) -> Job[V]:
+    def take(self, *, timeout: op.Duration | None = None) -> Job[V]:
         """Wait for an available job, and claim the oldest one.
 
         By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
@@ -150,7 +150,8 @@ class Queue(AttributeHints, Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        deadline = deadline_after(timeout)
+        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
+        deadline = deadline_after(seconds)
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
         claimer = Claimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
         job = None
@@ -165,7 +166,7 @@ class Queue(AttributeHints, Generic[V]):
             job = self._claim(claimer, is_waiting=False) if claimer.look.next else None
             if job is None:
                 raise TimeoutError(
-                    f"could not claim a job from {self._name!r} within {timeout:g} s"
+                    f"could not claim a job from {self._name!r} within {seconds:g} s"
                 )
             return job
         finally:

@@ -76,7 +76,7 @@ class Worker(ProcessLocal):
         if _running_for.get() is not self._loops:  # a handler would wait for itself
             self.wait()
 
-    def wait(self, *, timeout: float | None = None) -> bool:
+    def wait(self, *, timeout: op.Duration | None = None) -> bool:
         """Wait until the worker has stopped. Return False if `timeout` seconds pass first."""
         return self._loops.join(deadline_after(timeout))
 

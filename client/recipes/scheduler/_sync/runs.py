@@ -82,7 +82,7 @@ class JobRunner(BaseRunner):
                 runner.prepare()
                 runner.close()
 
-    def join(self, timeout: float | None) -> bool:
+    def join(self, timeout: op.Duration | None) -> bool:
         if _running_for.get() is self:  # a job that stops its scheduler would wait for itself
             return self.is_stopping
         return self._group.join(deadline_after(timeout))

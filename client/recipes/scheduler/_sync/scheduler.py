@@ -60,7 +60,7 @@ class Scheduler(BaseScheduler[JobRunner]):
             raise
         runner.start()
 
-    def stop(self, *, timeout: float | None = None) -> bool:
+    def stop(self, *, timeout: op.Duration | None = None) -> bool:
         """Claim no more firings, and wait for the running ones.
 
         Returns:
@@ -73,7 +73,7 @@ class Scheduler(BaseScheduler[JobRunner]):
         runner.stop()
         return runner.join(timeout)
 
-    def wait(self, *, timeout: float | None = None, grace: op.Duration = GRACE_S) -> bool:
+    def wait(self, *, timeout: op.Duration | None = None, grace: op.Duration = GRACE_S) -> bool:
         """Wait until the scheduler has stopped, in a process that does nothing but run jobs.
 
         On the main thread, SIGTERM and Ctrl-C stop the scheduler. The runs in progress then get
