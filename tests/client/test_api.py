@@ -5,6 +5,7 @@ import inspect
 import pydoc
 import re
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 
@@ -144,11 +145,12 @@ def test_in_checks_for_a_key_unless_it_would_block_an_event_loop(clerk):
 
 
 def test_result_of_a_conditional_write_is_false_if_it_has_failed(clerk):
-    for request in (
+    requests: list[op.Request[Any]] = [
         op.txn([op.missing("once")], [op.put("once", "1")], [op.get("once")]),
         op.create("once", "1"),
         op.compare_and_set("once", None, "1"),
-    ):
+    ]
+    for request in requests:
         for variant in request, op.with_revision(request):
             clerk.delete("once")
             assert clerk.call(variant)

@@ -93,6 +93,7 @@ def test_child_forked_during_an_outage_serves_the_inherited_keys_and_catches_up(
         db.put("colour", "red")
         with db.cache() as cache:
             pid = cluster._node("node1").pid
+            assert pid
             cluster.pause("node1")
 
             def read():
