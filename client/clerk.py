@@ -1,6 +1,7 @@
 """AsyncClerk, the client of a Kvorum cluster."""
 
 import asyncio
+import inspect
 import math
 import random
 from asyncio import Future
@@ -37,8 +38,9 @@ from ..messages.codec import INTEGER_MAX
 from . import hints
 from .admin.admin import AsyncAdmin
 from .base import BaseClerk, BasePipeline, default_links
-from .codecs import resolve_codec
+from .codecs import are_equal, resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from .functions import check_has_run, check_not_generator
 from .get_many import GetMany
 from .lease import AsyncLease
 from .link import AsyncLink, drive, perform
@@ -184,7 +186,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Return a key's value.
 
@@ -221,7 +223,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None:
         """Return a key's value together with its revisions and lease, or None if it is missing."""
         return await self._call(
@@ -234,7 +236,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Return whether a key exists."""
         return await self._call(
@@ -265,7 +267,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         keep_lease: bool = False,
         must_exist: bool = False,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Set a key's value, and return the new revision.
 
@@ -309,7 +311,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
 
@@ -324,13 +326,21 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
 
     async def compare_and_set(
-        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+        self,
+        key: Text,
+        expected: V | Text | None,
+        value: V | Text,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if its current value is `expected`. Return whether it was set.
 
         A missing key matches None and the codec's empty value, so
         `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
         the key's TTL or lease.
+
+        Values match if their encodings or their decoded values are equal, so the order of a JSON
+        object's keys does not matter. A boolean never matches a number.
 
         Raises:
             TooLarge: The key or one of the values exceeds the cluster's limit.
@@ -341,7 +351,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             return False
         # Equal values can have different encodings, such as JSON with other spacing or key order.
         with suppress(DecodeError):
-            while (item := await self.lookup(key, timeout=timeout)) and item.value == expected:
+            while item := await self.lookup(key, timeout=timeout):
+                if not are_equal(item.value, expected):
+                    break
                 unchanged = op.mod_revision(key) == item.mod_revision
                 if (await self.txn([unchanged], [op.put(key, value)], timeout=timeout)).succeeded:
                     return True
@@ -354,14 +366,14 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         value: Text,
         *,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     async def append(
-        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     async def append(
-        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+        self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
@@ -382,7 +394,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     async def increment(
@@ -392,7 +404,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[True],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None: ...
     async def increment(
         self,
@@ -401,7 +413,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
@@ -418,16 +430,16 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     @overload
     async def delete(
-        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+        self, key: Text, *, previous: Literal[False] = False, timeout: Duration | None = None
     ) -> bool: ...
     @overload
     async def delete(
-        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     @overload
-    async def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    async def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     async def delete(
-        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+        self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Delete a key, and return whether it existed.
 
@@ -445,7 +457,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await self._call(op.previous(request) if previous else request)
 
     async def ttl(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self,
+        key: Text,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> float | None:
         """Return the seconds until a key expires, or None if it has no TTL or does not exist.
 
@@ -453,7 +469,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.ttl(key, consistency=consistency, timeout=timeout))
 
-    async def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+    async def expire(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
 
         `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
@@ -464,7 +480,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.expire(key, ttl, timeout=timeout))
 
-    async def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+    async def persist(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Remove a key's TTL. Return False if it has none or does not exist."""
         return await self._call(op.persist(key, timeout=timeout))
 
@@ -493,7 +509,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Any]:
         """Return the values of several keys, in order and as of one moment.
 
@@ -523,7 +539,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
@@ -540,7 +556,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         result = await self._call(request)
         return result.revision
 
-    async def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+    async def delete_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> int:
         """Atomically delete several keys, and return how many of them existed.
 
         Raises:
@@ -551,7 +567,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             raise TypeError("delete_many takes a list of keys; use delete for a single key")
         return (await self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
 
-    async def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+    async def delete_range(self, start: Text, end: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
         An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
@@ -559,7 +575,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.delete_range(start, end, timeout=timeout))
 
-    async def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+    async def delete_prefix(self, prefix: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys with a prefix, and return how many there were."""
         return await self._call(op.delete_prefix(prefix, timeout=timeout))
 
@@ -578,7 +594,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncIterator[Item[V]]:
         """Iterate over a range in key order. It reads one page at a time, all at one revision.
 
@@ -636,7 +652,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Item[V]]:
         """Return the items of a range in the given order, or only the first `limit` of them.
 
@@ -672,7 +688,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         end: Text = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Count the keys with a prefix, or in `[start, end)`; by default all keys.
 
@@ -697,7 +713,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         then: Iterable[Request[Any]] = (),
         otherwise: Iterable[Request[Any]] = (),
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.TxnResult:
         """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
@@ -716,6 +732,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         Returns:
             Whether the compares held, and the result of each request in the branch that ran.
+            It is true only if they held, so it can be the condition of an `if`.
 
         Raises:
             TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
@@ -727,7 +744,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
                 return await self._call(request._replace(consistency=LINEARIZABLE))
         return await self._call(request)
 
-    def transaction(self, *, timeout: float | None = None) -> AsyncTransaction[V]:
+    def transaction(self, *, timeout: Duration | None = None) -> AsyncTransaction[V]:
         """Begin an optimistic transaction, for use in an `async with` block.
 
         Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
@@ -743,7 +760,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         self,
         function: Callable[[AsyncTransaction[V]], Awaitable[T]],
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> T:
         """Run a function in a transaction, and return its result.
 
@@ -761,12 +778,15 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             Conflict: All 32 attempts had a conflict.
             OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
                 raised even if the function has caught it.
+            TypeError: A blocking clerk got a coroutine function, or an asyncio clerk got a
+                blocking one. Nothing was written.
         """
+        check_not_generator(function, "the function of transact")
         for attempt in range(ATTEMPTS_MAX):
             buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = AsyncTransaction(self._transport, buffer, self._space, self._codec)
             try:
-                result = await function(transaction)
+                result = await _run_function(function, transaction)
                 if buffer.committed is None and buffer.commit_error is None:
                     await transaction.commit()
                 if buffer.committed:
@@ -802,7 +822,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
-        progress: float | None = None,
+        progress: Duration | None = None,
     ) -> AsyncWatch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -863,7 +883,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return self._link.lease_keeper.grant(ttl, time_limit)
 
-    async def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+    async def grant(self, ttl: Duration, *, lease: int = 0, timeout: Duration | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
 
         The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
@@ -874,7 +894,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
-    async def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+    async def keep_alive(
+        self, *leases: SupportsIndex, timeout: Duration | None = None
+    ) -> list[bool]:
         """Renew up to 1,024 leases once.
 
         Returns:
@@ -886,7 +908,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.keep_alive(*leases, timeout=timeout))
 
-    async def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+    async def revoke(self, lease: SupportsIndex, *, timeout: Duration | None = None) -> bool:
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
         Keys in sharded spaces are deleted shortly afterwards.
@@ -897,7 +919,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         """
         return await self._call(op.revoke(lease, timeout=timeout))
 
-    async def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+    async def attach(
+        self, key: Text, lease: SupportsIndex, *, timeout: Duration | None = None
+    ) -> int:
         """Attach a key to a lease without changing its value, and return the new revision.
 
         A lease of 0 detaches the key.
@@ -913,13 +937,13 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         lease: SupportsIndex,
         *,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.LeaseInfo | None:
         """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
         return await self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     async def leases(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[int]:
         """Return the IDs of all leases, in ascending order."""
         ids: list[int] = []
@@ -1065,7 +1089,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         shard_separator: Text | None = None,
         replicas: int | None = None,
         splittable: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
@@ -1103,7 +1127,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         )
         return await perform(self, create_space(request))
 
-    async def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+    async def drop_space(self, name: Text, *, timeout: Duration | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.
 
         An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
@@ -1115,7 +1139,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         return await perform(self, drop_space(name, timeout))
 
     async def spaces(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
         """List the cluster's named keyspaces."""
         return await self._call(op.spaces(consistency=consistency, timeout=timeout))
@@ -1202,7 +1226,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: float | None = None) -> "AsyncPipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> "AsyncPipeline":
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.
@@ -1246,6 +1270,19 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
+
+
+async def _run_function(
+    function: Callable[[AsyncTransaction[V]], Awaitable[T]], transaction: AsyncTransaction[V]
+) -> T:
+    returned = function(transaction)
+    # async-only: begin
+    if not inspect.isawaitable(returned):
+        raise TypeError(f"AsyncClerk.transact needs an `async def` function, not {function!r}")
+    # async-only: end
+    result = await returned
+    check_has_run(result, "the function of transact")
+    return result
 
 
 class AsyncPipeline(BasePipeline[AsyncTransport]):

@@ -8,6 +8,7 @@ from typing import Any
 import msgpack
 
 from ..kv.clerk.op.values import BYTES, Codec
+from .functions import check_blocking
 
 
 def _encode_text(value: str | bytes) -> bytes:
@@ -41,11 +42,30 @@ _BY_NAME: dict[str, Codec[Any]] = {
 def resolve_codec(codec: str | Codec[Any]) -> Codec[Any]:
     """Look up a built-in codec by name. If `codec` is already a `Codec`, return it unchanged."""
     if isinstance(codec, Codec):
+        check_blocking(codec.encode, "a codec's encode")
+        check_blocking(codec.decode, "a codec's decode")
         return codec
     if codec not in _BY_NAME:
         names = ", ".join(map(repr, _BY_NAME))
         raise ValueError(f"codec must be {names} or Codec(encode, decode), not {codec!r}")
     return _BY_NAME[codec]
+
+
+def are_equal(first: object, second: object) -> bool:
+    """Compare decoded values like `==`, except that True and False differ from 1 and 0."""
+    return first == second and _mark_booleans(first) == _mark_booleans(second)
+
+
+def _mark_booleans(value: object) -> object:
+    if isinstance(value, bool):
+        return bool, value
+    if isinstance(value, dict):
+        return {_mark_booleans(key): _mark_booleans(each) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return tuple(map(_mark_booleans, value))
+    if isinstance(value, set | frozenset):
+        return frozenset(map(_mark_booleans, value))
+    return value
 
 
 def _reduce(codec: Codec[Any]) -> tuple[Any, ...]:

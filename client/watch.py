@@ -30,10 +30,11 @@ from ..actors.clerk.threads import (
 )
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.results import Event, WatchResponse, decode_event
-from ..kv.clerk.op.values import BYTES, Codec, V
+from ..kv.clerk.op.values import BYTES, Codec, Duration, V, to_seconds
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
+from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
 from .steps import AnyTransport
 
@@ -301,11 +302,16 @@ class BaseWatch(ProcessLocal, Generic[V]):
         self._events += undecoded
         return events
 
-    def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> None:
+    def _report(self, error: Exception, on_error: Callable[[Exception], object] | None) -> object:
         if on_error is None:
             logger.error("%r has stopped: %s", self, error)
-        else:
-            on_error(error)
+            return None
+        return on_error(error)
+
+
+def _check_callbacks(*callbacks: object) -> None:
+    for callback in callbacks:
+        check_not_generator(callback, "a callback")
 
 
 class Watch(BaseWatch[V]):
@@ -326,7 +332,7 @@ class Watch(BaseWatch[V]):
             if not self._loop.has_started:
                 self._calls.sleep(math.inf)
 
-    def poll(self, timeout: float = math.inf) -> Event[V] | None:
+    def poll(self, timeout: Duration = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
@@ -336,7 +342,7 @@ class Watch(BaseWatch[V]):
         """
         return self._pop_event() if self._wait(timeout) else None
 
-    def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+    def poll_batch(self, timeout: Duration = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
         A revision is split across batches only at an event that raises `DecodeError`.
@@ -366,9 +372,10 @@ class Watch(BaseWatch[V]):
                 outside the process, such as sending mail.
 
         Raises:
-            TypeError: The callback is a coroutine function, which needs an `AsyncClerk`.
+            TypeError: One of the functions is a coroutine function, which needs an `AsyncClerk`.
         """
-        if inspect.iscoroutinefunction(callback):
+        _check_callbacks(callback, on_error)
+        if is_coroutine_function(callback) or is_coroutine_function(on_error):
             raise TypeError("an async callback needs the watch of an AsyncClerk")
 
         def run(delay_s: float) -> None:
@@ -380,11 +387,11 @@ class Watch(BaseWatch[V]):
                         if not self._loop.is_divided:  # that takes a pass over all events
                             self._checkpoint = self._loop.positions
                         try:
-                            callback(self._pop_event())
+                            check_has_run(callback(self._pop_event()), "the callback")
                         except Exception:
                             logger.exception("the callback of %r failed", self)
             except Exception as error:  # noqa: BLE001 - passed to the application
-                self._report(error, on_error)
+                check_has_run(self._report(error, on_error), "on_error")
             finally:
                 _resume_in_child.pop(self, None)
 
@@ -416,9 +423,9 @@ class Watch(BaseWatch[V]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _wait(self, timeout: float) -> bool:
+    def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._checkpoint = self._loop.positions
             if self._calls.domain != current_domain():
@@ -469,7 +476,7 @@ class AsyncWatch(BaseWatch[V]):
         self._connect()
         self._calls.advance()  # start now, not when the first event is requested
 
-    async def poll(self, timeout: float = math.inf) -> Event[V] | None:
+    async def poll(self, timeout: Duration = math.inf) -> Event[V] | None:
         """Return the next event, or None after `timeout` seconds or if the watch is closed.
 
         Raises:
@@ -479,7 +486,7 @@ class AsyncWatch(BaseWatch[V]):
         """
         return self._pop_event() if await self._wait(timeout) else None
 
-    async def poll_batch(self, timeout: float = math.inf) -> list[Event[V]]:
+    async def poll_batch(self, timeout: Duration = math.inf) -> list[Event[V]]:
         """Like `poll`, but return all received events, or an empty list instead of None.
 
         A revision is split across batches only at an event that raises `DecodeError`.
@@ -499,6 +506,7 @@ class AsyncWatch(BaseWatch[V]):
             on_error: Called if the watch itself fails, for example with `Compacted`. By default
                 the error is logged.
         """
+        _check_callbacks(callback, on_error)
 
         async def run() -> None:
             try:
@@ -511,7 +519,8 @@ class AsyncWatch(BaseWatch[V]):
             except ClerkClosed:
                 return
             except Exception as error:  # noqa: BLE001 - passed to the application
-                self._report(error, on_error)
+                if inspect.isawaitable(result := self._report(error, on_error)):
+                    await result
 
         start_task(run, THREAD_NAME)
         return self
@@ -542,9 +551,9 @@ class AsyncWatch(BaseWatch[V]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    async def _wait(self, timeout: float) -> bool:
+    async def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + timeout
+        deadline = time.monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._advance()
             if not self._events:

@@ -38,8 +38,9 @@ from ...messages.codec import INTEGER_MAX
 from .. import hints
 from ..admin._sync.admin import Admin
 from ..base import BaseClerk, BasePipeline, default_links
-from ..codecs import resolve_codec
+from ..codecs import are_equal, resolve_codec
 from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
+from ..functions import check_has_run, check_not_generator
 from ..get_many import GetMany
 from ..lease import Lease
 from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
@@ -184,7 +185,7 @@ class Clerk(BaseClerk[Transport, V]):
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Return a key's value.
 
@@ -219,7 +220,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None:
         """Return a key's value together with its revisions and lease, or None if it is missing."""
         return self._call(
@@ -232,7 +233,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Return whether a key exists."""
         return self._call(
@@ -263,7 +264,7 @@ class Clerk(BaseClerk[Transport, V]):
         keep_lease: bool = False,
         must_exist: bool = False,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Set a key's value, and return the new revision.
 
@@ -307,7 +308,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if it does not exist, like Redis's SET NX. Return whether it was set.
 
@@ -322,13 +323,21 @@ class Clerk(BaseClerk[Transport, V]):
         return self._call(op.create(key, value, ttl=ttl, lease=lease, timeout=timeout))
 
     def compare_and_set(
-        self, key: Text, expected: V | Text | None, value: V | Text, *, timeout: float | None = None
+        self,
+        key: Text,
+        expected: V | Text | None,
+        value: V | Text,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Set a key only if its current value is `expected`. Return whether it was set.
 
         A missing key matches None and the codec's empty value, so
         `compare_and_set(key, get(key), value)` also works for a missing key. Like `put`, it clears
         the key's TTL or lease.
+
+        Values match if their encodings or their decoded values are equal, so the order of a JSON
+        object's keys does not matter. A boolean never matches a number.
 
         Raises:
             TooLarge: The key or one of the values exceeds the cluster's limit.
@@ -339,7 +348,9 @@ class Clerk(BaseClerk[Transport, V]):
             return False
         # Equal values can have different encodings, such as JSON with other spacing or key order.
         with suppress(DecodeError):
-            while (item := self.lookup(key, timeout=timeout)) and item.value == expected:
+            while item := self.lookup(key, timeout=timeout):
+                if not are_equal(item.value, expected):
+                    break
                 unchanged = op.mod_revision(key) == item.mod_revision
                 if (self.txn([unchanged], [op.put(key, value)], timeout=timeout)).succeeded:
                     return True
@@ -352,14 +363,14 @@ class Clerk(BaseClerk[Transport, V]):
         value: Text,
         *,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     def append(
-        self, key: Text, value: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, value: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     def append(
-        self, key: Text, value: Text, *, previous: bool = False, timeout: float | None = None
+        self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
@@ -380,7 +391,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[False] = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int: ...
     @overload
     def increment(
@@ -390,7 +401,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: Literal[True],
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Item[V] | None: ...
     def increment(
         self,
@@ -399,7 +410,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         previous: bool = False,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> object:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
@@ -416,16 +427,16 @@ class Clerk(BaseClerk[Transport, V]):
 
     @overload
     def delete(
-        self, key: Text, *, previous: Literal[False] = False, timeout: float | None = None
+        self, key: Text, *, previous: Literal[False] = False, timeout: Duration | None = None
     ) -> bool: ...
     @overload
     def delete(
-        self, key: Text, *, previous: Literal[True], timeout: float | None = None
+        self, key: Text, *, previous: Literal[True], timeout: Duration | None = None
     ) -> Item[V] | None: ...
     @overload
-    def delete(self, key: Text, *others: Text, timeout: float | None = None) -> int: ...
+    def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     def delete(
-        self, key: Text, *others: Text, previous: bool = False, timeout: float | None = None
+        self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
     ) -> object:
         """Delete a key, and return whether it existed.
 
@@ -443,7 +454,11 @@ class Clerk(BaseClerk[Transport, V]):
         return self._call(op.previous(request) if previous else request)
 
     def ttl(
-        self, key: Text, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self,
+        key: Text,
+        *,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
     ) -> float | None:
         """Return the seconds until a key expires, or None if it has no TTL or does not exist.
 
@@ -451,7 +466,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.ttl(key, consistency=consistency, timeout=timeout))
 
-    def expire(self, key: Text, ttl: Duration, *, timeout: float | None = None) -> bool:
+    def expire(self, key: Text, ttl: Duration, *, timeout: Duration | None = None) -> bool:
         """Give a key a new TTL, replacing any TTL or lease. Return False if it does not exist.
 
         `ttl` is in seconds, or a timedelta. A key never expires early, but time without a leader
@@ -462,7 +477,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.expire(key, ttl, timeout=timeout))
 
-    def persist(self, key: Text, *, timeout: float | None = None) -> bool:
+    def persist(self, key: Text, *, timeout: Duration | None = None) -> bool:
         """Remove a key's TTL. Return False if it has none or does not exist."""
         return self._call(op.persist(key, timeout=timeout))
 
@@ -489,7 +504,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Any]:
         """Return the values of several keys, in order and as of one moment.
 
@@ -519,7 +534,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration | None = None,
         lease: SupportsIndex = 0,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Atomically set several keys, and return the new revision.
 
@@ -536,7 +551,7 @@ class Clerk(BaseClerk[Transport, V]):
         result = self._call(request)
         return result.revision
 
-    def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+    def delete_many(self, keys: Iterable[Text], *, timeout: Duration | None = None) -> int:
         """Atomically delete several keys, and return how many of them existed.
 
         Raises:
@@ -547,7 +562,7 @@ class Clerk(BaseClerk[Transport, V]):
             raise TypeError("delete_many takes a list of keys; use delete for a single key")
         return (self.txn(then=map(op.delete, keys), timeout=timeout)).results.count(True)
 
-    def delete_range(self, start: Text, end: Text, *, timeout: float | None = None) -> int:
+    def delete_range(self, start: Text, end: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys in `[start, end)`, and return how many there were.
 
         An empty `start` or `end` means no limit on that side. Other writes wait until the deletion
@@ -555,7 +570,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.delete_range(start, end, timeout=timeout))
 
-    def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
+    def delete_prefix(self, prefix: Text, *, timeout: Duration | None = None) -> int:
         """Atomically delete all keys with a prefix, and return how many there were."""
         return self._call(op.delete_prefix(prefix, timeout=timeout))
 
@@ -574,7 +589,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Iterator[Item[V]]:
         """Iterate over a range in key order. It reads one page at a time, all at one revision.
 
@@ -631,7 +646,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_mod_revision: int = 0,
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> list[Item[V]]:
         """Return the items of a range in the given order, or only the first `limit` of them.
 
@@ -667,7 +682,7 @@ class Clerk(BaseClerk[Transport, V]):
         end: Text = b"",
         revision: int = 0,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Count the keys with a prefix, or in `[start, end)`; by default all keys.
 
@@ -692,7 +707,7 @@ class Clerk(BaseClerk[Transport, V]):
         then: Iterable[Request[Any]] = (),
         otherwise: Iterable[Request[Any]] = (),
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.TxnResult:
         """Atomically run `then` if all compares in `when` hold, and `otherwise` if not.
 
@@ -711,6 +726,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         Returns:
             Whether the compares held, and the result of each request in the branch that ran.
+            It is true only if they held, so it can be the condition of an `if`.
 
         Raises:
             TooLarge: A list has more than 1,024 entries, or the request exceeds its size limit
@@ -722,7 +738,7 @@ class Clerk(BaseClerk[Transport, V]):
                 return self._call(request._replace(consistency=LINEARIZABLE))
         return self._call(request)
 
-    def transaction(self, *, timeout: float | None = None) -> Transaction[V]:
+    def transaction(self, *, timeout: Duration | None = None) -> Transaction[V]:
         """Begin an optimistic transaction, for use in a `with` block.
 
         Leaving the block commits it, and raises `Conflict` if a key that it read has changed. An
@@ -738,7 +754,7 @@ class Clerk(BaseClerk[Transport, V]):
         self,
         function: Callable[[Transaction[V]], T],
         *,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> T:
         """Run a function in a transaction, and return its result.
 
@@ -756,12 +772,15 @@ class Clerk(BaseClerk[Transport, V]):
             Conflict: All 32 attempts had a conflict.
             OutcomeUnknown: The commit may have been applied. Like any error of the commit, this is
                 raised even if the function has caught it.
+            TypeError: A blocking clerk got a coroutine function, or an asyncio clerk got a
+                blocking one. Nothing was written.
         """
+        check_not_generator(function, "the function of transact")
         for attempt in range(ATTEMPTS_MAX):
             buffer = TxnBuffer(timeout, self._sharding_of)
             transaction = Transaction(self._transport, buffer, self._space, self._codec)
             try:
-                result = function(transaction)
+                result = _run_function(function, transaction)
                 if buffer.committed is None and buffer.commit_error is None:
                     transaction.commit()
                 if buffer.committed:
@@ -797,7 +816,7 @@ class Clerk(BaseClerk[Transport, V]):
         previous: bool = False,
         puts: bool = True,
         deletes: bool = True,
-        progress: float | None = None,
+        progress: Duration | None = None,
     ) -> Watch[V]:
         """Stream the changes to a range of keys, in order and without gaps or duplicates.
 
@@ -858,7 +877,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._link.lease_keeper.grant(ttl, time_limit)
 
-    def grant(self, ttl: Duration, *, lease: int = 0, timeout: float | None = None) -> int:
+    def grant(self, ttl: Duration, *, lease: int = 0, timeout: Duration | None = None) -> int:
         """Grant a lease that is not renewed automatically, and return its ID.
 
         The lease expires after `ttl` (seconds or a timedelta) unless `keep_alive` renews it.
@@ -869,7 +888,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.grant(ttl, lease=lease, timeout=timeout))
 
-    def keep_alive(self, *leases: SupportsIndex, timeout: float | None = None) -> list[bool]:
+    def keep_alive(self, *leases: SupportsIndex, timeout: Duration | None = None) -> list[bool]:
         """Renew up to 1,024 leases once.
 
         Returns:
@@ -881,7 +900,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.keep_alive(*leases, timeout=timeout))
 
-    def revoke(self, lease: SupportsIndex, *, timeout: float | None = None) -> bool:
+    def revoke(self, lease: SupportsIndex, *, timeout: Duration | None = None) -> bool:
         """Revoke a lease and delete its keys. Return whether the lease existed.
 
         Keys in sharded spaces are deleted shortly afterwards.
@@ -892,7 +911,7 @@ class Clerk(BaseClerk[Transport, V]):
         """
         return self._call(op.revoke(lease, timeout=timeout))
 
-    def attach(self, key: Text, lease: SupportsIndex, *, timeout: float | None = None) -> int:
+    def attach(self, key: Text, lease: SupportsIndex, *, timeout: Duration | None = None) -> int:
         """Attach a key to a lease without changing its value, and return the new revision.
 
         A lease of 0 detaches the key.
@@ -908,13 +927,13 @@ class Clerk(BaseClerk[Transport, V]):
         lease: SupportsIndex,
         *,
         consistency: Consistency = "linearizable",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> op.LeaseInfo | None:
         """Return a lease's granted TTL, remaining time and keys, or None if it does not exist."""
         return self._call(op.time_to_live(lease, consistency=consistency, timeout=timeout))
 
     def leases(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[int]:
         """Return the IDs of all leases, in ascending order."""
         ids: list[int] = []
@@ -1058,7 +1077,7 @@ class Clerk(BaseClerk[Transport, V]):
         shard_separator: Text | None = None,
         replicas: int | None = None,
         splittable: bool | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Create a named keyspace (a "space"). Return False if it exists with the same options.
 
@@ -1096,7 +1115,7 @@ class Clerk(BaseClerk[Transport, V]):
         )
         return perform(self, create_space(request))
 
-    def drop_space(self, name: Text, *, timeout: float | None = None) -> bool:
+    def drop_space(self, name: Text, *, timeout: Duration | None = None) -> bool:
         """Delete a named keyspace and all of its keys. Return whether it existed.
 
         An unsharded space is deleted atomically. A sharded space is deleted one region (key range)
@@ -1108,7 +1127,7 @@ class Clerk(BaseClerk[Transport, V]):
         return perform(self, drop_space(name, timeout))
 
     def spaces(
-        self, *, consistency: Consistency = "linearizable", timeout: float | None = None
+        self, *, consistency: Consistency = "linearizable", timeout: Duration | None = None
     ) -> list[op.SpaceInfo]:
         """List the cluster's named keyspaces."""
         return self._call(op.spaces(consistency=consistency, timeout=timeout))
@@ -1195,7 +1214,7 @@ class Clerk(BaseClerk[Transport, V]):
             raise BatchFailed(results, errors)
         return results
 
-    def pipeline(self, *, timeout: float | None = None) -> "Pipeline":
+    def pipeline(self, *, timeout: Duration | None = None) -> "Pipeline":
         """Return a pipeline, which streams any number of requests with backpressure.
 
         `timeout` applies to each request that has no timeout of its own.
@@ -1232,6 +1251,13 @@ class Clerk(BaseClerk[Transport, V]):
             return self._transport.start(request)
         except KvorumError as error:
             return error
+
+
+def _run_function(function: Callable[[Transaction[V]], T], transaction: Transaction[V]) -> T:
+    returned = function(transaction)
+    result = returned
+    check_has_run(result, "the function of transact")
+    return result
 
 
 class Pipeline(BasePipeline[Transport]):
