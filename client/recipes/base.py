@@ -1,6 +1,7 @@
 """The base class and the helper functions that the recipes share."""
 
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
@@ -10,12 +11,14 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
-from ..errors import Compacted, KvorumError
-from ..lease import AsyncLease
+from ..errors import Compacted, KvorumError, LeaseExpired
+from ..lease import AsyncLease, BaseLease, state_of
 from ..link import AsyncLink
 from ..opening import Opening
 from ..watch import AsyncWatch
-from .common import together
+from .background import AsyncGroup
+from .common import deadline_after, together
+from .patience import Patience
 
 T = TypeVar("T")
 
@@ -88,6 +91,31 @@ async def wait_for_change(
             await watch.poll()
         except Compacted:
             return
+
+
+async def renew_if_overdue(
+    clerk: AsyncClerkLike[Any], lease: BaseLease, patience: Patience
+) -> None:
+    """Renew a lease that an outage has left overdue, so that its new holder does not find it lost.
+
+    Raises:
+        LeaseExpired: The lease has ended.
+    """
+    state = state_of(lease)
+    if state.is_valid:
+        return
+    requested_at = time.monotonic()
+    (is_alive,) = await clerk.call(patience.limit(op.keep_alive(lease)))
+    if not is_alive:
+        raise LeaseExpired(f"lease {lease.id} has expired")
+    state.on_renewed(requested_at)
+
+
+async def clean_up(function: Callable[[], Any], wait_s: float) -> None:
+    """Run a function in the background, and wait a limited time for it."""
+    group = AsyncGroup()
+    group.spawn(function, "kvorum-cleanup")
+    await group.join(deadline_after(wait_s))
 
 
 async def abandon(lease: AsyncLease) -> None:

@@ -9,8 +9,6 @@ A waiter holds nothing, so one that loses its place in the queue takes a new one
 """
 
 import asyncio
-import math
-import time
 from contextlib import suppress
 from typing import Any, Self
 
@@ -27,13 +25,10 @@ from ..errors import (
     UsageError,
 )
 from ..lease import RENEWALS_PER_TTL, AsyncLease, Terms, state_of
-from .background import AsyncGroup
-from .base import AsyncClerkLike, check_clerk, is_sharded
+from .base import AsyncClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
 from .common import check_count, key_prefix, random_lease_id, together
-from .lock_state import BaseLock, Patience, Place, Stage
-
-LEAVE_S = 0.25
-"""How long a waiter that gives up waits for its key to be deleted. That goes on afterwards."""
+from .lock_state import BaseLock, Place, Stage
+from .patience import LEAVE_S, Patience
 
 RETRY_S = 0.1
 """The pause before a waiter joins the queue again."""
@@ -167,7 +162,7 @@ class AsyncLock(BaseLock[AsyncLease]):
             if token:
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
-                await self._give_up(place, math.inf if patience.tries_once else LEAVE_S)
+                await self._give_up(place, patience.leave_s)
         # async-only: begin
         except GeneratorExit:  # an abandoned coroutine can no longer wait, so its lease expires
             raise
@@ -241,8 +236,7 @@ class AsyncLock(BaseLock[AsyncLease]):
             look_up = op.time_to_live(lease, keys=False)
             if not await self._clerk.call(patience.limit(look_up)):
                 raise LeaseExpired(_PLACE_LOST)
-        if not state_of(lease).is_valid:
-            await self._renew(lease, patience)
+        await renew_if_overdue(self._clerk, lease, patience)
         return int(queue[0].create_revision)
 
     async def _wait_for_deletion(
@@ -265,14 +259,6 @@ class AsyncLock(BaseLock[AsyncLease]):
                     raise LeaseExpired(_PLACE_LOST)
         return False
 
-    async def _renew(self, lease: AsyncLease, patience: Patience) -> None:
-        """Renew a lease that an outage has left overdue, or the lock would seem lost at once."""
-        requested_at = time.monotonic()
-        (is_alive,) = await self._clerk.call(patience.limit(op.keep_alive(lease)))
-        if not is_alive:
-            raise LeaseExpired(_PLACE_LOST)
-        state_of(lease).on_renewed(requested_at)
-
     async def _give_up(self, place: _Place, wait_s: float, *, was_lost: bool = False) -> None:
         """Leave the queue in the background, and wait a limited time for that."""
 
@@ -284,9 +270,7 @@ class AsyncLock(BaseLock[AsyncLease]):
 
         place.begin_leaving()
         if place.lease is not None:
-            leaving = AsyncGroup()
-            leaving.spawn(leave, "kvorum-lock")
-            await leaving.join(time.monotonic() + wait_s)
+            await clean_up(leave, wait_s)
 
     async def _leave(self, place: _Place) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""

@@ -1,52 +1,15 @@
 """The parts of a lock that never wait, and so need no blocking twin."""
 
-import math
 import secrets
 import threading
 import time
 from enum import Enum, auto
-from typing import Generic, TypeVar
+from typing import Generic
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
-from ...kv.clerk.op.values import to_seconds
 from ..lease import state_of
 from .common import L, LeaseHolder, key_prefix
-
-REQUEST_S_MIN = 0.5
-"""A request gets this long even near the deadline, so that a short timeout can get a free lock."""
-
-T = TypeVar("T")
-
-
-class Patience:
-    """How long one call of `acquire` waits for other holders, and for an unavailable cluster.
-
-    A positive timeout covers both. With None or 0, requests have the clerk's timeout, so that a
-    wrong address is reported. Once a client is waiting without a timeout, it outlasts any outage.
-
-    Attributes:
-        outlasts_outages: Whether a failed request is a reason to try again.
-    """
-
-    def __init__(self, timeout: op.Duration | None) -> None:
-        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
-        self.tries_once = not seconds > 0
-        self.outlasts_outages = timeout is not None and not self.tries_once
-        self._deadline = time.monotonic() + seconds
-
-    @property
-    def seconds_left(self) -> float:
-        return max(0.0, self._deadline - time.monotonic())
-
-    def on_waiting(self) -> None:
-        self.outlasts_outages = True
-
-    def limit(self, request: Request[T]) -> Request[T]:
-        """Make a request time out at the deadline, and no earlier."""
-        if not self.outlasts_outages:
-            return request
-        return request._replace(timeout=max(self.seconds_left, REQUEST_S_MIN))
 
 
 class Stage(Enum):

@@ -1,15 +1,18 @@
 """A shared cluster, and subprocesses that use it."""
 
+import inspect
 import os
 import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from kvorum import Clerk, Cluster
+from tests.eager import eager_tasks
 
 PROGRAMS = Path(__file__).with_name("programs.py")
 
@@ -62,6 +65,22 @@ class Program:
 
 
 Run = Callable[..., Program]
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each test that uses asyncio a second time, with eager tasks."""
+    test = metafunc.function
+    if inspect.iscoroutinefunction(test) or "asyncio" in test.__code__.co_names:
+        metafunc.parametrize("_tasks", ["lazy", "eager"], indirect=True)
+
+
+@pytest.fixture(autouse=True)
+def _tasks(request) -> Iterator[None]:
+    kind = getattr(request, "param", None)
+    with eager_tasks() if kind == "eager" else nullcontext():
+        if kind:  # both runs use the same keys
+            request.getfixturevalue("clerk").delete_prefix("")
+        yield
 
 
 @pytest.fixture(scope="module")

@@ -152,11 +152,14 @@ async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
     with Cluster(nodes=1) as cluster:
         async with cluster.async_clerk(60) as patient, cluster.async_clerk(0.2) as hasty:
             for db in patient, hasty:
-                await db.put("connected", "", timeout=60)
+                await db.call(db.queue("jobs").put_request("job")._replace(timeout=60))
             cluster.pause("node1")
             started_at = time.monotonic()
             lock = hasty.lock("long", ttl=2)
             acquiring = asyncio.create_task(lock.acquire(timeout=600))
+            taking = asyncio.create_task(hasty.queue("jobs", ttl=2).take(timeout=600))
+            with pytest.raises(TimeoutError):
+                await patient.queue("empty").take(timeout=0.5)
             with pytest.raises(TimeoutError):
                 await patient.lock("short", ttl=600).acquire(timeout=1)
             with pytest.raises(TimeoutError):
@@ -165,8 +168,18 @@ async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
             cluster.resume("node1")
 
             assert await acquiring and not lock.is_lost
+            assert not (await taking).is_lost
+            await patient.put("after the abandoned writes", "")
             with cluster.clerk(60) as observer:
-                await async_until(lambda: observer.leases() == [lock.lease.id])
+                await async_until(lambda: observer.count("short") + observer.count("cancel") == 0)
+
+
+async def test_an_async_lock_is_renewed(cluster):
+    async with cluster.async_clerk(30) as db:
+        lock = db.lock("renewed", ttl=2)
+        await lock.acquire()
+        valid_until = lock.lease._state.valid_until
+        await async_until(lambda: lock.lease._state.valid_until > valid_until)
 
 
 def test_only_a_lock_from_a_bare_acquire_stays_held_without_a_reference(clerk):

@@ -1,7 +1,8 @@
 # Generated from client/recipes/base.py by `make generate`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
@@ -12,10 +13,12 @@ from ....kv.clerk.op.values import Codec, V
 from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
 from ..._sync.link import Link
-from ...errors import Compacted, KvorumError
-from ...lease import Lease
+from ...errors import Compacted, KvorumError, LeaseExpired
+from ...lease import BaseLease, Lease, state_of
 from ...watch import Watch
-from ..common import together
+from ..background import Group
+from ..common import deadline_after, together
+from ..patience import Patience
 
 T = TypeVar("T")
 
@@ -84,6 +87,29 @@ def wait_for_change(clerk: ClerkLike[Any], key_range: tuple[bytes, bytes], after
             watch.poll()
         except Compacted:
             return
+
+
+def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience) -> None:
+    """Renew a lease that an outage has left overdue, so that its new holder does not find it lost.
+
+    Raises:
+        LeaseExpired: The lease has ended.
+    """
+    state = state_of(lease)
+    if state.is_valid:
+        return
+    requested_at = time.monotonic()
+    (is_alive,) = clerk.call(patience.limit(op.keep_alive(lease)))
+    if not is_alive:
+        raise LeaseExpired(f"lease {lease.id} has expired")
+    state.on_renewed(requested_at)
+
+
+def clean_up(function: Callable[[], Any], wait_s: float) -> None:
+    """Run a function in the background, and wait a limited time for it."""
+    group = Group()
+    group.spawn(function, "kvorum-cleanup")
+    group.join(deadline_after(wait_s))
 
 
 def abandon(lease: Lease) -> None:

@@ -9,7 +9,6 @@ One write grants the lease and creates the key, and another revokes the lease. W
 A waiter holds nothing, so one that loses its place in the queue takes a new one at the end.
 """
 
-import math
 import time
 from contextlib import suppress
 from typing import Any, Self
@@ -27,13 +26,10 @@ from ...errors import (
     UsageError,
 )
 from ...lease import RENEWALS_PER_TTL, Lease, Terms, state_of
-from ..background import Group
 from ..common import check_count, key_prefix, random_lease_id, together
-from ..lock_state import BaseLock, Patience, Place, Stage
-from .base import ClerkLike, check_clerk, is_sharded
-
-LEAVE_S = 0.25
-"""How long a waiter that gives up waits for its key to be deleted. That goes on afterwards."""
+from ..lock_state import BaseLock, Place, Stage
+from ..patience import LEAVE_S, Patience
+from .base import ClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
 
 RETRY_S = 0.1
 """The pause before a waiter joins the queue again."""
@@ -167,7 +163,7 @@ class Lock(BaseLock[Lease]):
             if token:
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
-                self._give_up(place, math.inf if patience.tries_once else LEAVE_S)
+                self._give_up(place, patience.leave_s)
         except BaseException as error:
             self._give_up(place, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
             raise
@@ -237,8 +233,7 @@ class Lock(BaseLock[Lease]):
             look_up = op.time_to_live(lease, keys=False)
             if not self._clerk.call(patience.limit(look_up)):
                 raise LeaseExpired(_PLACE_LOST)
-        if not state_of(lease).is_valid:
-            self._renew(lease, patience)
+        renew_if_overdue(self._clerk, lease, patience)
         return int(queue[0].create_revision)
 
     def _wait_for_deletion(
@@ -261,14 +256,6 @@ class Lock(BaseLock[Lease]):
                     raise LeaseExpired(_PLACE_LOST)
         return False
 
-    def _renew(self, lease: Lease, patience: Patience) -> None:
-        """Renew a lease that an outage has left overdue, or the lock would seem lost at once."""
-        requested_at = time.monotonic()
-        (is_alive,) = self._clerk.call(patience.limit(op.keep_alive(lease)))
-        if not is_alive:
-            raise LeaseExpired(_PLACE_LOST)
-        state_of(lease).on_renewed(requested_at)
-
     def _give_up(self, place: _Place, wait_s: float, *, was_lost: bool = False) -> None:
         """Leave the queue in the background, and wait a limited time for that."""
 
@@ -280,9 +267,7 @@ class Lock(BaseLock[Lease]):
 
         place.begin_leaving()
         if place.lease is not None:
-            leaving = Group()
-            leaving.spawn(leave, "kvorum-lock")
-            leaving.join(time.monotonic() + wait_s)
+            clean_up(leave, wait_s)
 
     def _leave(self, place: _Place) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""

@@ -3,7 +3,6 @@
 import inspect
 import logging
 import math
-import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
@@ -17,8 +16,16 @@ from ...errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Una
 from ...functions import check_not_generator
 from ...hints import AttributeHints
 from ...txn import AsyncTransaction
-from ..base import AsyncClerkLike, check_clerk, read_clock, read_together
-from ..common import check_count, check_limits, deadline_after, key_prefix
+from ..base import (
+    AsyncClerkLike,
+    check_clerk,
+    clean_up,
+    read_clock,
+    read_together,
+    renew_if_overdue,
+)
+from ..common import check_count, check_limits, key_prefix
+from ..patience import LEAVE_S, Patience
 from ._sync.job import Job
 from .attempt import AsyncJobAttempt
 from .claimer import AsyncClaimer
@@ -146,35 +153,31 @@ class AsyncQueue(AttributeHints, Generic[V]):
         By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
 
         Raises:
-            TimeoutError: No job could be claimed within `timeout` seconds.
+            TimeoutError: No job could be claimed within `timeout` seconds. If the cluster did not
+                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
-        deadline = deadline_after(seconds)
+        patience = Patience(timeout)
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
-        claimer = AsyncClaimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
-        job = None
+        ttl = min(self._ttl, self._time_limit)
+        claimer = AsyncClaimer(self._raw_clerk, self._tickets, ttl, patience)
         try:
             claimer.reuse_lease()
-            while time.monotonic() < deadline:
-                if job := await self._claim(claimer, is_waiting=True):
-                    return job
-                if claimer.may_sleep:
-                    await claimer.sleep(deadline)
-            await claimer.survey()
-            job = await self._claim(claimer, is_waiting=False) if claimer.look.next else None
-            if job is None:
-                raise TimeoutError(
-                    f"could not claim a job from {self._name!r} within {seconds:g} s"
-                )
-            return job
-        finally:
-            if job is None:
-                try:
-                    await claimer.leave()
-                finally:
-                    claimer.close(is_reusable=True)
+            job = await self._wait_for_job(claimer, patience)
+        # async-only: begin
+        except GeneratorExit:  # an abandoned coroutine can no longer wait, so its lease expires
+            raise
+        # async-only: end
+        except BaseException:
+            await self._give_up(claimer, LEAVE_S)
+            raise
+        if job is None:
+            await self._give_up(claimer, patience.leave_s)
+            raise TimeoutError(
+                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+            )
+        return job
 
     @overload
     async def work(
@@ -387,14 +390,32 @@ class AsyncQueue(AttributeHints, Generic[V]):
         else:
             raise TypeError(f"txn must be of type AsyncTransaction, not {type(txn).__name__}")
 
-    async def _claim(self, claimer: AsyncClaimer, *, is_waiting: bool) -> AsyncJob[V] | None:
+    async def _wait_for_job(self, claimer: AsyncClaimer, patience: Patience) -> AsyncJob[V] | None:
+        while patience.seconds_left:
+            if job := await self._claim(claimer, patience, is_waiting=True):
+                return job
+            if claimer.may_sleep:
+                await claimer.sleep(patience.deadline)
+        await claimer.survey()
+        return await self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+
+    async def _give_up(self, claimer: AsyncClaimer, wait_s: float) -> None:
+        try:
+            await clean_up(claimer.leave, wait_s)
+        finally:
+            claimer.close(is_reusable=True)
+
+    async def _claim(
+        self, claimer: AsyncClaimer, patience: Patience, *, is_waiting: bool
+    ) -> AsyncJob[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
         try:
             claims = await claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            if not claims:
+                return None
+            await renew_if_overdue(self._clerk, claims[0].lease, patience)
         except LeaseExpired:
-            return None
-        if not claims:
             return None
         claim = claimer.limit(claims[0], self._time_limit)
         attempt = AsyncJobAttempt(self._clerk, claimer, claim, self._time_limit)

@@ -12,9 +12,10 @@ from kvorum import Cluster
 from tests import unasync
 from tests.client.faults import scenarios
 from tests.client.faults.harness import FAULTS, WAIT_S, Fault, Trial
+from tests.eager import eager_tasks
 from tests.waiting import async_until, until
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("patient_cleanup")]
 
 BLOCKING: dict[str, Any] = {}
 exec(compile(unasync.convert(inspect.getsource(scenarios)), scenarios.__file__, "exec"), BLOCKING)
@@ -54,7 +55,12 @@ def run_async(cluster: Cluster, name: str, trial: Trial) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("run", [run_blocking, run_async])
+def run_eager(cluster: Cluster, name: str, trial: Trial) -> None:
+    with eager_tasks():
+        run_async(cluster, name, trial)
+
+
+@pytest.mark.parametrize("run", [run_blocking, run_async, run_eager])
 @pytest.mark.parametrize("name", scenarios.SCENARIOS)
 def test_guarantee_holds_whichever_request_fails(cluster, clerk, name, run):
     for fault in FAULTS:

@@ -17,7 +17,7 @@ import pytest
 from kvorum import Clerk, Cluster, UsageError, op
 from tests.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("patient_cleanup")]
 
 TTL_S = 5
 

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from .....kv.clerk import op
 from .....kv.clerk.op import Request
@@ -13,12 +13,15 @@ from .....kv.clerk.op.values import key_range
 from ....errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ....lease import Terms
 from ....watch import Watch
-from ..._sync.base import ClerkLike, is_sharded, read_clock, read_together
-from ...common import random_lease_id
+from ..._sync.base import ClerkLike, is_sharded, read_clock
+from ...common import random_lease_id, together
+from ...patience import Patience
 from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from ..idleness import Cause, State, Wakeup
 from ..keys import TIMER_MS, Step, Tickets
 from ..surveys import Listing
+
+T = TypeVar("T")
 
 
 class _Written(NamedTuple):
@@ -31,12 +34,20 @@ class Claimer(BaseClaimer):
     """Sends a worker's requests, through a clerk with the bytes codec.
 
     Any task may call `finish` and `interrupt`. The other methods are for one task at a time.
+    Until the caller has received a job, `patience` decides when the requests time out.
     """
 
-    def __init__(self, clerk: ClerkLike[bytes], tickets: Tickets, ttl: float) -> None:
+    def __init__(
+        self,
+        clerk: ClerkLike[bytes],
+        tickets: Tickets,
+        ttl: float,
+        patience: Patience | None = None,
+    ) -> None:
         keeper = clerk._link.lease_keeper  # noqa: SLF001 - not for applications
         super().__init__(keeper, clerk.target.space, tickets, ttl)
         self._clerk = clerk
+        self._patience = patience
         self._watch: Watch | None = None
         self._is_interrupted = False
 
@@ -86,6 +97,7 @@ class Claimer(BaseClaimer):
         return claims
 
     def on_jobs_received(self) -> None:
+        self._patience = None
         self._unconfirmed = []
 
     def finish(self, endings: Sequence[Ending]) -> None:
@@ -111,7 +123,7 @@ class Claimer(BaseClaimer):
         """Revoke the lease, so that other workers recover whatever it still holds."""
         if lease := self._lease:
             self.close(is_reusable=False)
-            self._clerk.call(op.revoke(lease))
+            self._call(op.revoke(lease))
 
     def sleep(self, deadline: float) -> None:
         """After a claim that has set `may_sleep`, wait until another claim is worthwhile."""
@@ -175,15 +187,15 @@ class Claimer(BaseClaimer):
         """Restart one batch of the delays that began while the clock was ahead."""
         tickets = self.tickets
         start, end = tickets.future_starts(self.look.wall_ms)
-        starts = self._clerk.call(op.sort(start=start, end=end, limit=tickets.batch_max))
+        starts = self._call(op.sort(start=start, end=end, limit=tickets.batch_max))
         self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
         # The steps skip jobs that a worker has claimed, so their `start/` keys are deleted here.
-        self._clerk.txn(then=[op.delete(item.key) for item in starts])
+        self._call(op.txn(then=[op.delete(item.key) for item in starts]))
 
     def _end_survey(self, listing: Listing, revision: int) -> None:
         if record_census := self._surveys.end(listing, revision):
             with suppress(DiskFull):  # the next survey then lists the claims again
-                self._clerk.call(record_census)
+                self._call(record_census)
 
     def _on_workers_ended(self, revision: int) -> None:
         """Make sure that one of the idle workers, which have all been woken, surveys the queue."""
@@ -207,7 +219,7 @@ class Claimer(BaseClaimer):
         lease = random_lease_id()
         if not is_sharded(self._clerk):
             return ClaimLease(lease, is_new=True, needs_grant=True)
-        self._clerk.call(op.grant(self._ttl, lease=lease))  # leases are in another region
+        self._call(op.grant(self._ttl, lease=lease))  # leases are in another region
         return ClaimLease(lease, is_new=True, needs_grant=False)
 
     def _send_offer(self, offer: Offer) -> _Written:
@@ -236,7 +248,7 @@ class Claimer(BaseClaimer):
                 continue
             value = small_value
             if value is None:
-                value = self._clerk.call(op.get(key, None))
+                value = self._call(op.get(key, None))
             # The value is missing if another worker recovered the job while this one was paused.
             if value is not None and self._lease:
                 claims.append(ClaimedJob(key, ticket, value, self._lease, offer.time))
@@ -254,12 +266,16 @@ class Claimer(BaseClaimer):
 
     def _read(self, *reads: Request[Any]) -> tuple[int, list[Any]]:
         try:
-            return read_together(self._clerk, *reads)
+            revision, transaction = self._call(together(*reads))
         except Compacted:
             # The revision of a long read can be compacted before the read ends. That cannot
             # happen to reads that go through the Raft log, so send them as a write.
             written = self._write(lambda **_: list(reads))
             return written.revision, written.results
+        return revision, transaction.results
+
+    def _call(self, request: Request[T]) -> T:
+        return self._clerk.call(self._patience.limit(request) if self._patience else request)
 
     def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:
         """Send the requests that `build(is_full=False)` returns, as one transaction.
@@ -270,7 +286,7 @@ class Claimer(BaseClaimer):
 
         def send(*, is_full: bool) -> _Written:
             request = op.with_revision(op.txn(then=build(is_full=is_full)))
-            revision, transaction = self._clerk.call(request)
+            revision, transaction = self._call(request)
             return _Written(revision, transaction.results, is_full)
 
         try:

@@ -4,7 +4,6 @@
 import inspect
 import logging
 import math
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
@@ -18,8 +17,16 @@ from ...._sync.txn import Transaction
 from ....errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ....functions import check_not_generator
 from ....hints import AttributeHints
-from ..._sync.base import ClerkLike, check_clerk, read_clock, read_together
-from ...common import check_count, check_limits, deadline_after, key_prefix
+from ..._sync.base import (
+    ClerkLike,
+    check_clerk,
+    clean_up,
+    read_clock,
+    read_together,
+    renew_if_overdue,
+)
+from ...common import check_count, check_limits, key_prefix
+from ...patience import LEAVE_S, Patience
 from ..claims import Demand
 from ..dispatcher import GRACE_S, WorkOptions
 from ..job_ids import new_job_id
@@ -146,35 +153,27 @@ class Queue(AttributeHints, Generic[V]):
         By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
 
         Raises:
-            TimeoutError: No job could be claimed within `timeout` seconds.
+            TimeoutError: No job could be claimed within `timeout` seconds. If the cluster did not
+                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
-        deadline = deadline_after(seconds)
+        patience = Patience(timeout)
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
-        claimer = Claimer(self._raw_clerk, self._tickets, min(self._ttl, self._time_limit))
-        job = None
+        ttl = min(self._ttl, self._time_limit)
+        claimer = Claimer(self._raw_clerk, self._tickets, ttl, patience)
         try:
             claimer.reuse_lease()
-            while time.monotonic() < deadline:
-                if job := self._claim(claimer, is_waiting=True):
-                    return job
-                if claimer.may_sleep:
-                    claimer.sleep(deadline)
-            claimer.survey()
-            job = self._claim(claimer, is_waiting=False) if claimer.look.next else None
-            if job is None:
-                raise TimeoutError(
-                    f"could not claim a job from {self._name!r} within {seconds:g} s"
-                )
-            return job
-        finally:
-            if job is None:
-                try:
-                    claimer.leave()
-                finally:
-                    claimer.close(is_reusable=True)
+            job = self._wait_for_job(claimer, patience)
+        except BaseException:
+            self._give_up(claimer, LEAVE_S)
+            raise
+        if job is None:
+            self._give_up(claimer, patience.leave_s)
+            raise TimeoutError(
+                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+            )
+        return job
 
     @overload
     def work(
@@ -363,14 +362,30 @@ class Queue(AttributeHints, Generic[V]):
         else:
             raise TypeError(f"txn must be of type Transaction, not {type(txn).__name__}")
 
-    def _claim(self, claimer: Claimer, *, is_waiting: bool) -> Job[V] | None:
+    def _wait_for_job(self, claimer: Claimer, patience: Patience) -> Job[V] | None:
+        while patience.seconds_left:
+            if job := self._claim(claimer, patience, is_waiting=True):
+                return job
+            if claimer.may_sleep:
+                claimer.sleep(patience.deadline)
+        claimer.survey()
+        return self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+
+    def _give_up(self, claimer: Claimer, wait_s: float) -> None:
+        try:
+            clean_up(claimer.leave, wait_s)
+        finally:
+            claimer.close(is_reusable=True)
+
+    def _claim(self, claimer: Claimer, patience: Patience, *, is_waiting: bool) -> Job[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
         try:
             claims = claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            if not claims:
+                return None
+            renew_if_overdue(self._clerk, claims[0].lease, patience)
         except LeaseExpired:
-            return None
-        if not claims:
             return None
         claim = claimer.limit(claims[0], self._time_limit)
         attempt = JobAttempt(self._clerk, claimer, claim, self._time_limit)

@@ -1,0 +1,53 @@
+"""The deadline of a call that sends several requests, and waits between them."""
+
+import math
+import time
+from typing import TypeVar
+
+from ...kv.clerk import op
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import to_seconds
+
+REQUEST_S_MIN = 0.5
+"""A request gets this long even near the deadline, so that a short timeout can get a free lock."""
+
+LEAVE_S = 0.25
+"""How long a call that gives up waits for its cleanup, which then goes on in the background."""
+
+T = TypeVar("T")
+
+
+class Patience:
+    """How long one call of `acquire` or `take` waits, for others and for an unavailable cluster.
+
+    A positive timeout covers both. With None or 0, requests have the clerk's timeout, so that a
+    wrong address is reported.
+
+    Attributes:
+        outlasts_outages: Whether requests keep trying until the deadline.
+    """
+
+    def __init__(self, timeout: op.Duration | None) -> None:
+        self.seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
+        self._tries_once = not self.seconds > 0
+        self.outlasts_outages = timeout is not None and not self._tries_once
+        self.deadline = time.monotonic() + self.seconds
+
+    @property
+    def seconds_left(self) -> float:
+        return max(0.0, self.deadline - time.monotonic())
+
+    @property
+    def leave_s(self) -> float:
+        """How long to wait for the cleanup once the time is up."""
+        return math.inf if self._tries_once else LEAVE_S
+
+    def on_waiting(self) -> None:
+        """Let a client that has reached the cluster wait through outages, even with no timeout."""
+        self.outlasts_outages = True
+
+    def limit(self, request: Request[T]) -> Request[T]:
+        """Make a request time out at the deadline, and no earlier."""
+        if not self.outlasts_outages:
+            return request
+        return request._replace(timeout=max(self.seconds_left, REQUEST_S_MIN))
