@@ -20,9 +20,9 @@ import tempfile
 import threading
 import time
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +71,16 @@ _BYTES_RECEIVED = {
     "TCP_CONNECTION_INFO": struct.Struct("88xQ"),  # macOS: tcp_connection_info.tcpi_rxbytes
     "TCP_INFO": struct.Struct("128xQ"),  # Linux: tcp_info.tcpi_bytes_received
 }
+
+_MONOTONIC_CLOCK = getattr(time, "CLOCK_UPTIME_RAW", getattr(time, "CLOCK_MONOTONIC", None))
+
+monotonic: Callable[[], float] = (
+    time.monotonic if _MONOTONIC_CLOCK is None else partial(time.clock_gettime, _MONOTONIC_CLOCK)
+)
+"""Reads the clock of `time.monotonic`, even while freezegun has replaced that function.
+
+The client uses this, because an application's tests cannot freeze the cluster's time.
+"""
 
 
 class UnsupportedPlatform(RuntimeError):  # noqa: N818 - a public name

@@ -4,7 +4,6 @@ import asyncio
 import logging
 import math
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
@@ -26,6 +25,7 @@ from ..actors.clerk.threads import (
 )
 from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
+from ..platforms import monotonic
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 from .opening import Opening
@@ -55,7 +55,7 @@ class Terms(NamedTuple):
     def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
         """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
         limit = math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
-        now = time.monotonic()
+        now = monotonic()
         ttl_s = min(to_milliseconds(ttl) / 1000, limit)
         return cls(ttl_s, requested_at=now, last_renewal_at=now + (limit - ttl_s))
 
@@ -96,7 +96,7 @@ class RenewalState:
     @property
     def is_valid(self) -> bool:
         """Whether the lease is held, and was granted or renewed within its TTL."""
-        return self.is_held and time.monotonic() < self.valid_until
+        return self.is_held and monotonic() < self.valid_until
 
     def describe(self) -> str:
         """Return "held" or "lost", without giving up a lease that may still be renewed."""
@@ -211,7 +211,7 @@ class RenewalSchedule:
 
     def delay(self) -> float:
         """Return the seconds until the next lease is due for renewal."""
-        return max(0.0, min(self._renew_at.values(), default=math.inf) - time.monotonic())
+        return max(0.0, min(self._renew_at.values(), default=math.inf) - monotonic())
 
     def due(self, now: float) -> tuple[list[RenewalState], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
@@ -274,7 +274,7 @@ class RenewalSchedule:
             elif requested_at >= lease.last_renewal_at:
                 del self._renew_at[lease]
             elif self._renew_at[lease] < math.inf:
-                self._plan(lease, min(self._renew_at[lease], time.monotonic() + lease.ttl / 10))
+                self._plan(lease, min(self._renew_at[lease], monotonic() + lease.ttl / 10))
 
     def _is_renewing(self, lease: RenewalState) -> bool:
         """Return whether a response still matters. Forget a lease that was given up meanwhile."""
@@ -284,7 +284,7 @@ class RenewalSchedule:
 
     def _warn_if_blocked(self, lease: RenewalState) -> None:
         """Warn once about a lease that has expired because this process was blocked."""
-        now = time.monotonic()
+        now = monotonic()
         blocked_s = now - self._renew_at.get(lease, math.inf)
         is_to_blame = blocked_s >= lease.ttl / RENEWALS_PER_TTL and now >= lease.valid_until
         if is_to_blame and lease not in self._explained:
@@ -293,7 +293,7 @@ class RenewalSchedule:
 
     def _plan(self, lease: RenewalState, at: float) -> None:
         # After a slow grant, a time in the past would look as if this process was blocked.
-        self._renew_at[lease] = max(min(at, lease.last_renewal_at), time.monotonic())
+        self._renew_at[lease] = max(min(at, lease.last_renewal_at), monotonic())
 
 
 class _Renewer:
@@ -333,7 +333,7 @@ class _Renewer:
             change()
         if self._transport.is_closed:
             return False
-        now = time.monotonic()
+        now = monotonic()
         leases, request = self._schedule.due(now)
         if leases:
             try:

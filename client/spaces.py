@@ -1,6 +1,5 @@
 """Creates and drops spaces. The methods of `Clerk` document the arguments and errors."""
 
-import time
 from collections.abc import Iterable
 
 from ..kv.clerk import op
@@ -10,6 +9,7 @@ from ..kv.clerk.op.values import Duration, to_seconds
 from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
+from ..platforms import monotonic
 from .errors import InvalidRequest, OutcomeUnknown
 from .steps import POLL_S, ClientSteps, Sleep, call, current_transport
 
@@ -27,12 +27,12 @@ def drop_space(name: Text, timeout: Duration | None) -> ClientSteps[bool]:
     listing = list_regions(name, timeout=timeout)
     transport = yield from current_transport()
     seconds = transport.timeout if timeout is None else to_seconds(timeout, "timeout")
-    deadline = time.monotonic() + seconds
+    deadline = monotonic() + seconds
     while True:
         listed = yield from call(listing)
         if not any(space.is_dropping for space in listed.spaces):
             return existed
-        if time.monotonic() >= deadline:
+        if monotonic() >= deadline:
             raise OutcomeUnknown("the space is still being dropped; see `kvorum region list`")
         yield Sleep(POLL_S)
 

@@ -33,6 +33,7 @@ from ..kv.clerk.op.results import Event, WatchResponse, decode_event
 from ..kv.clerk.op.values import BYTES, Codec, Duration, V, to_seconds
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
+from ..platforms import monotonic
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
@@ -78,7 +79,7 @@ class _Calls:
         try:
             while self._completed:
                 self._on_completed(*self._completed.popleft())
-            for stream in loop.receive(time.monotonic()):
+            for stream in loop.receive(monotonic()):
                 if stream in self._streams:
                     _, resume = self._streams[stream]
                     resume()
@@ -150,7 +151,7 @@ class _ThreadCalls(_Calls):
 
     def sleep(self, deadline: float) -> None:
         """Wait until the watch should check again for new events."""
-        wait_s = max(0, min(deadline, self._loop.progress_at) - time.monotonic())
+        wait_s = max(0, min(deadline, self._loop.progress_at) - monotonic())
         wait_for_wakeup(self._wakeups, None if wait_s == math.inf else wait_s)
 
 
@@ -178,7 +179,7 @@ class _TaskCalls(_Calls):
             self._timer.cancel()
         wake_at = min(deadline, self._loop.progress_at)
         if wake_at != math.inf:
-            self._timer = self.event_loop.call_later(wake_at - time.monotonic(), self.wake)
+            self._timer = self.event_loop.call_later(wake_at - monotonic(), self.wake)
         return self._wakeup
 
     def close_soon(self) -> None:
@@ -425,7 +426,7 @@ class Watch(BaseWatch[V]):
 
     def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + to_seconds(timeout, "timeout")
+        deadline = monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._checkpoint = self._loop.positions
             if self._calls.domain != current_domain():
@@ -436,7 +437,7 @@ class Watch(BaseWatch[V]):
             if not self._events:
                 self._checkpoint = self._loop.positions
                 self._transport.check_may_block()
-                if time.monotonic() >= deadline:
+                if monotonic() >= deadline:
                     return False
                 self._calls.sleep(deadline)
         return not self._is_closed
@@ -553,11 +554,11 @@ class AsyncWatch(BaseWatch[V]):
 
     async def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
-        deadline = time.monotonic() + to_seconds(timeout, "timeout")
+        deadline = monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
             self._advance()
             if not self._events:
-                if time.monotonic() >= deadline:
+                if monotonic() >= deadline:
                     return False
                 await self._calls.sleep(deadline)
         return not self._is_closed

@@ -11,10 +11,10 @@ its address for as long as the right node answers there.
 import math
 import os
 import threading
-import time
 from contextlib import suppress
 
 from ..config import ALL_INTERFACES, Config, NodeAddress, join_endpoint, split_endpoint
+from ..platforms import monotonic
 from .addresses import is_local, look_up
 
 REFRESH_S = 1.0
@@ -50,14 +50,14 @@ class _Name:
         return next(iter([address for address in addresses if address not in failed] or failed), "")
 
     def refresh(self) -> None:
-        if time.monotonic() < self._due_at:
+        if monotonic() < self._due_at:
             return
         is_first, self._due_at = not self._due_at, math.inf
         thread = threading.Thread(target=self._look_up, name="kvorum-resolver", daemon=True)
         try:
             thread.start()
         except RuntimeError:  # out of threads, or the interpreter is exiting
-            self._due_at = time.monotonic() + REFRESH_S
+            self._due_at = monotonic() + REFRESH_S
         else:
             thread.join(FIRST_LOOKUP_S if is_first else 0)
 
@@ -65,7 +65,7 @@ class _Name:
         with suppress(OSError, UnicodeError):
             self.addresses = look_up(self._host)
         self.is_unknown = not self.addresses
-        self._due_at = time.monotonic() + REFRESH_S
+        self._due_at = monotonic() + REFRESH_S
 
 
 _names: dict[str, _Name] = {}

@@ -6,7 +6,6 @@ docs/internals/decisions/0006-clerk-io-thread.md.
 """
 
 import threading
-import time
 import weakref
 from asyncio import AbstractEventLoop, Future, TimerHandle, get_running_loop
 from collections.abc import Callable, Iterable
@@ -27,6 +26,7 @@ from ...kv.commands.validate import SizeLimits
 from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
+from ...platforms import monotonic
 from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
 from .forks import Process, abandon, after_fork, current_process
 
@@ -160,7 +160,7 @@ class AsyncRunner:
             timeout = idle_timeout_s = self._timeout
         else:
             timeout, idle_timeout_s = to_seconds(request.timeout, "timeout"), 0
-        deadline = time.monotonic() + timeout
+        deadline = monotonic() + timeout
         token: tuple[Any, ...] = future, request
         if type(request) is PartialRequest:
             token = PartialToken(token)
@@ -305,7 +305,7 @@ class Batcher:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_at = due
-        delay_s = max(TIMER_S_MIN, due - time.monotonic())
+        delay_s = max(TIMER_S_MIN, due - monotonic())
         self._timer = self._loop.call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
@@ -314,7 +314,7 @@ class Batcher:
         All clients on the event loop share one timer, so it may fire when nothing is due.
         """
         self._timer, self._timer_at = None, NEVER
-        now = time.monotonic()
+        now = monotonic()
         for runner in [runner for runner, due in self._due.items() if due <= now]:
             del self._due[runner]
             runner.on_readable(None)

@@ -1,9 +1,9 @@
 """An actor that times out on a lack of progress, instead of on the age of each request."""
 
-import time
 from collections.abc import Callable
 
 from ...kv.clerk.outcomes import Completion, Ok
+from ...platforms import monotonic
 from .connections import ErrorFactory, Target
 from .threaded import ClerkActor
 
@@ -47,11 +47,11 @@ class BulkActor(ClerkActor):
         super()._deliver(completed)
 
     def _restart_wait(self) -> None:
-        self._waiting_since = time.monotonic()
+        self._waiting_since = monotonic()
         self._notice_s = NOTICE_S
 
     def _check_progress(self) -> None:
-        waited_s = time.monotonic() - self._waiting_since
+        waited_s = monotonic() - self._waiting_since
         limit_s = self._connect_s
         if self._connections.has_connected:
             limit_s = max(limit_s, STALL_S)

@@ -7,7 +7,6 @@ that arrived meanwhile (`recheck`).
 
 import logging
 import threading
-import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
 from errno import EMFILE, ENFILE
@@ -61,6 +60,7 @@ from ...net.sockets import (
     send_frame,
     tcp_dealer,
 )
+from ...platforms import monotonic
 from .acceptance import AcceptanceMonitor
 from .forks import PerProcess
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
@@ -277,7 +277,7 @@ class Connections:
         self.router = Router(
             target.endpoints,
             SystemRandom(),
-            time.monotonic(),
+            monotonic(),
             target.credentials,
             forwarding=target.forwarding,
             observer=_LoggingObserver(),
@@ -312,7 +312,7 @@ class Connections:
 
     def receive(self, descriptors: Iterable[int] | None) -> list[Completion]:
         """Read responses from these sockets (all if None), and return the finished requests."""
-        now = time.monotonic()
+        now = monotonic()
         backlogged, self._backlogged = self._backlogged, []
         for descriptor in self._by_descriptor if descriptors is None else backlogged:
             self._check(self._by_descriptor[descriptor], now)
@@ -331,7 +331,7 @@ class Connections:
         """
         if self._is_closed:
             return []
-        now = time.monotonic()
+        now = monotonic()
         if self.follows_rotation and now >= self._check_keys_at:
             self._check_keys(now)
         messages, completed = self.router.turn(now)
@@ -359,14 +359,14 @@ class Connections:
         unchecked, self._unchecked = self._unchecked, set()
         active = [connection for connection in unchecked if connection.needs_attention()]
         for connection in active:
-            self._check(connection, time.monotonic())
+            self._check(connection, monotonic())
         return bool(active) or self.router.has_completed
 
     def due(self) -> float:
         """Return the time of the next timeout or retry, when `step` must be called again."""
         if self._is_closed:
             return NEVER
-        now = time.monotonic()
+        now = monotonic()
         due = now if self._backlogged else self.router.due(now)
         return due if self._wake_at == NEVER else min(due, self._wake_at)
 
@@ -420,7 +420,7 @@ class Connections:
     def is_accepted(self, endpoint: str) -> bool:
         """Return whether a server has accepted the connection, even if it has sent nothing."""
         connection = self._by_endpoint.get(endpoint)
-        return connection is not None and connection.is_accepted(time.monotonic())
+        return connection is not None and connection.is_accepted(monotonic())
 
     def disconnect(self, endpoint: str) -> None:
         """Close the connection to a server, if there is one. The next message opens a new one."""
@@ -514,7 +514,7 @@ class Connections:
         Returns the most specific error code, and text such as "tried host:7101 (connected but
         silent)".
         """
-        now = time.monotonic()
+        now = monotonic()
         faults = self._probe.faults if self._probe else {}
         codes, states = [], []
         for endpoint in endpoints:
@@ -642,11 +642,11 @@ class Connections:
                 connection.buffered.append(frame)
         except (zmq.ZMQError, OSError) as error:
             if error.errno in (EMFILE, ENFILE):
-                self.router.on_no_descriptor(endpoint, time.monotonic())
+                self.router.on_no_descriptor(endpoint, monotonic())
             else:
-                self.router.on_unreachable(endpoint, time.monotonic())
+                self.router.on_unreachable(endpoint, monotonic())
         except NoPublicKey:  # the other endpoints may not need the key
-            self.router.on_unreachable(endpoint, time.monotonic())
+            self.router.on_unreachable(endpoint, monotonic())
 
     def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
         assert isinstance(message, (Login, Forward, BootstrapRequest))
@@ -681,7 +681,7 @@ class Connections:
             endpoint,
             server_key,
             local,
-            time.monotonic(),
+            monotonic(),
             tracks_acceptance=self._tracks_acceptance,
         )
         self._unchecked.add(connection)

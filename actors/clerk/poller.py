@@ -2,7 +2,6 @@
 
 import math
 import select
-import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
@@ -33,6 +32,7 @@ from ...messages.client import (
 )
 from ...messages.errors import ErrorCode
 from ...net.curve import WITHOUT_KEY, Encryption
+from ...platforms import monotonic
 from .connections import Connections, Target
 
 STALE_S = 1.5
@@ -206,18 +206,18 @@ class StatusPoller:
 
         If `only` is given, no requests are sent to nodes with other names.
         """
-        deadline = time.monotonic() + wait_s
+        deadline = monotonic() + wait_s
         for name, node in self._nodes.items():
             if only is None or name in only:
                 self._poll_if_due(node)
-        while not self._exchange() and (now := time.monotonic()) < deadline:
+        while not self._exchange() and (now := monotonic()) < deadline:
             until = min(deadline, self._connections.due())
             self._poll.poll(max(0, math.ceil((until - now) * 1000)))
 
     def report(self, name: str) -> NodeReport | None:
         """Return a node's latest status and metrics, or None if it has not responded recently."""
         node = self._nodes[name]
-        now = time.monotonic()
+        now = monotonic()
         if self.is_adaptive:
             return None if node.patience.has_run_out(now) else node.report
         valid_s = max(STALE_S, self.timeout_s) if node.is_reachable else STALE_S
@@ -235,7 +235,7 @@ class StatusPoller:
         """Return whether a node has had enough time to respond to its oldest unanswered poll."""
         node = self._nodes[name]
         limit_s = self.timeout_s if node.is_reachable else UNREACHABLE_S
-        return time.monotonic() - node.asked_at >= limit_s
+        return monotonic() - node.asked_at >= limit_s
 
     def reports(self) -> dict[str, NodeReport]:
         """Return a dict from node name to latest status, for nodes that responded recently."""
@@ -284,7 +284,7 @@ class StatusPoller:
             self._connections.close()
 
     def _poll_if_due(self, node: "_PolledNode") -> None:
-        now = time.monotonic()
+        now = monotonic()
         interval_s = STALE_S if "status" in node.in_flight else self.interval_s
         if now - node.polled_at < interval_s:
             return
@@ -303,7 +303,7 @@ class StatusPoller:
         node.in_flight.add(kind)
         request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
         timeout_s = STALE_S if kind in ("read", "bootstrap") else max(SLOW_S_MAX, self.timeout_s)
-        self._connections.router.request((node, kind), request, time.monotonic() + timeout_s)
+        self._connections.router.request((node, kind), request, monotonic() + timeout_s)
 
     def _exchange(self) -> bool:
         """Send queued status requests and read responses, without blocking.
@@ -349,7 +349,7 @@ class _PolledNode:
         return _ZONED_MEMBERS in self._counters
 
     def on_connection(self, *, is_accepted: bool) -> None:
-        now = time.monotonic()
+        now = monotonic()
         if is_accepted:
             self._lost_at = NEVER
         else:
@@ -368,7 +368,7 @@ class _PolledNode:
             self.failing.add(kind)
 
     def _on_response(self, response: object) -> None:
-        now = time.monotonic()
+        now = monotonic()
         if isinstance(response, ReadResponse):
             self.has_served_read = True
         elif isinstance(response, MemberList):
@@ -405,9 +405,9 @@ def poll_once(
     """
     interval_s = timeout_s / 4
     poller = StatusPoller(endpoints, interval_s, encryption)
-    deadline = time.monotonic() + timeout_s
+    deadline = monotonic() + timeout_s
     try:
-        while len(poller.reports()) < len(endpoints) and time.monotonic() < deadline:
+        while len(poller.reports()) < len(endpoints) and monotonic() < deadline:
             poller.turn(wait_s=interval_s)
         return poller.reports()
     finally:

@@ -13,7 +13,6 @@ import logging
 import math
 import select
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
@@ -34,6 +33,7 @@ from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
+from ...platforms import monotonic
 from .calls import Call, FutureCall, ObservedCall
 from .calls import PendingCall as PendingCall  # noqa: PLC0414 - the twin of `AsyncPendingCall`
 from .connections import (
@@ -215,7 +215,7 @@ class ClerkActor:
         if not self._is_started:
             start_thread(self._run, "kvorum-clerk")
             self._is_started = True
-        self._post(self._on_submit, call, time.monotonic() + timeout_s, idle_timeout_s, stream)
+        self._post(self._on_submit, call, monotonic() + timeout_s, idle_timeout_s, stream)
 
     def resume(self, call: Call) -> None:
         """Let the server continue a watch's stream."""
@@ -343,7 +343,7 @@ class ClerkActor:
         """
         # After a key rotation, an idle client's sockets would repeat a failing handshake forever.
         limit_s = RETIREMENT_CHECK_S if self._connections.follows_rotation else SLEEP_S_MAX
-        wait_s = min(limit_s, self._connections.due() - time.monotonic())
+        wait_s = min(limit_s, self._connections.due() - monotonic())
         self._inbox.expect_wakeup()
         if self._inbox.messages or self._is_stopping:
             wait_s = 0

@@ -5,7 +5,6 @@ The methods of `Admin` document the arguments and errors.
 
 import logging
 import secrets
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Literal, NamedTuple, TypeVar
@@ -20,6 +19,7 @@ from ...messages import access as records
 from ...messages.access import AUTH_ENABLED, ROLE_PREFIX, USER_PREFIX, USERS, Permission, User
 from ...messages.client import ListedMember, Status
 from ...messages.codec import INTEGER_MAX
+from ...platforms import monotonic
 from ..errors import NoSuchSpace, OutcomeUnknown
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import known_members, read_statuses
@@ -275,7 +275,7 @@ def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> ClientSteps[
 
     Unless `needs_all` is set, this does not wait for members that have never responded.
     """
-    deadline = time.monotonic() + CONFIRM_TIMEOUT_S
+    deadline = monotonic() + CONFIRM_TIMEOUT_S
     late = members
     awaited = {member.node for member in members if needs_all}
     term = index = 0
@@ -291,7 +291,7 @@ def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> ClientSteps[
         late = [member for member in late if member.node not in applied]
         awaited |= responses.keys()
         is_waiting = any(member.node in awaited for member in late)
-        if not is_waiting or time.monotonic() >= deadline:
+        if not is_waiting or monotonic() >= deadline:
             return late
         yield Sleep(POLL_S)
 

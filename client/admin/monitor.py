@@ -1,6 +1,5 @@
 """The status of a whole cluster, and the monitor that discovers its nodes and polls them."""
 
-import time
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
+from ...platforms import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
 from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, node_problems
 from .status import (
@@ -368,21 +368,21 @@ class ClusterMonitor:
 
     def poll_for(self, duration_s: float) -> Iterator[ClusterStatus]:
         """Yield the current status repeatedly for `duration_s` seconds."""
-        deadline = time.monotonic() + duration_s
-        while time.monotonic() < deadline:
+        deadline = monotonic() + duration_s
+        while monotonic() < deadline:
             yield self.poll()
 
     def read(self) -> ClusterStatus:
         """Poll until every node that may be running has responded, or is overdue."""
         processes = self._processes()
         timeout_s = max(self.poller.timeout_s, READ_TIMEOUT_S)
-        deadline = time.monotonic() + timeout_s
+        deadline = monotonic() + timeout_s
         polled = len(self._nodes)
         may_extend = True
         status = self.poll(0, processes)
-        while any(map(self._is_awaited, status.nodes)) and time.monotonic() < deadline:
+        while any(map(self._is_awaited, status.nodes)) and monotonic() < deadline:
             if may_extend and len(self._nodes) > polled:
-                deadline = time.monotonic() + timeout_s
+                deadline = monotonic() + timeout_s
                 may_extend = False
                 self.discard_responses()  # so that all of them are from the same moment
             status = self.poll(processes=processes)
@@ -487,13 +487,13 @@ def identify(
     """
     unique = {each: each for each in endpoints}
     with closing(StatusPoller(unique, POLL_INTERVAL_S, encryption, timeout_s=timeout_s)) as poller:
-        started = time.monotonic()
+        started = monotonic()
         while True:
             poller.turn(POLL_INTERVAL_S)
             reports = poller.reports()
             versions = poller.incompatibilities()
             missing = unique.keys() - reports.keys() - versions.keys()
-            has_enough = reports and time.monotonic() - started >= others_s
+            has_enough = reports and monotonic() - started >= others_s
             if has_enough or all(map(poller.is_overdue, missing)):
                 break
         silent = set(filter(poller.is_reachable, missing))

@@ -1,7 +1,8 @@
 """Decides how long to wait for work whose duration is unknown, such as the copy of a region."""
 
-import time
 from collections.abc import Hashable, Iterable
+
+from ...platforms import monotonic
 
 
 class ProgressWait:
@@ -16,17 +17,17 @@ class ProgressWait:
 
     def __init__(self, timeout: float | None = None) -> None:
         self._timeout = timeout
-        self._started_at = self._advanced_at = time.monotonic()
+        self._started_at = self._advanced_at = monotonic()
         self._reached: set[Hashable] = set()
 
     def record(self, milestones: Iterable[Hashable]) -> None:
         """Note the milestones at which the work is now."""
         if new := set(milestones) - self._reached:
             self._reached |= new
-            self._advanced_at = time.monotonic()
+            self._advanced_at = monotonic()
 
     def is_over(self, patience_s: float) -> bool:
         """Return whether the timeout has passed or, without one, `patience_s` without progress."""
         if self._timeout is not None:
-            return time.monotonic() - self._started_at >= self._timeout
-        return time.monotonic() - self._advanced_at >= patience_s
+            return monotonic() - self._started_at >= self._timeout
+        return monotonic() - self._advanced_at >= patience_s

@@ -1,6 +1,5 @@
 """Lists and changes regions. The methods of `Admin` document the arguments and errors."""
 
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
@@ -17,6 +16,7 @@ from ...kv.commands.regions import (
 )
 from ...messages.errors import ErrorCode
 from ...messages.regions import Boundary, RegionRecord, ShardedSpace
+from ...platforms import monotonic
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
@@ -53,7 +53,7 @@ class _Change:
         self._is_affected = is_affected
         self._needs_progress = timeout is None
         self._wait = ProgressWait(None if timeout is None else to_seconds(timeout, "timeout"))
-        self._polled_at = time.monotonic()
+        self._polled_at = monotonic()
 
     def request(self, request: Request[T]) -> ClientSteps[T]:
         """Send a request, and repeat it while the region is busy with another change."""
@@ -75,11 +75,11 @@ class _Change:
 
     def _sleep(self) -> ClientSteps[None]:
         yield Sleep(POLL_S)
-        if self._needs_progress and time.monotonic() - self._polled_at >= PROGRESS_POLL_S:
+        if self._needs_progress and monotonic() - self._polled_at >= PROGRESS_POLL_S:
             with suppress(NotApplied):  # it says nothing about the change
                 regions = yield from list_all(consistency="stale")
                 self._wait.record(copy_milestones(filter(self._is_affected, regions)))
-            self._polled_at = time.monotonic()
+            self._polled_at = monotonic()
 
 
 def list_all(

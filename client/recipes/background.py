@@ -3,7 +3,6 @@
 import asyncio
 import math
 import threading
-import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import partial
@@ -11,6 +10,7 @@ from typing import Any
 
 from ...actors.clerk.tasks import start_task
 from ...actors.clerk.threads import new_wakeups, park_if_forked, start_thread, wait_for_wakeup
+from ...platforms import monotonic
 
 SIGNAL_POLL_S = 0.5
 """The longest that `join` sleeps at a time.
@@ -33,9 +33,9 @@ class AsyncGroup:
     async def join(self, deadline: float) -> bool:
         """Wait for all tasks except the caller. Return False if the deadline passes first."""
         while others := self._running - {asyncio.current_task()}:
-            if time.monotonic() >= deadline:
+            if monotonic() >= deadline:
                 return False
-            await asyncio.wait(others, timeout=min(deadline - time.monotonic(), SIGNAL_POLL_S))
+            await asyncio.wait(others, timeout=min(deadline - monotonic(), SIGNAL_POLL_S))
         return True
 
 
@@ -58,7 +58,7 @@ class Group:
             others = [each for each in self._running.copy() if not each.is_current]
             if not others:
                 return True
-            seconds = deadline - time.monotonic()
+            seconds = deadline - monotonic()
             if seconds <= 0:
                 return False
             others[0].wait(min(seconds, SIGNAL_POLL_S))

@@ -1,6 +1,5 @@
 """The base class and the helper functions that the recipes share."""
 
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
@@ -11,6 +10,7 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
+from ...platforms import monotonic
 from ..errors import Compacted, KvorumError, LeaseExpired
 from ..lease import AsyncLease, BaseLease, state_of
 from ..link import AsyncLink
@@ -104,7 +104,7 @@ async def renew_if_overdue(
     state = state_of(lease)
     if state.is_valid:
         return
-    requested_at = time.monotonic()
+    requested_at = monotonic()
     (is_alive,) = await clerk.call(patience.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")

@@ -3,7 +3,6 @@
 import math
 import secrets
 import socket
-import time
 from traceback import format_exception_only
 from typing import Any, AnyStr, Generic, TypeVar
 
@@ -12,6 +11,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import to_bytes, to_milliseconds, to_seconds
 from ...kv.commands.transaction import Compare
+from ...platforms import monotonic
 from ..errors import UsageError
 from ..hints import ProcessLocal
 from ..lease import BaseLease
@@ -161,7 +161,7 @@ def _cut_middle(text: AnyStr, length: int) -> AnyStr:
 
 def deadline_after(timeout: op.Duration | None) -> float:
     """Convert a timeout to a deadline on the monotonic clock. None waits forever."""
-    return math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
+    return math.inf if timeout is None else monotonic() + to_seconds(timeout, "timeout")
 
 
 def seconds_until(due_ms: float, now_ms: int) -> float:

@@ -1,12 +1,12 @@
 """The deadline of a call that sends several requests, and waits between them."""
 
 import math
-import time
 from typing import TypeVar
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
+from ...platforms import monotonic
 
 REQUEST_S_MIN = 0.5
 """A request gets this long even near the deadline, so that a short timeout can get a free lock."""
@@ -31,11 +31,11 @@ class Patience:
         self.seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         self._tries_once = not self.seconds > 0
         self.outlasts_outages = timeout is not None and not self._tries_once
-        self.deadline = time.monotonic() + self.seconds
+        self.deadline = monotonic() + self.seconds
 
     @property
     def seconds_left(self) -> float:
-        return max(0.0, self.deadline - time.monotonic())
+        return max(0.0, self.deadline - monotonic())
 
     @property
     def leave_s(self) -> float:

@@ -170,10 +170,19 @@ def test_only_the_platform_module_depends_on_the_operating_system():
     assert _not_portable("__init__", "launcher", *set(SHIPPED) - {"platforms"}) == []
 
 
-def test_only_one_module_of_the_client_looks_for_forks():
+@pytest.mark.parametrize(
+    ("pattern", "owners"),
+    [
+        pytest.param("getpid|register_at_fork", ["actors/clerk/forks.py"], id="forks"),
+        pytest.param("create_task|ensure_future", ["actors/clerk/tasks.py"], id="eager tasks"),
+        pytest.param(r"time\.monotonic|from time import", [], id="freezegun"),
+        pytest.param(r"threading\.(Condition|Semaphore)", [], id="signal handlers"),
+    ],
+)
+def test_the_client_guards_against_each_habit_of_applications_in_one_place(pattern, owners):
     sources = {file: file.read_text() for file in files("client", "actors/clerk")}
-    users = [file for file, text in sources.items() if re.search("getpid|register_at_fork", text)]
-    assert users == [ROOT / "actors/clerk/forks.py"]
+    users = [file for file, text in sources.items() if re.search(pattern, text)]
+    assert users == [ROOT / owner for owner in owners]
 
 
 def test_directories_are_created_durably():

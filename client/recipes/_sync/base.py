@@ -1,7 +1,6 @@
 # Generated from client/recipes/base.py by `make generate`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
@@ -12,6 +11,7 @@ from ....kv.clerk.op import Request, Text
 from ....kv.clerk.op.values import Codec, V
 from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
+from ....platforms import monotonic
 from ..._sync.link import Link
 from ...errors import Compacted, KvorumError, LeaseExpired
 from ...lease import BaseLease, Lease, state_of
@@ -98,7 +98,7 @@ def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience
     state = state_of(lease)
     if state.is_valid:
         return
-    requested_at = time.monotonic()
+    requested_at = monotonic()
     (is_alive,) = clerk.call(patience.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")

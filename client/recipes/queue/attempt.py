@@ -1,7 +1,6 @@
 """One attempt at a job of a queue, in the process that holds its claim."""
 
 import asyncio
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
@@ -11,6 +10,7 @@ from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.compares import AllOf
 from ....kv.commands.transaction import Compare
+from ....platforms import monotonic
 from ...errors import (
     KvorumError,
     LeaseExpired,
@@ -54,7 +54,7 @@ class AsyncJobAttempt:
         self._claim = claim
         self._process = current_process()
         self._time_limit = time_limit
-        self._deadline = time.monotonic() + time_limit
+        self._deadline = monotonic() + time_limit
         self._is_finished = False
         self._is_aborted = False
         self._was_done_called = False
@@ -176,7 +176,7 @@ class AsyncJobAttempt:
 
     @property
     def _is_overdue(self) -> bool:
-        return self._is_aborted or time.monotonic() >= self._deadline
+        return self._is_aborted or monotonic() >= self._deadline
 
     @property
     def _is_claimed(self) -> bool:

@@ -1,7 +1,6 @@
 """Claims a queue's jobs under one lease, waits for more, and recovers those of dead workers."""
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -10,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.values import key_range
+from ....platforms import monotonic
 from ...errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ...lease import Terms
 from ...watch import AsyncWatch
@@ -128,11 +128,11 @@ class AsyncClaimer(BaseClaimer):
     async def sleep(self, deadline: float) -> None:
         """After a claim that has set `may_sleep`, wait until another claim is worthwhile."""
         if self._idleness.state is State.POLLING:
-            await self._wait(min(deadline, time.monotonic() + TIMER_MS / 1000))
+            await self._wait(min(deadline, monotonic() + TIMER_MS / 1000))
         while self._is_idle:
             alarm_at = self._alarm_at()
             cause, revision = await self._wait(min(deadline, alarm_at, self._survey_at()))
-            now = time.monotonic()
+            now = monotonic()
             if cause in (Cause.CHOSEN, Cause.INTERRUPTED) or now >= deadline:
                 return
             self._idleness.on_wakeup(cause, is_alarm_due=now >= alarm_at)
@@ -314,7 +314,7 @@ class AsyncClaimer(BaseClaimer):
             start=idle_key or timer, end=end, after=self._idleness.revision or None, puts=False
         ) as self._watch:
             while not self._is_interrupted:
-                seconds = deadline - time.monotonic()
+                seconds = deadline - monotonic()
                 if seconds <= 0:
                     return Wakeup(Cause.TIMEOUT)
                 try:

@@ -20,6 +20,7 @@ from ....kv.clerk.op.values import key_range
 from ....kv.commands.command import Bound, Key
 from ....kv.commands.sequences import MoveFirst
 from ....kv.commands.transaction import COUNT, Compare
+from ....platforms import monotonic
 from ...lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms, state_of
 from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
@@ -122,7 +123,7 @@ class Look(NamedTuple):
     @property
     def now_ms(self) -> int:
         """The cluster's time, or a little less."""
-        return self.wall_ms + int(1000 * (time.monotonic() - self.seen_at))
+        return self.wall_ms + int(1000 * (monotonic() - self.seen_at))
 
     @property
     def next(self) -> Ticket | None:
@@ -155,7 +156,7 @@ class _Spare(NamedTuple):
 
     @property
     def is_usable(self) -> bool:
-        return time.monotonic() < self.terms.requested_at + self.terms.ttl / 2
+        return monotonic() < self.terms.requested_at + self.terms.ttl / 2
 
 
 _spares = WeakKeyDictionary[object, dict[object, list[_Spare]]]()
@@ -203,7 +204,7 @@ class BaseClaimer:
         """Let the lease of the only claim expire after a time limit."""
         if seconds == math.inf:
             return claim
-        last_renewal_at = time.monotonic() + seconds - self._ttl
+        last_renewal_at = monotonic() + seconds - self._ttl
         terms = state_of(claim.lease).terms._replace(last_renewal_at=last_renewal_at)
         self._lease = self._keeper.hold(claim.lease.id, terms)
         claim.lease.forget()
@@ -393,7 +394,7 @@ class BaseClaimer:
         wall_ms, timer_s, is_idle, ready, delayed = results
         self.look = Look(
             wall_ms,
-            seen_at=time.monotonic(),
+            seen_at=monotonic(),
             ready=self.tickets.ticket_of(ready[0].key) if ready else None,
             delayed=tuple(self.tickets.ticket_of(item.key) for item in delayed),
             timer_ms=-math.inf if timer_s is None else wall_ms + 1000 * timer_s,

@@ -13,12 +13,12 @@ claims. Two keys keep the cost there constant:
 """
 
 import math
-import time
 from typing import Any, NamedTuple
 
 from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.values import key_range
+from ....platforms import monotonic
 from .keys import Tickets
 
 SURVEY_S = 1.0
@@ -119,7 +119,7 @@ class Surveys:
 
     def end(self, listing: Listing, revision: int) -> Request[Any] | None:
         """End a survey that found no orphan at a revision. Return a new census, if one is due."""
-        self.surveyed_at = time.monotonic()
+        self.surveyed_at = monotonic()
         self.is_crowded = listing.workers >= CROWD_WORKERS
         self._is_unfinished = False
         self._trusts_census = True
@@ -132,4 +132,4 @@ class Surveys:
 
     @property
     def _is_stale(self) -> bool:
-        return time.monotonic() >= self.surveyed_at + SURVEY_S
+        return monotonic() >= self.surveyed_at + SURVEY_S

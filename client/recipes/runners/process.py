@@ -6,12 +6,12 @@ import logging
 import pickle
 import sys
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from ....kv.clerk.op.values import BYTES, Codec
+from ....platforms import monotonic
 from ..background import AsyncMailbox, AsyncWakeups
 from .calls import Call, Failure, UnusableFunction
 from .channel import Answer, Question, Returned, Setup, Start
@@ -80,9 +80,9 @@ class AsyncProcessRunner:
             return []
         process = self._child.process
         process.request_stack()
-        deadline = time.monotonic() + STACK_WAIT_S
+        deadline = monotonic() + STACK_WAIT_S
         report = b""
-        while process.is_alive and not is_complete(report) and time.monotonic() < deadline:
+        while process.is_alive and not is_complete(report) and monotonic() < deadline:
             await asyncio.sleep(STACK_POLL_S)
             report += process.read_stack()
         return parse_report(report)

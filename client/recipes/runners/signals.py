@@ -3,12 +3,12 @@
 import math
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from ....actors.clerk.forks import around_fork, current_process
+from ....platforms import monotonic
 
 STOP_SIGNALS = signal.SIGTERM, signal.SIGINT
 
@@ -26,9 +26,9 @@ class _Listener:
     def on_signal(self) -> bool:
         """Begin the grace period, or end it. Return False if the stop is stuck."""
         self._stop_within(self._grace)
-        self._deadline = min(self._deadline, time.monotonic() + self._grace)
+        self._deadline = min(self._deadline, monotonic() + self._grace)
         self._grace = 0
-        return time.monotonic() < self._deadline + CLEANUP_S
+        return monotonic() < self._deadline + CLEANUP_S
 
 
 _listeners: list[_Listener] = []

@@ -1,7 +1,6 @@
 """The job definitions and the state that the blocking and the asyncio scheduler have in common."""
 
 import math
-import time
 from collections.abc import Callable, Mapping
 from datetime import tzinfo
 from typing import Generic, TypeVar
@@ -11,6 +10,7 @@ from ....kv.clerk import op
 from ....kv.clerk.op import Text
 from ....kv.clerk.op.values import to_milliseconds
 from ....kv.commands.transaction import Compare
+from ....platforms import monotonic
 from ...hints import ProcessLocal
 from ...watch import BaseWatch
 from ..background import AsyncWakeups, Wakeups
@@ -46,7 +46,7 @@ class BaseRunner:
 
     def stop(self, grace: float = math.inf) -> None:
         """Claim no more firings, and abort the runs that are in progress after `grace` seconds."""
-        self._abort_at = min(self._abort_at, time.monotonic() + grace)
+        self._abort_at = min(self._abort_at, monotonic() + grace)
         for supervisor in self._supervisors.copy():
             supervisor.wake()
         self.is_stopping = True

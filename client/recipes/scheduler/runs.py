@@ -4,7 +4,6 @@ import asyncio
 import logging
 import math
 import secrets
-import time
 from collections.abc import Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar
@@ -12,6 +11,7 @@ from functools import partial
 
 from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
+from ....platforms import monotonic
 from ...errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ...lease import AsyncLease
 from ...link import drive
@@ -109,9 +109,9 @@ class AsyncJobRunner(BaseRunner):
         visit_at: dict[str, float] = {}  # on the monotonic clock
         while not self.is_stopping:
             for job in list(self._jobs.values()):
-                if visit_at.get(job.name, 0) <= time.monotonic():
+                if visit_at.get(job.name, 0) <= monotonic():
                     visit_at[job.name] = deadline_after(await self._try_visit(job))
-            timeout = min(visit_at.values(), default=math.inf) - time.monotonic()
+            timeout = min(visit_at.values(), default=math.inf) - monotonic()
             for event in await watch.poll_batch(timeout):
                 visit_at.pop(self._store.job_of(event.key), None)
 
@@ -190,7 +190,7 @@ class AsyncJobRunner(BaseRunner):
             if outcome.done():
                 failure = outcome.result()
                 # A function that blocks this process can return before its time limit is noticed.
-                if failure is None and time.monotonic() >= deadline:
+                if failure is None and monotonic() >= deadline:
                     failure = Failure.overdue(job.time_limit_s)
                 await self._report(run, claim, failure)
                 return
@@ -228,7 +228,7 @@ class AsyncJobRunner(BaseRunner):
         self._supervisors.add(wakeups)
         try:
             while not outcome.done():
-                seconds = min(deadline, self._abort_at) - time.monotonic()
+                seconds = min(deadline, self._abort_at) - monotonic()
                 if seconds <= 0:
                     return
                 await wakeups.wait(seconds)
@@ -262,6 +262,6 @@ class AsyncJobRunner(BaseRunner):
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
                 is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
-                if is_hopeless or (self.is_stopping and time.monotonic() >= give_up_at):
+                if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 await asyncio.sleep(RETRY_S)

@@ -26,7 +26,7 @@ def copy_that_keeps_starting_over(clock):
 
 def test_a_member_command_waits_as_long_as_a_copy_advances(monkeypatch):
     clock = Mock(return_value=0)
-    monkeypatch.setattr("time.monotonic", clock)
+    monkeypatch.setattr("kvorum.client.admin.progress.monotonic", clock)
     maps = map(cluster_with, copy_that_keeps_starting_over(clock))
     on_progress = Mock()
 
@@ -40,7 +40,8 @@ def test_a_member_command_waits_as_long_as_a_copy_advances(monkeypatch):
 @pytest.mark.parametrize(("timeout", "ends_at"), [(None, 5_880 + 600), (900, 900)])
 def test_a_call_without_a_timeout_waits_as_long_as_a_copy_advances(monkeypatch, timeout, ends_at):
     clock = Mock(return_value=0)
-    monkeypatch.setattr("time.monotonic", clock)
+    monkeypatch.setattr("kvorum.client.admin.progress.monotonic", clock)
+    monkeypatch.setattr(region_admin, "monotonic", clock)
     change = region_admin._Change("the move", timeout, lambda each: each.id == 7)
     current = [MOVING]
 

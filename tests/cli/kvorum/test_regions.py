@@ -97,7 +97,7 @@ def test_the_client_and_the_status_list_the_same_regions(monkeypatch, state, par
 
 
 def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
-    monkeypatch.setattr("time.monotonic", count().__next__)
+    monkeypatch.setattr("kvorum.client.admin.progress.monotonic", count().__next__)
     maps = repeat(cluster_with(region("leaving", "voter", "voter")))
     seen = set()
 

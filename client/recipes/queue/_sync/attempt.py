@@ -11,6 +11,7 @@ from .....kv.clerk import op
 from .....kv.clerk.op import Request
 from .....kv.clerk.op.compares import AllOf
 from .....kv.commands.transaction import Compare
+from .....platforms import monotonic
 from ....errors import (
     KvorumError,
     LeaseExpired,
@@ -54,7 +55,7 @@ class JobAttempt:
         self._claim = claim
         self._process = current_process()
         self._time_limit = time_limit
-        self._deadline = time.monotonic() + time_limit
+        self._deadline = monotonic() + time_limit
         self._is_finished = False
         self._is_aborted = False
         self._was_done_called = False
@@ -176,7 +177,7 @@ class JobAttempt:
 
     @property
     def _is_overdue(self) -> bool:
-        return self._is_aborted or time.monotonic() >= self._deadline
+        return self._is_aborted or monotonic() >= self._deadline
 
     @property
     def _is_claimed(self) -> bool:

@@ -22,6 +22,7 @@ from typing import Any, NamedTuple, Self
 from .....actors.clerk.forks import current_process
 from .....kv.clerk import op
 from .....kv.clerk.op.values import to_seconds
+from .....platforms import monotonic
 from ....errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
 from ....functions import is_coroutine_function
 from ....hints import ProcessLocal
@@ -152,7 +153,7 @@ class WorkerLoops:
     def stop_within(self, seconds: float) -> None:
         if not self._process.is_current:
             return
-        self._dispatcher.stop(time.monotonic() + seconds)
+        self._dispatcher.stop(monotonic() + seconds)
         self._for_claims.wake()
         self._for_runners.wake(self.options.concurrency)
         self._for_timers.wake()
@@ -198,7 +199,7 @@ class WorkerLoops:
             raise
         self._claimer.on_jobs_received()
         with self._lock:
-            self._dispatcher.on_claimed(jobs, time.monotonic())
+            self._dispatcher.on_claimed(jobs, monotonic())
             is_idle = self._claimer.may_sleep and self._dispatcher.free > 0
             self._for_runners.wake(min(self._dispatcher.waiting, self.options.concurrency))
         self._on_written(demand.endings, None)
@@ -249,7 +250,7 @@ class WorkerLoops:
     def _start_next(self, runner: Runner) -> _Running | None:
         # The timer loop need not be woken. It has a tick planned for as long as any job waits.
         with self._lock:
-            claim = self._dispatcher.start_next(time.monotonic())
+            claim = self._dispatcher.start_next(monotonic())
             if claim is None:
                 return None
             attempt = JobAttempt(self._clerk, self._claimer, claim, self.options.time_limit)
@@ -267,7 +268,7 @@ class WorkerLoops:
         if not self._process.is_current:
             return False
         with self._lock:
-            if not self._dispatcher.on_returned(claim.key, time.monotonic()):
+            if not self._dispatcher.on_returned(claim.key, monotonic()):
                 return False
         if not may_start:
             self._end(claim, attempt.abort(None))
@@ -305,7 +306,7 @@ class WorkerLoops:
         with self._lock:
             del self._running[claim.key]
             send_at = dispatcher.send_at
-            dispatcher.end(claim.key, step, time.monotonic())
+            dispatcher.end(claim.key, step, monotonic())
             if dispatcher.free:
                 self._for_claims.wake()
             if dispatcher.send_at < send_at:
@@ -317,7 +318,7 @@ class WorkerLoops:
 
     def _send_loop(self) -> None:
         while not self._is_shutting_down:
-            now = time.monotonic()
+            now = monotonic()
             with self._lock:
                 endings = self._dispatcher.next_endings(now)
                 send_at = self._dispatcher.send_at
@@ -340,9 +341,9 @@ class WorkerLoops:
             if error is None:
                 self._dispatcher.on_sent(endings)
             elif isinstance(error, _TEMPORARY):
-                self._dispatcher.on_unavailable(endings, time.monotonic())
+                self._dispatcher.on_unavailable(endings, monotonic())
             else:
-                self._dispatcher.on_rejected(endings, time.monotonic())
+                self._dispatcher.on_rejected(endings, monotonic())
         self._for_timers.wake()
 
     def _on_error(self, action: str, error: Exception) -> None:
@@ -360,7 +361,7 @@ class WorkerLoops:
             self._end_request_loops()
             leaving = Group()
             leaving.spawn(self._leave_queue, "kvorum-worker")
-            deadline = max(self._dispatcher.stop_at, time.monotonic()) + LEAVE_S
+            deadline = max(self._dispatcher.stop_at, monotonic()) + LEAVE_S
             if not leaving.join(deadline):
                 logger.warning("%r has stopped without a response from the cluster", self)
         finally:
@@ -372,7 +373,7 @@ class WorkerLoops:
     def _tick(self) -> float | None:
         """Do what is due. Return the seconds until the next tick, or None to shut down."""
         dispatcher = self._dispatcher
-        now = time.monotonic()
+        now = monotonic()
         with self._lock:
             free = dispatcher.free
             overdue = [self._running[claim.key] for claim in dispatcher.tick(now)]
@@ -393,7 +394,7 @@ class WorkerLoops:
                 self._for_sends.wake()
         if dispatcher.is_stopping:
             self._claimer.interrupt()
-        return None if may_exit else tick_at - time.monotonic()
+        return None if may_exit else tick_at - monotonic()
 
     def _give_back(self, running: _Running) -> None:
         claim, attempt, runner = running
@@ -445,7 +446,7 @@ class WorkerLoops:
     def _send_remaining(self) -> None:
         """Make one last try to end each claim, including those of a claim that was in flight."""
         with self._lock:
-            self._dispatcher.tick(time.monotonic())
+            self._dispatcher.tick(monotonic())
             writes = []
             while endings := self._dispatcher.next_endings(now=math.inf):
                 writes.append(endings)

@@ -12,6 +12,7 @@ from functools import partial
 
 from .....kv.clerk import op
 from .....kv.clerk.op.values import to_seconds
+from .....platforms import monotonic
 from ...._sync.link import drive
 from ....errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ....lease import Lease
@@ -109,9 +110,9 @@ class JobRunner(BaseRunner):
         visit_at: dict[str, float] = {}  # on the monotonic clock
         while not self.is_stopping:
             for job in list(self._jobs.values()):
-                if visit_at.get(job.name, 0) <= time.monotonic():
+                if visit_at.get(job.name, 0) <= monotonic():
                     visit_at[job.name] = deadline_after(self._try_visit(job))
-            timeout = min(visit_at.values(), default=math.inf) - time.monotonic()
+            timeout = min(visit_at.values(), default=math.inf) - monotonic()
             for event in watch.poll_batch(timeout):
                 visit_at.pop(self._store.job_of(event.key), None)
 
@@ -188,7 +189,7 @@ class JobRunner(BaseRunner):
             if outcome.done():
                 failure = outcome.result()
                 # A function that blocks this process can return before its time limit is noticed.
-                if failure is None and time.monotonic() >= deadline:
+                if failure is None and monotonic() >= deadline:
                     failure = Failure.overdue(job.time_limit_s)
                 self._report(run, claim, failure)
                 return
@@ -226,7 +227,7 @@ class JobRunner(BaseRunner):
         self._supervisors.add(wakeups)
         try:
             while not outcome.done():
-                seconds = min(deadline, self._abort_at) - time.monotonic()
+                seconds = min(deadline, self._abort_at) - monotonic()
                 if seconds <= 0:
                     return
                 wakeups.wait(seconds)
@@ -260,6 +261,6 @@ class JobRunner(BaseRunner):
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
                 is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
-                if is_hopeless or (self.is_stopping and time.monotonic() >= give_up_at):
+                if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 time.sleep(RETRY_S)
