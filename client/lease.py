@@ -198,10 +198,12 @@ class RenewalSchedule:
     def __bool__(self) -> bool:
         return bool(self._renew_at)
 
-    def add(self, lease: RenewalState, requested_at: float) -> None:
+    def add(self, lease: RenewalState, requested_at: float, granted_at: float) -> None:
         """Schedule a lease's first renewal, counted from when its grant was sent."""
         if requested_at < lease.last_renewal_at:
-            self._plan(lease, requested_at + lease.ttl / RENEWALS_PER_TTL)
+            due_at = min(requested_at + lease.ttl / RENEWALS_PER_TTL, lease.last_renewal_at)
+            # After a slow grant, an earlier time would look as if this process was blocked.
+            self._renew_at[lease] = max(due_at, granted_at)
 
     def remove(self, lease: RenewalState) -> None:
         """Stop renewing a lease, and make it count as lost."""
@@ -292,8 +294,7 @@ class RenewalSchedule:
             logger.warning(BLOCKED_WARNING, lease.id, blocked_s, lease.ttl)
 
     def _plan(self, lease: RenewalState, at: float) -> None:
-        # After a slow grant, a time in the past would look as if this process was blocked.
-        self._renew_at[lease] = max(min(at, lease.last_renewal_at), monotonic())
+        self._renew_at[lease] = min(at, lease.last_renewal_at)
 
 
 class _Renewer:
@@ -310,7 +311,7 @@ class _Renewer:
     def add(self, lease: RenewalState, requested_at: float) -> None:
         """Start renewing a lease whose grant was sent at `requested_at`."""
         try:
-            self._post(partial(self._schedule.add, lease, requested_at))
+            self._post(partial(self._schedule.add, lease, requested_at, monotonic()))
             self._ensure_running()
         except BaseException:  # the caller never receives the lease, so it must expire
             lease.invalidate()

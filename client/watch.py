@@ -37,7 +37,7 @@ from ..platforms import monotonic
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
-from .steps import AnyTransport
+from .steps import POLL_S, AnyTransport
 
 logger = logging.getLogger("kvorum")
 
@@ -151,6 +151,9 @@ class _ThreadCalls(_Calls):
 
     def sleep(self, deadline: float) -> None:
         """Wait until the watch should check again for new events."""
+        if self.domain != current_domain():  # after gevent's patch, it would block the clerk
+            time.sleep(POLL_S)
+            return
         wait_s = max(0, min(deadline, self._loop.progress_at) - monotonic())
         wait_for_wakeup(self._wakeups, None if wait_s == math.inf else wait_s)
 

@@ -60,19 +60,12 @@ def park_if_forked() -> None:
 def start_thread(function: Callable[[], object], name: str) -> None:
     """Run a function on a new daemon thread, which does not continue in a forked child.
 
-    `Thread.start` waits for the new thread under a lock, so it is not safe where a signal handler
-    may run. It also switches greenlets, which must not run between `fork` and `exec`. It is
-    therefore called on a short-lived thread, which can be started in one step.
-
     Raises:
         RuntimeError: The process cannot start a thread.
     """
 
     def start() -> None:
-        try:
-            threading.Thread(target=run, name=name, daemon=True).start()
-        except RuntimeError:  # there was room for only one more thread
-            run()
+        threading.Thread(target=run, name=name, daemon=True).start()
 
     def run() -> None:
         _started_in.set(process)
@@ -92,11 +85,36 @@ def start_thread(function: Callable[[], object], name: str) -> None:
 
     process = current_process()
     is_native = not is_green()
-    spawn = partial(copy_context().run, start)  # Sentry passes its scope on in `Thread.start`
-    if is_native:
-        _thread.start_new_thread(spawn, ())
-    else:
-        import_module("gevent").spawn(spawn)
+    start_in_context = partial(copy_context().run, start)  # Sentry copies its scope from that
+    if _started_in.get():  # one of our own threads, which run no signal handlers
+        start()
+    elif is_native:
+        _call_uninterrupted(start_in_context)
+    else:  # `Thread.start` switches greenlets, which must not run between `fork` and `exec`
+        import_module("gevent").spawn(start_in_context)
+
+
+def _call_uninterrupted(start: Callable[[], None]) -> None:
+    """Call `Thread.start` on a short-lived thread, which can itself be started in one step.
+
+    That method takes a lock that the new thread needs, so no signal handler may interrupt it.
+    """
+
+    def run() -> None:
+        try:
+            start()
+        except RuntimeError as error:
+            errors.append(error)
+        finally:
+            finished.release()
+
+    errors: list[RuntimeError] = []
+    finished = _native(_thread, "allocate_lock")()
+    finished.acquire()
+    _native(_thread, "start_new_thread")(run, ())
+    finished.acquire()
+    if errors:
+        raise errors[0]
 
 
 def new_poll() -> "select.poll":

@@ -225,8 +225,9 @@ class AsyncLock(BaseLock[AsyncLease]):
             has_waited = True
             with suppress(Compacted):  # a slow read has outlasted the history
                 read = together(self._newest(own.create_revision))
-                revision, transaction = await self._clerk.call(patience.limit(read))
-                (queue,) = transaction.results
+                response = await self._clerk.call(patience.limit(read))
+                revision = response.revision
+                (queue,) = response.result.results
             # The key may have been deleted, or a restore may have attached it to another lease.
             if not queue or (queue[0].key, queue[0].lease) != (place.key, lease.id):
                 raise LeaseExpired(_PLACE_LOST)

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import threading
 import time
 from concurrent.futures import Future
 from queue import SimpleQueue
@@ -21,7 +22,7 @@ TTL_S = 60
 def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_checked):
     granted_at = time.monotonic() - 2 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), granted_at)
+    schedule.add(state_of(lease), granted_at, time.monotonic())
     assert not is_checked or lease.is_lost
 
     schedule.on_failed(
@@ -37,7 +38,7 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
         BaseLease(1, Terms(TTL_S, time.monotonic() - 2 * TTL_S, math.inf)),
         RenewalSchedule(),
     )
-    schedule.add(state_of(lease), 0)
+    schedule.add(state_of(lease), 0, time.monotonic())
     assert lease.is_lost
 
     schedule.on_renewed([state_of(lease)], [True], time.monotonic())
@@ -48,7 +49,7 @@ def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
 def test_a_slow_grant_is_not_blamed_on_a_blocked_process(caplog):
     requested_at = time.monotonic() - 2 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, requested_at, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), requested_at)
+    schedule.add(state_of(lease), requested_at, time.monotonic())
 
     leases, _request = schedule.due(time.monotonic())
 
@@ -58,7 +59,7 @@ def test_a_slow_grant_is_not_blamed_on_a_blocked_process(caplog):
 def test_a_late_renewal_does_not_extend_the_time_limit():
     granted_at = time.monotonic() - 1.5 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, granted_at + 1)), RenewalSchedule()
-    schedule.add(state_of(lease), granted_at)
+    schedule.add(state_of(lease), granted_at, time.monotonic())
 
     schedule.on_renewed([state_of(lease)], [True], granted_at + TTL_S - 1)
 
@@ -106,7 +107,7 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
 
     keeper = LeaseKeeper(Mock(submit=renew, is_closed=False))
     due = Terms(TTL_S, time.monotonic() - TTL_S / 2, math.inf)
-    no_threads = patch("_thread.start_new_thread", side_effect=RuntimeError)
+    no_threads = patch.object(threading.Thread, "start", side_effect=RuntimeError)
     with no_threads, pytest.raises(RuntimeError):
         keeper.hold(1, due)
 
@@ -118,7 +119,7 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
 def test_a_lease_is_renewed_again_in_time_although_a_renewal_gets_no_response():
     now = time.monotonic()
     lease, schedule = BaseLease(1, Terms(TTL_S, now, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), now)
+    schedule.add(state_of(lease), now, time.monotonic())
 
     renewals = [second for second in range(TTL_S) if schedule.due(now + second)[0]]
 

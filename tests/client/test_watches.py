@@ -13,7 +13,7 @@ import pytest
 from kvorum import ClerkClosed, Compacted, Event
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.nodes import read_clients
-from kvorum.client.watch import THREAD_NAME, _resume_in_child
+from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
@@ -244,7 +244,7 @@ def test_some_children_do_not_run_callbacks(clerk):
     codes = SimpleQueue[int]()
 
     def exit_with_thread_count() -> None:
-        os._exit(callback_threads() + len(_resume_in_child))  # a thread may not have started yet
+        os._exit(callback_threads())
 
     with clerk.watch("parent only").each(print, in_children=False):
         assert run_in_fork(exit_with_thread_count) == 0

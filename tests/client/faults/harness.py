@@ -147,6 +147,7 @@ class Trial:
             is_open.wait(WAIT_S)
             if batch.changes and not future.done() and (error := self._intercept(request)[1]):
                 fail = future.complete if isinstance(future, ObservedCall) else future.set_exception
+                assert isinstance(error, Exception)
                 fail(error)
             if not future.done():
                 deliver(batch, revision, offset)

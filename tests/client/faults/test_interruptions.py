@@ -77,6 +77,8 @@ def put_and_get(db: Clerk[Any], trial: Trial):
 
 
 def first_call_and_close(db: Clerk[Any], trial: Trial):
+    is_closing = False
+
     def nested():
         if not is_closing:
             new.get("missing")
@@ -87,7 +89,6 @@ def first_call_and_close(db: Clerk[Any], trial: Trial):
         is_closing = True
         new.close()
 
-    is_closing = False
     with db.as_user(None) as new:
         trial.run(use, nested)
         nested()
@@ -175,6 +176,8 @@ def waiting_for_a_lock(db: Clerk[Any], trial: Trial):
 
 
 def taking_a_job(db: Clerk[Any], trial: Trial):
+    is_taken = False
+
     def take():
         nonlocal is_taken
         job = queue.take()
@@ -182,7 +185,6 @@ def taking_a_job(db: Clerk[Any], trial: Trial):
         with job:
             job.done(op.increment(trial.name))
 
-    is_taken = False
     queue = db.queue(trial.name, ttl=TTL_S)
     queue.put("job")
     trial.run(take)

@@ -308,7 +308,11 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     claimer, tickets = queue._claimer(), queue._tickets
 
     def claim_all():
-        return [claim for _ in ids for claim in claimer.claim(Demand(256, 0))]
+        claims = []
+        for _ in ids:
+            claims += claimer.claim(Demand(256, 0))
+            claimer.on_jobs_received()
+        return claims
 
     assert len(claim_all()) == queue.counts().running == len(ids)
     claimer.revoke()
