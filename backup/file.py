@@ -205,7 +205,7 @@ class BackupReader:
         if frame.kind != HEADER:
             raise self._corrupt("the header is missing")
         self.header = BackupHeader._make(_decode(self._decompress(frame)))
-        self.fingerprint = frame.crc
+        self.fingerprint = frame.crc or 1  # 0 means no backup
         self._blocks_offset = file.tell()
         self.block_count, self.summary = self._skip_to_summary()
         self._offsets: dict[bytes, list[int]] | None = None  # of each space's blocks

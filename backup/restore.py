@@ -9,26 +9,33 @@ Three kinds of data would break this numbering. Keys with a TTL or a lease advan
 they expire. User accounts and keys in sharded spaces (see sharded.py) do not advance it when they
 are written. All three are restored in an idempotent second pass. The restore then records that it
 has finished.
+
+Until then, the cluster is closed: it serves no reads, and only the restore's writes. It stays
+open during a merge, and if its nodes are too old to close it (decision 0081).
 """
 
+import time
 from collections import deque
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, TypeVar
 
-from ..client import Clerk, NoSuchSpace, Request, op
+from ..client import Clerk, ErrorCode, NoSuchSpace, NotApplied, Request, Target, op
+from ..client.admin.problems import closed_problem
 from ..client.admin.revisions import (
     LONG_CLOCK,
     fresh_unsharded_revision,
     from_long_clock,
     to_long_clock,
 )
-from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
+from ..kv.clerk.op.admin import backup_record, close_for_restore, raise_revision, record_restore
 from ..kv.commands.command import Command
+from ..kv.commands.noop import Noop
 from ..kv.commands.transaction import Transaction
 from ..messages.access import AUTH_ENABLED, USERS
+from ..messages.meta import ClosedBy
 from .create import LIST_SPACES, OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry
 from .leases import RestoredLeases
@@ -41,6 +48,17 @@ NOT_EMPTY = (
     " it, overwriting keys that exist in both"
 )
 _REGION_HINT = ". To restore only a region that has lost its keys, use --region ID instead"
+
+OPENING_S = 10.0
+"""How long a finished restore waits for the followers to open too."""
+
+STATUS_TIMEOUT_S = 1.0
+STATUS_INTERVAL_S = 0.02
+
+
+def restore_target(target: Target, backup: BackupReader) -> Target:
+    """Return the target of a clerk that may write while the cluster is closed for this backup."""
+    return target._replace(space=b"", restore_fingerprint=backup.fingerprint)
 
 
 class Restore:
@@ -61,22 +79,30 @@ class Restore:
         """Check that the cluster is empty, or contains only data from this backup.
 
         Args:
-            clerk: A client that may administer the cluster. It should be a `BulkClerk`, because
-                a block may have to wait behind several large values.
+            clerk: An administrator's client, which needs a `restore_target` unless `force` is set.
+                It should be a `BulkClerk`, because a block may have to wait behind large values.
             backup: The backup to restore.
-            force: Skip the check, and overwrite existing keys.
+            force: Skip the check, and overwrite existing keys. A closed cluster has only keys of
+                the backup, so its restore is resumed instead.
 
         Raises:
             BackupError: The cluster contains other data.
         """
         self._clerk = clerk
         self._backup = backup
+        self._checked_revision, record = clerk.call(op.with_revision(backup_record()))
+        self._was_closed = (
+            record.closed_by == ClosedBy.RESTORE
+            and record.restore_fingerprint == backup.fingerprint
+        )
+        if not self._was_closed and (other := closed_problem(record.closed_by)):
+            raise BackupError(f"{other.detail}, and it began with a different file. {other.fix}")
+        force = force and not self._was_closed
         self._force = force
-        record = clerk.call(backup_record())
         is_repeated = record.restore_fingerprint == backup.fingerprint and not force
         self._base = 0  # until the restore has begun
         if is_repeated:
-            self._base = from_long_clock(record.restore_revision, self._current_revision())
+            self._base = from_long_clock(record.restore_revision, self._checked_revision)
         self.is_finished = bool(self._base and record.is_restore_finished)
         has_users = any(space.name == USERS for space in backup.summary.spaces)
         self._sharded = {
@@ -90,8 +116,11 @@ class Restore:
         self.block_count = backup.block_count
         if self._has_second_pass or self._sharded:
             self.block_count = sum(1 for _ in self._numbered_blocks())
-        self.blocks_done = 0 if force else self._count_restored_blocks()
-        self._check_sharded_spaces()
+        if self._was_closed:  # nobody else can have written
+            self.blocks_done = sum(1 for _ in takewhile(self._is_written, self._numbered_blocks()))
+        else:
+            self.blocks_done = 0 if force else self._count_restored_blocks()
+            self._check_sharded_spaces()
 
     @property
     def sharded_blocks_done(self) -> int:
@@ -109,7 +138,8 @@ class Restore:
         """
         if self.is_finished:  # repeating it would recreate users that have since been deleted
             return
-        self._base = self._base or self._raise_revision(is_finished=False)
+        if not self._was_closed:
+            self._begin()
         leased = self._backup.blocks() if self._backup.summary.leased else ()
         entries = (entry for block in leased for entry in block.items)
         # Lease IDs start at the base revision, so that a resumed restore chooses the same ones. A
@@ -122,7 +152,7 @@ class Restore:
         writes = ((block, _write_block(block, leases, force=self._force)) for block in blocks)
         revisions = self._send(writes, on_progress)
         for expected, revision in enumerate(revisions, self._base + self.blocks_done + 1):
-            if revision != expected and not self._force:
+            if revision != expected and not (self._force or self._was_closed):
                 raise BackupError(OTHER_WRITER)
         # All are created before any is split, or their revisions could be far ahead of the clock.
         created = [space for space in self._sharded.values() if space.create()]
@@ -135,30 +165,48 @@ class Restore:
             for _ in self._send(creates, on_progress):
                 pass
         leases.start()
-        if not self._force:
-            # While this restore was interrupted, another one may have finished and served clients.
-            self._raise_revision(is_finished=True)
-        elif enable := self._enable_auth():
-            self._clerk.space("").txn(then=enable)
+        self._finish()
 
-    def _current_revision(self) -> int:
-        return self._clerk.call(op.page(limit=0)).revision
+    def _begin(self) -> None:
+        """Raise the revision, record the restore and close the cluster, in one transaction."""
+        self._base = self._base or self._fresh_revision()
+        writes = [raise_revision(self._base), self._record(self._base, is_finished=False)]
+        closing = [] if self._force else [close_for_restore(self._checked_revision)]
+        assert self._force or self._clerk.target.restore_fingerprint == self._backup.fingerprint
+        try:
+            self._clerk.space("").txn(then=[*writes, *closing])
+        except NotApplied as error:
+            if error.code is ErrorCode.NOT_EMPTY:
+                raise BackupError(OTHER_WRITER) from None
+            if error.code is not ErrorCode.UNSUPPORTED:
+                raise
+            self._clerk.space("").txn(then=writes)  # older nodes cannot close the cluster
 
-    def _raise_revision(self, *, is_finished: bool) -> int:
-        """Raise the revision above any that clients saw before the restore, and return it.
+    def _finish(self) -> None:
+        """Open the cluster and enable its authentication, in one transaction."""
+        # If the cluster was open, another restore may have finished and served clients meanwhile.
+        revision = self._base if self._force else self._fresh_revision()
+        writes = [raise_revision(revision), self._record(revision, is_finished=True)]
+        self._clerk.space("").txn(then=[*writes, *self._enable_auth()])
+        # A follower may lead a region, and refuses its clients until it has applied that write.
+        deadline = time.monotonic() + OPENING_S
+        while self._is_any_node_closed() and time.monotonic() < deadline:
+            time.sleep(STATUS_INTERVAL_S)
 
-        The same transaction records this revision and `is_finished` as the restore's progress. If
-        `is_finished`, it also enables authentication if the backup had it enabled.
-        """
+    def _is_any_node_closed(self) -> bool:
+        statuses = self._clerk.admin.statuses(timeout=STATUS_TIMEOUT_S)
+        return any(status.importing for status in statuses.values() if status)
+
+    def _fresh_revision(self) -> int:
+        """Return a revision above any that clients saw before the restore."""
         header = self._backup.header
-        current = self._current_revision()
-        revision = fresh_unsharded_revision(header.revision, header.created_at_us, current)
+        current = self._clerk.call(op.with_revision(backup_record())).revision
+        return fresh_unsharded_revision(header.revision, header.created_at_us, current)
+
+    def _record(self, revision: int, *, is_finished: bool) -> Request[bool]:
         fingerprint = 0 if self._force else self._backup.fingerprint  # a merge cannot be resumed
         # New sharded spaces start from the recorded revision, so it must be on their clock.
-        record = record_restore(fingerprint, to_long_clock(revision), is_finished=is_finished)
-        last = self._enable_auth() if is_finished else ()
-        self._clerk.space("").txn(then=[raise_revision(revision), record, *last])
-        return revision
+        return record_restore(fingerprint, to_long_clock(revision), is_finished=is_finished)
 
     def _enable_auth(self) -> list[Request[Any]]:
         """Return the write that enables authentication, if the backup has it enabled.
@@ -235,6 +283,14 @@ class Restore:
                 yield finish_oldest()
         while in_flight:
             yield finish_oldest()
+
+    def _is_written(self, block: BackupBlock) -> bool:
+        """Look for a block in a closed cluster. That serves no reads, so the request is a write.
+
+        The revision cannot tell, because a block may have been rejected, and later ones accepted.
+        """
+        result = self._clerk.txn(then=[_read_create_revision(block), Request(Noop())])
+        return bool(result.results[0])
 
     def _count_restored_blocks(self) -> int:
         page = self._clerk.call(op.page(limit=1))

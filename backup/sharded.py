@@ -2,7 +2,7 @@
 
 Other keyspaces use the revision to track the progress of a restore. That does not work here,
 because each Raft group counts its own revisions. Instead, each key is created by an idempotent
-request, and a resumed restore compares the stored keys with the backup to find what is missing.
+request, and a resumed restore sends it again.
 """
 
 from collections import deque
@@ -124,14 +124,14 @@ class ShardedRestore:
         Raises:
             BackupError: A key already exists with a different value, and `force` is not set.
         """
-        in_flight: deque[tuple[Sequence[Entry], Future[op.TxnResult]]] = deque()
+        in_flight: deque[tuple[Sequence[Entry], Future[bool]]] = deque()
 
         def finish_oldest() -> None:
             entries, future = in_flight.popleft()
             error = future.exception()
             # A block may exceed the limits of a transaction across regions.
             is_refused = isinstance(error, NotApplied) and not isinstance(error, Unavailable)
-            if is_refused or not future.result().succeeded:
+            if is_refused or not future.result():
                 self._write_each(entries, leases, force=force)
             on_progress(len(entries))
 
@@ -139,7 +139,7 @@ class ShardedRestore:
             if index in self.blocks_done:
                 on_progress(len(block.items))
                 continue
-            future = self._clerk.submit(_fill_empty_range(block, leases))
+            future = self._clerk.submit(_fill_empty_range(block, leases, force=force))
             in_flight.append((block.items, future))
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 finish_oldest()
@@ -203,12 +203,25 @@ def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress:
     return created
 
 
-def _fill_empty_range(block: BackupBlock, leases: RestoredLeases) -> Request[op.TxnResult]:
-    """Build the request that restores a whole block, unless its range already has a key."""
+def _fill_empty_range(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> Request[bool]:
+    """Build the request that restores a whole block, unless its range already has a key.
+
+    Its result is whether the block is done. Without `force`, that includes a range which an
+    interrupted restore has filled.
+    """
     space, _, entries = block
-    is_empty = op.missing(start=entries[0].key, end=entries[-1].key + b"\0")
-    command = Transaction((is_empty,), leases.put_commands(space, entries), ())
-    return Request(command, parse=lambda raw, _: op.TxnResult(*raw))
+    start = entries[0].key
+    end = entries[-1].key + b"\0"
+    is_empty = op.missing(start=start, end=end)
+    count = op.count(start=start, end=end)
+    otherwise = () if force else (count.command,)
+
+    def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> bool:
+        was_empty, results = raw
+        return was_empty or (not force and count.returns(results[0]) == len(entries))
+
+    command = Transaction((is_empty,), leases.put_commands(space, entries), otherwise)
+    return Request(command, parse=parse)
 
 
 def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:

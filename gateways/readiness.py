@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 
 from ..client import Status
-from ..client.admin.problems import node_problems
+from ..client.admin.problems import closed_problem, node_problems
 
 UNAPPLIED_MAX = 1_000
 """The most committed but unapplied entries that a node may have and still report ready.
@@ -42,13 +42,16 @@ def readiness_problem(
 ) -> str:
     """Return why the node cannot serve clients now, or an empty string if it can.
 
-    A problem in the node's `counters` is ignored if `excluded` names its check.
+    A `Problem` is ignored if `excluded` names its check.
     """
     if status is None or status.reason:
         return status.reason if status else health_problem(status)
     for problem in node_problems(counters):
         if problem.readiness_check and problem.readiness_check not in excluded:
             return problem.detail
+    closed = closed_problem(status.importing)
+    if closed and closed.readiness_check not in excluded:
+        return f"{closed.detail}. {closed.fix}"
     if not status.leader:
         return "no leader: an election is in progress, or the node cannot reach a quorum"
     unapplied = status.commit_index - status.applied_index

@@ -333,7 +333,7 @@ class Status(NamedTuple):
     regions: Natural = 0  # in this node's catalog; 0 unless a sharded space exists
     size: Natural = 0  # the bytes of the region's current keys and values, without users and roles
     keys: Natural = 0  # the number of those keys
-    importing: Natural = 0  # 1 while an unfinished import keeps clients out
+    importing: Natural = 0  # 1 while an unfinished import keeps clients out, or 2 for a restore
     key_generation: Natural = 0  # of the cluster key in use
     key_fingerprint: str = ""  # of its newest secret
     slowness: str = ""  # what has made the node lengthen its timeouts; empty if nothing has

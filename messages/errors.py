@@ -91,8 +91,15 @@ class ErrorCode(IntEnum):
         "a region needs this node for its quorum; repair or move its replicas, or force the change",
     )
 
-    # Imports.
-    IMPORTING = 45, "an import has not finished; wait for it, or run `kvorum etcd import` again"
+    # Imports and restores.
+    IMPORTING = (
+        45,
+        (
+            "a restore or an import has not finished; wait for it or, if it was interrupted, repeat"
+            " `kvorum backup restore FILE` or `kvorum etcd import SOURCE`. To abandon it and the"
+            " keys that it has written, stop the nodes and run `kvorum wipe`"
+        ),
+    )
     NOT_EMPTY = (
         46,
         (

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping
+from enum import IntEnum
 from struct import Struct
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -94,6 +95,18 @@ Nodes that are not listed have the addresses in config.yaml.
 """
 
 
+class ClosedBy(IntEnum):
+    """The unfinished work that keeps clients out of a cluster (decision 0081)."""
+
+    NOTHING = 0
+    IMPORT = 1
+    RESTORE = 2
+
+
+RESTORE_SESSION_BITS = 31
+"""The ID of a restore's session is its backup's fingerprint, followed by this many random bits."""
+
+
 class BackupRecord(NamedTuple):
     """Records when the cluster was last backed up, and what was last restored or imported.
 
@@ -105,7 +118,17 @@ class BackupRecord(NamedTuple):
     restore_revision: int = 0  # see `RecordRestore`; 0 if there was no restore or recovery
     is_restore_finished: int = 0
     import_fingerprint: int = 0  # identifies the data that was imported
-    is_importing: int = 0  # that import has begun and not finished
+    closed_by: int = 0  # a `ClosedBy`
+
+    @property
+    def is_importing(self) -> bool:
+        return self.closed_by == ClosedBy.IMPORT
+
+    def keeps_out(self, session: int) -> bool:
+        """Return whether a session may not use keys and leases now. Reads have the session 0."""
+        if self.closed_by == ClosedBy.RESTORE:
+            return session >> RESTORE_SESSION_BITS != self.restore_fingerprint
+        return self.is_importing
 
 
 class Meta(NamedTuple):

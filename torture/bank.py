@@ -7,7 +7,7 @@ from typing import Any
 
 from ..backup.create import Backup
 from ..backup.file import BackupReader
-from ..backup.restore import Restore
+from ..backup.restore import Restore, restore_target
 from ..client import AsyncTransaction, Clerk, KvorumError, Request, Target, op
 from ..client.target import operator_target
 from ..cluster.testing import Cluster
@@ -47,8 +47,10 @@ def _read_restored(source: Target) -> list[str | None]:
     file.seek(0)
     with Cluster(1) as cluster:
         operator = operator_target(load(None, data=cluster.directory))
-        with Clerk(operator._replace(endpoints=cluster.endpoints), timeout=DEADLINE_S) as clerk:
-            Restore(clerk, BackupReader(file)).run(lambda _: None)
+        backup = BackupReader(file)
+        target = restore_target(operator._replace(endpoints=cluster.endpoints), backup)
+        with Clerk(target, timeout=DEADLINE_S) as clerk:
+            Restore(clerk, backup).run(lambda _: None)
             return clerk.space(SHARDED_SPACE).with_codec("text").get_many(KEYS, None)
 
 

@@ -139,6 +139,7 @@ class Target(NamedTuple):
     space: bytes = b""
     forwarding: Forwarding | None = None  # only for gateways
     nodes_min: int = 0  # a single voter that knows fewer nodes is an outdated copy
+    restore_fingerprint: int = 0  # only for a restore, which writes while clients are kept out
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -280,6 +281,7 @@ class Connections:
             monotonic(),
             target.credentials,
             forwarding=target.forwarding,
+            restore_fingerprint=target.restore_fingerprint,
             observer=_LoggingObserver(),
             nodes_min=target.nodes_min,
         )

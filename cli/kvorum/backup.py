@@ -15,7 +15,7 @@ import click
 from ...backup.create import Backup
 from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
-from ...backup.restore import Restore
+from ...backup.restore import Restore, restore_target
 from ...backup.sharded import restore_region
 from ...client import Target
 from ...client._sync.clerk import Clerk
@@ -189,7 +189,7 @@ def restore(
     with (
         _open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
-        BulkClerk(target, wait_reporter()) as clerk,
+        BulkClerk(target if region else restore_target(target, reader), wait_reporter()) as clerk,
     ):
         _verify(reader)  # first, so that a corrupt backup changes nothing
         if region:

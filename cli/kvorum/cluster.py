@@ -169,7 +169,7 @@ def status(
         is_local = all(is_loopback(node.address.host) for node in view.nodes)
         advice = "start them with `kvorum up`" if is_local else "start them, or check the firewall"
         raise OperationError(f"no node responded at {endpoints}: {advice}")
-    if not view.leader or view.is_importing or regions.leaderless:
+    if not view.leader or view.closed_by or regions.leaderless:
         raise click.exceptions.Exit(ExitCode.FAILED)
 
 

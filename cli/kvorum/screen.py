@@ -17,14 +17,14 @@ from rich.table import Table
 from rich.text import Text
 
 from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus, NodeStatus, describe_silent
-from ...client.admin.problems import Problem
+from ...client.admin.problems import Problem, closed_problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import down_zones, node_names, survival
 from ...config import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
-from ...messages.errors import ErrorCode
+from ...messages.meta import ClosedBy
 from . import region_status
 from .trends import Trends, samples_by_node
 
@@ -164,8 +164,8 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
     warnings = [*_down_zone_lines(view), *_problem_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
-    if view.is_importing:
-        warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
+    if closed := closed_problem(view.closed_by):
+        warnings.append(Text(f"{closed.detail}. {closed.fix}", "red"))
     if regions:
         warnings += region_status.warnings(regions)
     return Group(headline(view, regions), table(view, regions), *warnings, *_survival_line(view))
@@ -294,8 +294,8 @@ def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
             "fatal": [domain._asdict() for domain in verdict.fatal],
             "message": f"the cluster {verdict.summary}",
         }
-    if view.is_importing:
-        status["importing"] = True
+    if view.closed_by:
+        status["importing" if view.closed_by == ClosedBy.IMPORT else "restoring"] = True
     if not view.has_regions:
         return status
     for node, fields in zip(view.nodes, nodes, strict=True):

@@ -200,9 +200,9 @@ class ClusterStatus(NamedTuple):
         return any(status.regions for status in self.statuses.values())
 
     @property
-    def is_importing(self) -> bool:
-        """Whether the leader reports an unfinished import."""
-        return bool(self.leader and self.statuses[self.leader].importing)
+    def closed_by(self) -> int:
+        """The unfinished restore or import that the leader reports, as a `ClosedBy`."""
+        return self.statuses[self.leader].importing if self.leader else 0
 
     @property
     def commit_index(self) -> int:

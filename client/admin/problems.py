@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ...host.failed_entry import FailedEntry
 from ...host.gateway_health import EXPIRY_WARNING_S, GatewayState
+from ...messages.meta import ClosedBy
 
 
 class Problem(NamedTuple):
@@ -112,6 +113,25 @@ CERTIFICATE_STALE = Problem(
     readiness_check=None,
     is_warning=True,
 )
+
+
+def closed_problem(closed_by: int) -> Problem | None:
+    """Describe the unfinished restore or import that `Status.importing` reports, if any."""
+    if closed_by == ClosedBy.NOTHING:
+        return None
+    if closed_by == ClosedBy.IMPORT:
+        check, work, command = "import", "an import", "kvorum etcd import SOURCE"
+    else:
+        check, work, command = "restore", "a restore", "kvorum backup restore FILE"
+    return Problem(
+        check=check,
+        detail=f"{work} has not finished, so no keys are served",
+        fix=(
+            f"Wait for it or, if it was interrupted, repeat `{command}`. To abandon it and the keys"
+            " that it has written, stop the nodes and run `kvorum wipe`."
+        ),
+        readiness_check="restore",
+    )
 
 
 def node_problems(counters: Mapping[str, int]) -> list[Problem]:

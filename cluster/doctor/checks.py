@@ -20,6 +20,7 @@ from ...client.admin.monitor import SILENT
 from ...client.admin.problems import (
     DISK_FULL,
     INTERNAL_ERRORS,
+    closed_problem,
     describe_expiry,
 )
 from ...config import Config, ConfigError, is_loopback, raft_config
@@ -72,7 +73,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     findings = [
         *(_node(survey, node) for node in survey.nodes if not node.failed_entry),
         _leader(survey),
-        *_import(survey),
+        *_closed(survey),
         *_regions(survey),
         *_room_for_copies(survey),
         *_survival(survey),
@@ -173,10 +174,10 @@ def _leader(survey: Survey) -> Finding:
     return finding(FAILED, "no node that responded is the leader", fix)
 
 
-def _import(survey: Survey) -> Iterator[Finding]:
-    if survey.leader and survey.leader.report and survey.leader.report.status.importing:
-        fix = "Wait for `kvorum etcd import`. If it was interrupted, run it again."
-        yield Finding("import", CLUSTER, FAILED, "not finished, so no keys are served", fix)
+def _closed(survey: Survey) -> Iterator[Finding]:
+    report = survey.leader.report if survey.leader else None
+    if report and (problem := closed_problem(report.status.importing)):
+        yield Finding(problem.check, CLUSTER, FAILED, problem.detail, problem.fix)
 
 
 def _regions(survey: Survey) -> Iterator[Finding]:

@@ -53,6 +53,7 @@ RULES: dict[int, Rule] = {
     ErrorCode.LEASE_NOT_PINNED: Rule(Reaction.FAIL_WRITE, is_certain=True),
     ErrorCode.TOO_LARGE: Rule(Reaction.FAIL_OR_SPLIT, is_certain=True),
     ErrorCode.INTERNAL: Rule(Reaction.FAIL_REQUEST, is_certain=True),
+    ErrorCode.IMPORTING: Rule(Reaction.FAIL_REQUEST, is_certain=True),
     ErrorCode.BAD_VERSION: Rule(Reaction.FAIL_ALL, is_certain=False),
     ErrorCode.INVALID_CREDENTIALS: Rule(Reaction.FAIL_ALL, is_certain=False),
     ErrorCode.REGION_SEALED: Rule(Reaction.REROUTE_WRITES, is_certain=False),

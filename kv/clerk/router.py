@@ -82,7 +82,7 @@ class Router:
         shards: Finds the region for each call outside the default keyspace.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - most are optional
         self,
         endpoints: Iterable[str],
         random: Random,
@@ -93,6 +93,7 @@ class Router:
         observer: Observer | None = None,
         watch_check_s: float = CHECK_INTERVAL_S,
         nodes_min: int = 0,
+        restore_fingerprint: int = 0,
     ) -> None:
         self.lineage = Lineage(nodes_min)
         self._set_limits(SizeLimits())
@@ -108,6 +109,7 @@ class Router:
             watch_check_s,
             self.shards.check_route,
             lambda: self._members_listed_at,
+            restore_fingerprint,
         )
         self._has_unsent_follow_ups = False
         self._sessions: dict[SessionKey, RegionSession] = {}

@@ -80,6 +80,7 @@ class SharedState(NamedTuple):
     watch_check_s: float
     check_route: Callable[[int, float], None]  # takes the region and the time
     members_listed_at: Callable[[], float]  # when any session last received the list of members
+    restore_fingerprint: int  # of the backup that this client restores, or 0
 
 
 class RegionSession:
@@ -112,7 +113,7 @@ class RegionSession:
         self._completed: list[Completion] = []  # until the current method returns
         self._selector = ServerSelector(endpoints, self, random, now)
         self._handshake = Handshake(self._hello, shared.authenticator)
-        self._writer = Writer(region, random, now)
+        self._writer = Writer(region, random, now, shared.restore_fingerprint)
         self.writes = self._writer.queue
         self.reads = ReadQueue(CALLS_MAX, region)
         self.watches = Subscriptions(region, shared.watch_check_s)

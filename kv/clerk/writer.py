@@ -14,6 +14,7 @@ from ...messages.client import (
     WriteResponse,
 )
 from ...messages.errors import ErrorCode
+from ...messages.meta import RESTORE_SESSION_BITS
 from ..commands.when_full import fits_full_disk
 from .flow_control import FlowControl
 from .outcomes import NEVER, Completion
@@ -51,11 +52,12 @@ _FAILING = Reaction.FAIL_WRITE, Reaction.FAIL_OR_SPLIT, Reaction.FAIL_REQUEST
 class Writer:
     """Sends a client's writes and handles their responses, opening a session first if needed."""
 
-    def __init__(self, region: int, random: Random, now: float) -> None:
+    def __init__(self, region: int, random: Random, now: float, restore_fingerprint: int) -> None:
         self.flow_control = FlowControl(random)
         self.queue = WriteQueue(BOUNDS, region)
         self._region = region
         self._random = random
+        self._restore_fingerprint = restore_fingerprint
         self.completed: list[Completion] = []
         self._open_request_id: int | None = None  # of the OpenSession in flight
         self._open_before_ms: int | None = None  # from the latest Welcome
@@ -109,8 +111,14 @@ class Writer:
         if self._open_before_ms is None:
             return ()
         request_id = self._open_request_id = next_id()
-        self._new_session_id = self._new_session_id or self._random.getrandbits(SESSION_BITS) or 1
+        self._new_session_id = self._new_session_id or self._choose_session_id()
         return (OpenSession(request_id, self._new_session_id, self._open_before_ms, self._region),)
+
+    def _choose_session_id(self) -> int:
+        if not self._restore_fingerprint:
+            return self._random.getrandbits(SESSION_BITS) or 1
+        prefix = self._restore_fingerprint << RESTORE_SESSION_BITS
+        return prefix | self._random.getrandbits(RESTORE_SESSION_BITS)
 
     def resend_all(self) -> None:
         self._open_request_id = None

@@ -45,7 +45,7 @@ from .spec import Cost, Kind, Scope, Spec, opcodes_where
 from .transaction import UNCHANGED, Compare, Transaction
 from .two_phase import Decide, Prepare
 
-FEATURE_LEVEL = 3
+FEATURE_LEVEL = 4
 """The highest feature level this version supports. New commands or semantics raise it."""
 
 OPCODE, SUBJECT, SPACE = 0, 1, -1

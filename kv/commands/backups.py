@@ -91,6 +91,21 @@ class RecordRestore(NamedTuple):
         return True
 
 
+@declare(97, Kind.WRITE, Scope.CLUSTER, feature_level=4, needs_admin=True)
+class CloseForRestore(NamedTuple):
+    """Keep out all sessions but those of the recorded restore, until the next `RecordRestore`.
+
+    `revision` is the one at which the restore has checked the cluster's contents. The command
+    fails with NOT_EMPTY if a client has written since.
+    """
+
+    revision: int
+
+    def apply(self, txn: Txn) -> bool:
+        txn.admin().close_for_restore(self.revision)
+        return True
+
+
 @declare(90, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True)
 class RestoreLease(NamedTuple):
     """Create a lease of a backup under the new ID `lease`, or restart it with this TTL.

@@ -246,6 +246,9 @@ class AdminActions(Protocol):
         If `node` is 0, the leader picks its successor.
         """
 
+    def close_for_restore(self, revision: int) -> None:
+        """Close the cluster to clients, unless it has changed since `revision`."""
+
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
         """Record that a restore from a backup has begun or, if `is_finished` is set, finished.
 

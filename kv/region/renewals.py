@@ -87,7 +87,7 @@ class Renewals:
             replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
         elif not (replica.is_caught_up_leader and self._has_room(account, request)):
             replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
-        elif replica.machine.catalog.backups.is_importing:  # the leases may be yet to come
+        elif replica.machine.catalog.backups.closed_by:  # the leases may be yet to come
             errors = ((ErrorCode.IMPORTING, 0),) * len(request.operations)
             self._host.outbox.replies.append(
                 (client, ReadResponse(request.request_id, 0, 0, errors))

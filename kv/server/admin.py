@@ -299,7 +299,7 @@ class AdminService:
             regions=len(catalog.regions.regions),
             size=sum(keyspace.live_bytes for keyspace in keyspaces),
             keys=sum(keyspace.live_keys for keyspace in keyspaces),
-            importing=catalog.backups.is_importing,
+            importing=catalog.backups.closed_by,
             key_generation=info.key_generation,
             key_fingerprint=info.key_fingerprint,
             slowness="; ".join(

@@ -27,6 +27,7 @@ from ..audit.auditor import Auditor
 from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, encode, is_internal, specs_in
 from ..commands.leases import Renew, Revoke
 from ..commands.spans import region_error
+from ..commands.spec import Scope, opcodes_where
 from ..commands.two_phase import REVOCABLE, Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
@@ -58,6 +59,7 @@ OPERATION_OVERHEAD_BYTES = 128
 """The memory that an operation needs in addition to its encoded bytes."""
 
 _PREPARE = OPCODES[Prepare]
+_WITHOUT_KEYS = opcodes_where(lambda spec: spec.scope is Scope.REGION)
 _ACTIONS = {ReadRequest: "read", OpenWatch: "watch", OpenSession: "write"}
 
 
@@ -145,6 +147,9 @@ class Admission:
             region.writes.postpone(client, session, first_sequence)
             self.valid_writes += 1
             return None
+        if replica.id != SYSTEM_REGION and self._is_kept_out(session, operations):
+            replica.refuse(client, session, first_sequence, ErrorCode.IMPORTING)
+            return None
         user = self.user_of(client)
         if (problem := self._check_write(replica, user, operations)) is not None:
             index, code = problem
@@ -190,6 +195,8 @@ class Admission:
             # A client retries OVERLOADED at the same node, which may be the only one affected.
             code = ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
             replica.refuse(client, 0, request.request_id, code)
+        elif replica.id != SYSTEM_REGION and self._is_kept_out(0, operations):
+            replica.refuse(client, 0, request.request_id, ErrorCode.IMPORTING)
         elif isinstance(request, OpenWatch):
             region.watches.open(client, request)
             return True
@@ -386,6 +393,15 @@ class Admission:
             return prepare
         command = cast("Prepare", decode(prepare))
         return encode(command._replace(epoch=REVOCABLE))
+
+    def _is_kept_out(self, session: int, operations: tuple[Operation, ...]) -> bool:
+        """Return whether an unfinished restore keeps a request out of a sharded space.
+
+        The system region records the restore, so only its state machine can check that itself.
+        """
+        if not self.system.machine.catalog.backups.keeps_out(session):
+            return False
+        return any(operation[OPCODE] not in _WITHOUT_KEYS for operation in operations)
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.

@@ -6,7 +6,7 @@ from functools import partial
 
 from ...messages.access import USERS
 from ...messages.errors import ErrorCode
-from ...messages.meta import DEFAULT_SPACE, Alarm, BackupRecord
+from ...messages.meta import DEFAULT_SPACE, Alarm, BackupRecord, ClosedBy
 from ...messages.regions import ShardedSpace
 from ..commands.command import (
     Rejected,
@@ -32,7 +32,7 @@ class AdminWriter:
     def create_space(self, name: bytes, history: int, value_bytes_max: int) -> bool:
         txn = self._txn
         if name != USERS:
-            txn.check_not_importing()
+            txn.check_open()
         if name in txn.catalog.spaces or name in txn.regions.spaces:
             return False
         revision = (txn.users_revision if name == USERS else txn.revision) + 1
@@ -44,7 +44,7 @@ class AdminWriter:
         return True
 
     def create_sharded_space(self, space: ShardedSpace, revision_min: int) -> bool:
-        self._txn.check_not_importing()
+        self._txn.check_open()
         if space.name == USERS:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
         if space.name in self._txn.catalog.spaces or space.name in self._txn.regions.spaces:
@@ -72,6 +72,8 @@ class AdminWriter:
         self._txn.defer(self._machine.seal)
 
     def drop_space(self, name: bytes) -> bool:
+        if self._txn.backups.closed_by == ClosedBy.RESTORE:  # an import creates no spaces
+            self._txn.check_open()
         space = self._txn.catalog.spaces.get(name)
         if space is None:
             with self.edit_regions() as catalog:
@@ -91,7 +93,7 @@ class AdminWriter:
         self._txn.defer(partial(self._machine.retention.compact, revision, keep_events=keep_events))
 
     def raise_revision(self, revision: int) -> bool:
-        self._txn.check_not_importing()
+        self._txn.check_open()
         if revision > REVISION_MAX:
             raise Rejected(ErrorCode.FUTURE_REVISION, REVISION_MAX)
         if revision <= self._txn.revision:
@@ -116,9 +118,17 @@ class AdminWriter:
         self._txn.defer(partial(self._machine.request_leader_transfer, node))
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
-        self._txn.check_not_importing()
+        self._txn.check_open()
         record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
+
+    def close_for_restore(self, revision: int) -> None:
+        txn = self._txn
+        txn.check_open()
+        if revision != txn.revision:
+            raise Rejected(ErrorCode.NOT_EMPTY)
+        record = txn.backups._replace(closed_by=ClosedBy.RESTORE)
+        txn.update_catalog(txn.catalog._replace(backups=record))
 
     def skip_ids(self, count: int) -> None:
         txn = self._txn

@@ -228,7 +228,7 @@ class WriteExecutor:
             or machine.settings.full
         ):
             return 0
-        if machine.catalog.backups.is_importing:
+        if machine.catalog.backups.closed_by:
             return 0
         spaces = machine.catalog.spaces
         guard = machine.auth.guard(user)

@@ -5,7 +5,7 @@ from typing import Protocol
 from ...messages.access import USERS
 from ...messages.errors import ErrorCode
 from ...messages.history import KEY, KeyRange, Record, position_of, split_position
-from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, INITIAL_REVISION, expiry_key
+from ...messages.meta import DEFAULT_SPACE, INDEX_DATABASE, INITIAL_REVISION, ClosedBy, expiry_key
 from ..commands.command import Rejected, Sliced, complete
 from ..commands.compact import REVISION_MAX
 from ..commands.imports import ImportHash
@@ -38,8 +38,9 @@ class Importer:
 
     def begin(self, fingerprint: int, revision: int) -> None:
         txn, machine = self._txn, self._machine
-        if txn.backups.is_importing:
-            if (fingerprint, revision) != (txn.backups.import_fingerprint, txn.revision):
+        if txn.backups.closed_by:
+            is_repeated = (fingerprint, revision) == (txn.backups.import_fingerprint, txn.revision)
+            if not (txn.backups.is_importing and is_repeated):
                 raise Rejected(ErrorCode.IMPORTING)
             return
         if revision > REVISION_MAX:
@@ -55,7 +56,7 @@ class Importer:
         if self._keyspace.last:
             machine.keyspaces.clear(DEFAULT_SPACE.database)
         machine.raise_revision(revision, keep_events=True)
-        record = txn.backups._replace(import_fingerprint=fingerprint, is_importing=1)
+        record = txn.backups._replace(import_fingerprint=fingerprint, closed_by=ClosedBy.IMPORT)
         txn.update_catalog(txn.catalog._replace(backups=record))
 
     def add_lease(self, lease: int, ttl_ms: int) -> bool:
@@ -108,7 +109,8 @@ class Importer:
         has_all_events = 0 < event_count == self._event_count() or txn.revision == INITIAL_REVISION
         self._machine.raise_revision(txn.revision, keep_events=has_all_events)
         self._machine.leases.renew_all(txn.now_ms)
-        txn.update_catalog(txn.catalog._replace(backups=txn.backups._replace(is_importing=0)))
+        record = txn.backups._replace(closed_by=ClosedBy.NOTHING)
+        txn.update_catalog(txn.catalog._replace(backups=record))
 
     def _event_count(self) -> int:
         revision, offset = split_position(self._keyspace.last or position_of(0, 0))

@@ -49,6 +49,7 @@ from .executor import WriteExecutor
 from .hash import SCRUB_INTERVAL_MS, HashChain
 from .headroom import Headroom
 from .interface import ExecutedCounts, LeaderSettings
+from .key_writer import SpaceWriter
 from .keyspace import Keyspaces
 from .leases import LeaseTable, encode_lease
 from .retention import Retention
@@ -279,7 +280,7 @@ class StateMachine:
         timeout_ms, earliest_ms = self.sessions.clock_interval_ms, self.deadlines.earliest_ms
         if earliest_ms and self.transactions.locks:
             earliest_ms = max(earliest_ms, self.sessions.clock_ms + LOCKED_EXPIRY_MS)
-        lease_ms = None if self.catalog.backups.is_importing else self.leases.next_expiry_ms
+        lease_ms = None if self.catalog.backups.closed_by else self.leases.next_expiry_ms
         for due_ms in (lease_ms and lease_ms + lease_grace_ms, earliest_ms and earliest_ms + 1):
             if due_ms is not None:
                 remaining_ms = max(0, due_ms - self.sessions.clock_ms)
@@ -424,7 +425,7 @@ class StateMachine:
             yield len(leases)
         while deleted < EXPIRED_KEYS_MAX:
             lease = self.leases.next_expired(now_ms - lease_grace_ms)
-            if lease is None or self.catalog.backups.is_importing:
+            if lease is None or self.catalog.backups.closed_by:
                 break
             txn = WriteTxn(self, None, now_ms)
             yield from txn.leases().revoke(lease)
@@ -442,7 +443,7 @@ class StateMachine:
             if self.shard and self.transactions.delays_expiry(key, now_ms):
                 continue
             if space := self.catalog.space_by_id(space_id):
-                txn.keys(space.name).delete(key)
+                SpaceWriter(txn, space).delete(key)  # even while the cluster is closed
             else:  # the space was dropped, and only the index row is left
                 txn.write_index(row_key, None)
             txn.commit()

@@ -64,6 +64,7 @@ class ReadView:
     """
 
     is_write = False
+    session = 0  # only a write has one
     missing: tuple[range, ...] = ()
     _without_waiting: Callable[[Callable[[], Any]], Any] | None = None
 
@@ -161,13 +162,13 @@ class ReadView:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
 
     def lease_ids(self, after: int, limit: int) -> Sliced[list[int]]:
-        self.check_not_importing()
+        self.check_open()
         _, end = index.LEASES
         keys = yield from self.index_keys((index.lease_key(after + 1), end), limit)
         return list(map(index.number_in, keys))
 
     def lease_times(self, lease: int) -> tuple[int, int] | None:
-        self.check_not_importing()
+        self.check_open()
         state = self.lease(lease)
         if state is None:
             return None
@@ -259,9 +260,9 @@ class ReadView:
         """Read a bounded number of rows from the start of a range of that index."""
         return self.machine.keyspaces[INDEX_DATABASE].scan(*keys, self._index_position())
 
-    def check_not_importing(self) -> None:
-        """Reject the command if an import has begun and not finished."""
-        if self.catalog.backups.is_importing:
+    def check_open(self) -> None:
+        """Reject the command if an unfinished import or restore keeps its client out."""
+        if self.catalog.backups.keeps_out(self.session):
             raise Rejected(ErrorCode.IMPORTING)
 
     def import_hash(self) -> Sliced[bytes]:
@@ -278,8 +279,8 @@ class ReadView:
     def _space(self, name: bytes | None) -> Space:
         if self.guard is not None and name == USERS:
             raise Rejected(ErrorCode.PERMISSION_DENIED)
-        if self.catalog.backups.is_importing and name != USERS:
-            raise Rejected(ErrorCode.IMPORTING)
+        if self.catalog.backups.closed_by and name != USERS:
+            self.check_open()
         space = self.catalog.spaces.get(name or b"")
         if space is None:
             sharded = self.regions.spaces.get(name or b"")

@@ -20,7 +20,7 @@ class WriteTxn(BaseTxn):
 
     def leases(self) -> LeaseWriter:
         if self._leases is None:
-            self.check_not_importing()
+            self.check_open()
             self._leases = LeaseWriter(self)
             self.defer(self._leases.commit)
         return self._leases

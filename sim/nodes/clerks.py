@@ -18,6 +18,7 @@ from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
 from ...kv.commands.backups import (
+    CloseForRestore,
     Cut,
     GetBackupRecord,
     RecordBackup,
@@ -89,6 +90,7 @@ from .node import Environment
 from .rejections import REJECTED
 
 OPERATOR_COMMANDS = (
+    CloseForRestore,
     SetMember,
     SetLearner,
     RemoveMember,

@@ -58,7 +58,9 @@ def examples() -> dict[str, list[Any]]:
         "hello": [HELLO_REQUEST, HELLO_RESPONSE],
         "envelope": [envelope.unpack_envelope(frame)],
         "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
-        "store status": [StoreStatus(9, (PeerReport._make([*range(1, 11), (11,), b"k", 12, 13]),))],
+        "store status": [
+            StoreStatus(9, (PeerReport._make([*range(1, 11), (11,), b"k", 12, 13, 14]),))
+        ],
         "request": REQUESTS,
         "reply": REPLIES,
         "error code": list(ErrorCode),

@@ -69,7 +69,8 @@ spec:
             {{- toYaml .Values.livenessProbe | nindent 12 }}
           readinessProbe:
             # A shared etcd certificate expires everywhere at once. Native clients must not notice.
-            httpGet: {path: "/readyz?exclude=etcd", port: web}
+            # An unfinished restore or import must reach the nodes through the service.
+            httpGet: {path: "/readyz?exclude=etcd&exclude=restore", port: web}
             {{- toYaml .Values.readinessProbe | nindent 12 }}
             {{- if not (hasKey .Values.readinessProbe "initialDelaySeconds") }}
             # Unlike minReadySeconds, this also holds back drains and `helm upgrade --wait`.

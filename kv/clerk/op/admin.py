@@ -8,7 +8,7 @@ from ....messages.codec import INTEGER_MAX
 from ....messages.meta import Alarm, BackupRecord
 from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX, decode_record, decode_space
 from ...commands.alarms import ListAlarms, SetAlarm
-from ...commands.backups import GetBackupRecord, RecordBackup, RecordRestore
+from ...commands.backups import CloseForRestore, GetBackupRecord, RecordBackup, RecordRestore
 from ...commands.command import Bound, Name, Signed
 from ...commands.compact import Compact, RaiseRevision
 from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage, SetZone
@@ -111,6 +111,11 @@ def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Req
     `fingerprint` identifies the backup, so that a repeated restore can be recognized.
     """
     return Request(RecordRestore(fingerprint, revision, int(is_finished)))
+
+
+def close_for_restore(revision: int) -> Request[bool]:
+    """Keep clients out until the recorded restore has finished. The store must be at `revision`."""
+    return Request(CloseForRestore(revision))
 
 
 def backup_record() -> Request[BackupRecord]:

@@ -8,9 +8,9 @@ import signal
 import sys
 from pathlib import Path
 
-from kvorum import Clerk
 from kvorum.backup.file import BackupReader
-from kvorum.backup.restore import Restore
+from kvorum.backup.restore import Restore, restore_target
+from kvorum.client import Clerk, Target
 
 if __name__ == "__main__":
     path, endpoint, count = sys.argv[1:]
@@ -23,5 +23,7 @@ if __name__ == "__main__":
         if remaining <= 0:
             os.kill(os.getpid(), signal.SIGKILL)
 
-    with Path(path).open("rb") as file, Clerk(endpoint) as clerk:
-        Restore(clerk, BackupReader(file)).run(count_down)
+    with Path(path).open("rb") as file:
+        backup = BackupReader(file)
+        with Clerk(restore_target(Target([endpoint]), backup)) as clerk:
+            Restore(clerk, backup).run(count_down)

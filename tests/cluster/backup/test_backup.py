@@ -13,12 +13,11 @@ from kvorum import Clerk, Compacted, op
 from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter, Entry
-from kvorum.backup.restore import Restore
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
-from tests.cluster.backup.command import run
+from tests.cluster.backup.command import interrupt_restore, run
 from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -86,7 +85,6 @@ def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
         command = [sys.executable, "-m", DYING, str(tmp_path / "backup"), *new.endpoints(), "3000"]
         process = subprocess.run(command, check=False)
         assert process.returncode == -signal.SIGKILL
-        assert restored.count() >= 3_000
 
         assert run("restore", new, tmp_path) == 0
 
@@ -191,16 +189,10 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
             writer.add(BackupBlock(b"", None, tuple(Entry(*each) for each in entries)))
         writer.finish()
 
-    def interrupt_after_b(keys: int) -> None:
-        if keys == 2:
-            raise InterruptedError
-
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
-        with (tmp_path / "backup").open("rb") as file, pytest.raises(InterruptedError):
-            Restore(clerk, BackupReader(file)).run(interrupt_after_b)
-        until(lambda: clerk.count("c") and not clerk.exists("a"), what="the key to expire")
-        clerk.delete("c999")  # as if it had not been written yet
-        restored_earlier = clerk.lookup("b")
+        interrupt_restore(cluster, tmp_path, when=lambda keys: keys == 2)
+        (endpoint,) = cluster.endpoints()
+        until(lambda: clerk.admin.statuses()[endpoint].keys == 1_002, what="the key to expire")
 
         assert run("restore", cluster, tmp_path) == 0
 
@@ -208,7 +200,6 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
         items, revision = list(clerk.scan()), clerk.revision
         assert [item.deadline_ms > 0 for item in items] == [True] * 1_001 + [False]
         assert {item.version for item in items} == {1}
-        assert items[0] == restored_earlier
         assert run("restore", cluster, tmp_path) == 0
         assert (list(clerk.scan()), clerk.revision) == (items, revision)
         clerk.put("b", "changed", ttl=600)
@@ -219,9 +210,8 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
 def test_users_are_restored_although_they_have_their_own_revisions(make_cluster, tmp_path, keys):
     old, new = make_cluster(1), make_cluster(1)
 
-    def interrupt_at_the_users(_keys: int) -> None:
-        if any(space.name == USERS.decode() for space in restored.spaces()):
-            raise InterruptedError
+    def has_users(_keys: int) -> bool:
+        return any(space.name == USERS.decode() for space in restored.spaces())
 
     with (
         Clerk(old.endpoints(), timeout=60) as clerk,
@@ -233,8 +223,7 @@ def test_users_are_restored_although_they_have_their_own_revisions(make_cluster,
             clerk.create_space("later")
             clerk.space("later").batch([op.put(f"key{number}", "") for number in range(keys)])
         assert run("create", old, tmp_path) == 0
-        with (tmp_path / "backup").open("rb") as file, pytest.raises(InterruptedError):
-            Restore(restored, BackupReader(file)).run(interrupt_at_the_users)
+        interrupt_restore(new, tmp_path, when=has_users)
 
         assert run("restore", new, tmp_path) == 0
 

@@ -7,12 +7,10 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, OutcomeUnknown, op
-from kvorum.backup.file import BackupReader
-from kvorum.backup.restore import Restore
 from kvorum.cluster.recovery.rebuild import recover_cluster
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands.two_phase import GetEpoch
-from tests.cluster.backup.command import run
+from tests.cluster.backup.command import interrupt_restore, run
 from tests.waiting import DEADLINE_S, until
 
 TTL_S, DAY_S = 3, 86_400
@@ -132,17 +130,9 @@ def test_a_resumed_restore_keeps_leases_whole_and_a_second_one_differs(cluster, 
         clerk.space(name).put("key", "", lease=lease)
     assert run("create", cluster, tmp_path) == 0
 
-    def interrupt(_keys: int) -> None:
-        raise InterruptedError
-
     for _ in range(2):
         start_empty(cluster)
-        with (
-            Clerk(cluster.endpoints(), timeout=DEADLINE_S) as operator,
-            (tmp_path / "backup").open("rb") as file,
-            pytest.raises(InterruptedError),
-        ):
-            Restore(operator, BackupReader(file)).run(interrupt)
+        interrupt_restore(cluster, tmp_path, when=lambda _: True)
         assert run("restore", cluster, tmp_path) == 0
         assert run("restore", cluster, tmp_path) == 0
 

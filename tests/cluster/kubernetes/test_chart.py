@@ -110,7 +110,7 @@ def test_pod_service_and_probe_ports_match_the_config(objects, tmp_path):
         assert {port["name"]: port["port"] for port in served}.items() <= ports.items()
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         assert container[probe]["httpGet"]["port"] == "web"
-    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=etcd"
+    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz?exclude=etcd&exclude=restore"
 
 
 def test_pods_are_spread_by_the_label_that_tells_a_node_its_zone(objects):

@@ -3,6 +3,7 @@
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.admin import (
     backup_record,
+    close_for_restore,
     compact,
     list_alarms,
     list_regions,
@@ -104,6 +105,7 @@ GOLDEN = [
     (op.Request(regions.SetClosed(5, 1)), (68, 5, 1)),
     (record_backup(7), (44, 7)),
     (record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
+    (close_for_restore(7), (97, 7)),
     (backup_record(), (46,)),
     (set_outage(4, active=True), (47, 4, 1, 0)),
     (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),

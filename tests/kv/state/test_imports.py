@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.op.admin import compact, raise_revision, record_restore
+from kvorum.kv.clerk.op.admin import close_for_restore, compact, raise_revision, record_restore
 from kvorum.kv.clerk.op.requests import list_leases, read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Command, Key, Rejected, Value
@@ -125,6 +125,27 @@ def test_an_unfinished_import_keeps_clients_and_other_imports_out():
     for request in (op.get("k"), op.count(), read_changes(), list_leases(), op.time_to_live(5)):
         with pytest.raises(Rejected, match="IMPORTING"):
             read(machine, encode(request.command))
+
+
+def test_a_restore_closes_only_the_contents_that_it_has_checked(machine):
+    checked = machine.revision
+    execute(machine, op.put("k", "v").command)
+
+    assert codes(machine, close_for_restore(checked).command) == {ErrorCode.NOT_EMPTY}
+
+
+def test_a_restore_that_an_older_version_abandoned_keeps_nobody_out(machine):
+    execute(machine, record_restore(1, 1, is_finished=False).command)
+
+    assert codes(machine, op.put("k", "v").command) == {ErrorCode.OK}
+
+
+def test_an_import_cannot_open_a_cluster_that_a_restore_has_closed(machine):
+    record = record_restore(1, 1, is_finished=False)
+    execute(machine, record.command, close_for_restore(machine.revision).command)
+
+    assert codes(machine, BeginImport(0, machine.revision)) == {ErrorCode.IMPORTING}
+    assert codes(machine, LEASE, FinishImport()) == {ErrorCode.BAD_REQUEST}
 
 
 def test_leases_start_when_the_import_finishes(machine):
