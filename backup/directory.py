@@ -13,6 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from ..host.partial_files import partial_file
 from ..platforms import drop_cached_pages, make_directory, sync, sync_directory
 from .file import BackupError, BackupHeader, BackupReader
 
@@ -37,7 +38,7 @@ class BackupDirectory:
         self._path = path
         self._header = header
         self._prefix = re.sub(r"[^\w-]", "_", f"{header.cluster}-{header.cluster_id}")
-        self.file = self._partial = path / f"{self._prefix}.part"
+        self.file = self._partial = partial_file(path / self._prefix)
         self._output: BinaryIO | None = None
 
     @contextmanager

@@ -13,6 +13,7 @@ from typing import BinaryIO
 
 import click
 
+from ..host.partial_files import partial_file
 from ..platforms import sync, sync_directory
 
 STANDARD_STREAM = Path("-")
@@ -84,7 +85,7 @@ def atomic_output(path: Path | None) -> Iterator[BinaryIO]:
             yield output
         return
     path = path.resolve()
-    partial = path.with_name(path.name + ".part")
+    partial = partial_file(path)
     with suppress(FileNotFoundError), partial.open("r+b") as stale:  # left by a killed command
         _lock(stale, partial)
         partial.unlink()

@@ -57,6 +57,16 @@ def test_a_backup_that_fails_verification_leaves_no_file(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_another_users_partial_file_is_left_alone(tmp_path, monkeypatch):
+    foreign = tmp_path / "kvorum-aa.part"
+    foreign.touch(mode=0)
+    monkeypatch.setattr("os.geteuid", lambda: foreign.stat().st_uid + 1)
+
+    added = add(tmp_path)
+
+    assert set(tmp_path.iterdir()) == {foreign, added.file}
+
+
 def test_the_partial_file_of_a_killed_run_is_replaced(tmp_path):
     BackupDirectory(tmp_path, header()).file.write_bytes(b"x" * 10_000)
 

@@ -22,7 +22,7 @@ MAY_IMPORT = {
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
     "contrib": {"client"},
-    "backup": PUBLIC | {"messages", "kv"},
+    "backup": PUBLIC | {"messages", "kv", "host"},
     "gateways": PUBLIC | {"messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC,
     "torture": PUBLIC | {"backup", "cluster", "host"},
