@@ -16,6 +16,7 @@ from ..config import Config
 from ..host.key_generation import check_generation, record_generation
 from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, mark_outdated
+from ..host.signals import stop_signals
 from ..host.systemd import Notifier
 from ..kv.region.hash_check import StateMismatch
 from ..messages.client import CounterList
@@ -138,7 +139,7 @@ class NodeProcess:
             LogRegressionError: The log has lost entries that the node had acknowledged.
             StorageUnusable: The node's data is an outdated copy.
         """
-        for number in (signal.SIGTERM, signal.SIGINT):
+        for number in stop_signals():
             signal.signal(number, self._on_signal)
         self.context = zmq.Context(IO_THREADS)
         self._events = queue.SimpleQueue()  # discards the events of earlier actors

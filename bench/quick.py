@@ -5,7 +5,6 @@ the tasks of one Python process, which share one connection.
 """
 
 import argparse
-import signal
 import sys
 from collections.abc import Mapping
 from contextlib import ExitStack
@@ -13,6 +12,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
+from ..host.signals import raise_on_termination
 from .machine import describe_machine
 from .measurements import LoadResult
 from .report import Results, markdown, medians
@@ -56,7 +56,7 @@ ROWS = (
 def main() -> int:
     """Run the benchmark, print its table, save its chart, and return the exit code."""
     arguments = _arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all nodes are stopped
+    raise_on_termination()  # so that all nodes are stopped
     try:
         with ExitStack() as stack:
             _show_progress("Starting three nodes of Kvorum")

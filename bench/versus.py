@@ -8,13 +8,13 @@ table row) on every system, and the tables show the medians over the rounds. The
 """
 
 import argparse
-import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from ..host.signals import raise_on_termination
 from .machine import describe_machine
 from .measurements import LoadResult
 from .report import (
@@ -58,7 +58,7 @@ def main() -> int:
     size = size._replace(
         **{name: value for name, value in vars(arguments).items() if name in Size._fields and value}
     )
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all systems are stopped
+    raise_on_termination()  # so that all systems are stopped
     systems = _systems(arguments)
     results: Results = {}
     if arguments.summary:

@@ -3,14 +3,12 @@
 import difflib
 import os
 import re
-import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
-from types import FrameType
 from typing import Any
 
 import click
@@ -25,7 +23,7 @@ EXIT_CODES = {
     ExitCode.OK: "Success.",
     ExitCode.FAILED: "The operation failed or did not finish.",
     ExitCode.INVALID: "Invalid arguments, config or data.",
-    ExitCode.INTERRUPTED: "Interrupted with Ctrl-C.",
+    ExitCode.INTERRUPTED: "Interrupted with Ctrl-C or a signal.",
 }
 
 CONTEXT_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -245,13 +243,3 @@ def as_invalid_input(*types: type[Exception]) -> Iterator[None]:
         yield
     except types as error:
         raise ConfigError(str(error)) from None
-
-
-@contextmanager
-def on_sigterm(handler: Callable[[int, FrameType | None], object]) -> Iterator[None]:
-    """Handle SIGTERM for the duration of the block."""
-    previous = signal.signal(signal.SIGTERM, handler)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, previous)

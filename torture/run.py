@@ -4,7 +4,6 @@ import asyncio
 import logging
 import os
 import shutil
-import signal
 import traceback
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, ExitStack
@@ -16,6 +15,7 @@ from tempfile import TemporaryDirectory
 from ..client import Unavailable
 from ..config import PREFIX, TESTING
 from ..host.internal_errors import COPY_VARIABLE
+from ..host.signals import stop_signals
 from ..platforms import raise_descriptor_limit
 from .audit import Audit
 from .clients import Client
@@ -25,7 +25,6 @@ from .testbed import POLL_S, SHARDS, RunError, Testbed, until
 from .workloads import WORKLOADS, Workload
 
 INTERRUPTED = "the run was interrupted"
-SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 REST_S = 1.0
 """How long the clients have a healthy cluster between two faults."""
@@ -75,9 +74,8 @@ async def _run(
     raise_descriptor_limit()  # for the clerks and proxies; macOS starts with only 256
     with ExitStack() as stack:
         run = Run(Testbed(settings, directory, stack), recorder, show)
-        for number in SIGNALS:
-            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup
-                asyncio.get_running_loop().add_signal_handler(number, run.interrupt)
+        for number in stop_signals():
+            asyncio.get_running_loop().add_signal_handler(number, run.interrupt)
         await run.complete()
 
 

@@ -8,7 +8,6 @@ It must run as root, and takes about five minutes.
 
 import argparse
 import os
-import signal
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -17,6 +16,7 @@ from statistics import median
 from subprocess import CalledProcessError
 from typing import NamedTuple
 
+from ...host.signals import raise_on_termination
 from ..machine import describe_machine
 from ..systems.base import SystemFailed, run_command
 from ..systems.etcd import PROGRAMS
@@ -58,7 +58,7 @@ def main() -> None:
         sys.exit(hint)
     if IS_ISOLATED not in os.environ:
         _restart_in_namespaces()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that all systems are stopped
+    raise_on_termination()  # so that all systems are stopped
     for note in _notes():
         print(f"- {note}")
     print("\n| Flush; round trip | Load | Kvorum, ms | etcd or Redis, ms | Ratio |")

@@ -4,7 +4,6 @@ import asyncio
 import gc
 import json
 import os
-import signal
 import subprocess
 import sys
 import tempfile
@@ -25,6 +24,7 @@ from ...cluster.local.handle import Selector, environment_without_settings
 from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
 from ...host.resources import tune_garbage_collector
+from ...host.signals import raise_on_termination
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
 from ...platforms import raise_descriptor_limit
@@ -154,7 +154,7 @@ def measure(layout: Layout, plan: Plan) -> list[Timing]:
 
 
 def _measure(layout: Layout, plan: Plan) -> list[Timing]:
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the cgroups are removed
+    raise_on_termination()  # so that the cgroups are removed
     os.environ[TESTING] = "1"
     raise_descriptor_limit()
     tune_garbage_collector()

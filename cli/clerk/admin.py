@@ -16,6 +16,7 @@ from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
 from ..commands import Command, CommandError, Group
 from ..output import ExitCode, format_table
+from ..termination import if_interrupted
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -82,6 +83,7 @@ def create(session: CliSession, name: bytes, *, no_split: bool, **options: Any) 
 )
 @click.argument("name", type=BYTES)
 @pass_session
+@if_interrupted("the space may still be dropped. See `clerk space list`")
 def drop(session: CliSession, name: bytes) -> None:
     """Delete a space and all of its keys."""
     failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)

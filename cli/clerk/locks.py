@@ -1,7 +1,6 @@
 """`clerk lock` and `clerk elect`: hold a lock or a leadership from a shell."""
 
 import os
-import signal
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
@@ -11,8 +10,10 @@ import click
 
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
-from ..commands import Command, CommandError, on_sigterm
+from ...host.signals import raise_terminated
+from ..commands import Command, CommandError
 from ..output import ExitCode
+from ..termination import on_termination
 from .output import Result, json_field
 from .session import BYTES, CliSession, pass_session
 
@@ -110,7 +111,7 @@ def elect(
 @contextmanager
 def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
     """Hold a lock during the `with` body, and release it on exit, even on Ctrl-C or SIGTERM."""
-    with on_sigterm(signal.default_int_handler):
+    with on_termination(raise_terminated):
         try:
             holder.acquire()
         except KvorumError:  # some are also a TimeoutError

@@ -13,6 +13,7 @@ from ...client.recipes.monitoring.queues import ListedJob, QueueReader
 from ...client.recipes.queue._sync.queue import Queue
 from ..commands import Group
 from ..output import ExitCode, format_table, warn
+from ..termination import if_interrupted
 from .output import Result, json_field, write_line
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, pass_session
 
@@ -89,6 +90,7 @@ def dead(session: CliSession, name: bytes, limit: int) -> None:
 @click.argument("ids", nargs=-1)
 @click.option("--all", "everything", is_flag=True, help="Retry all dead letters.")
 @pass_session
+@if_interrupted("some of the jobs may be left. Repeat the command for them")
 def retry(session: CliSession, name: bytes, ids: tuple[str, ...], *, everything: bool) -> None:
     """Return dead letters to the queue, with new attempts."""
     if everything == bool(ids):
@@ -106,6 +108,7 @@ def retry(session: CliSession, name: bytes, ids: tuple[str, ...], *, everything:
 @click.argument("ids", nargs=-1)
 @click.option("--all", "everything", is_flag=True, help="Delete all dead letters.")
 @pass_session
+@if_interrupted("some of the jobs may be left. Repeat the command for them")
 def discard(session: CliSession, name: bytes, ids: tuple[str, ...], *, everything: bool) -> None:
     """Delete dead letters. Waiting and running jobs are not affected."""
     if everything == bool(ids):
@@ -133,6 +136,7 @@ def cancel(session: CliSession, name: bytes, ids: tuple[str, ...]) -> None:
 @queue.command(examples=["clerk queue purge mails"], exit_codes=WRITE_EXIT_CODES)
 @name_argument
 @pass_session
+@if_interrupted("some of the jobs may be left. Repeat the command for them")
 def purge(session: CliSession, name: bytes) -> None:
     """Delete all waiting jobs and dead letters. Running jobs continue."""
     count = _queue(session, name).purge()

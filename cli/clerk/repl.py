@@ -9,6 +9,7 @@ from contextlib import suppress
 import click
 
 from ...client import Clerk, KvorumError
+from ...host.signals import Terminated
 from ..commands import Command, CommandError, describe_error
 from ..output import ExitCode, warn
 from .output import write_line
@@ -46,8 +47,8 @@ def repl(session: CliSession) -> None:
             if is_terminal:
                 write_line("")  # so that the shell's prompt starts on a new line
             break
-        except KeyboardInterrupt:  # on a terminal it cancels only the current line
-            if not is_terminal:
+        except KeyboardInterrupt as interrupt:  # on a terminal, Ctrl-C cancels only the line
+            if not is_terminal or isinstance(interrupt, Terminated):
                 raise
             write_line("")
     if not is_terminal:

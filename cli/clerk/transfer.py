@@ -17,10 +17,12 @@ import click
 
 from ...client import Clerk, Consistency, Item, Request, op
 from ...client.bulk import BulkClerk
+from ...host.signals import raise_terminated
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, wait_reporter, warn
+from ..termination import if_interrupted, on_termination
 from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -58,6 +60,7 @@ class Chunk(NamedTuple):
 )
 @snapshot_options
 @pass_session
+@if_interrupted("the export is incomplete, and no file was replaced. Repeat the command")
 def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # noqa: ANN401
     """Export keys and values as JSON Lines.
 
@@ -94,6 +97,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
 )
 @click.argument("file", type=FILE, default="-")
 @pass_session
+@on_termination(raise_terminated)
 def import_keys(session: CliSession, file: Path) -> None:
     """Import the keys and values of an export.
 

@@ -11,6 +11,7 @@ from ...cluster.admin.operations import (
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ..output import report
 from ..progress import spinner, status_bar
+from ..termination import if_interrupted
 from .selection import report_node
 
 
@@ -29,6 +30,7 @@ def select_local(selector: Selector) -> ClusterHandle:
     return cluster
 
 
+@if_interrupted("the node may still change its state. See `kvorum status`")
 def run_action(selector: Selector, action: str, name: str, *, is_checked: bool = False) -> None:
     """Apply an action such as stop, kill or pause to a node, and print its new state.
 
@@ -44,6 +46,7 @@ def run_action(selector: Selector, action: str, name: str, *, is_checked: bool =
     report_node(f"{name} was killed" if was_killed else f"{name} is {state.value}", node)
 
 
+@if_interrupted("not every node has been restarted. See `kvorum status`, and repeat the command")
 def restart_all(selector: Selector, *, force: bool) -> None:
     """Do a rolling restart and print which nodes were restarted."""
     cluster = select_local(selector)

@@ -24,7 +24,7 @@ from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
-from ..commands import Group, describe_error, on_sigterm
+from ..commands import Group, describe_error
 from ..durations import parse_duration
 from ..files import (
     FILE,
@@ -37,11 +37,22 @@ from ..files import (
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
 from ..progress import KeyCounter, spinner
+from ..termination import if_interrupted, on_termination
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 """The delay before a failed backup is retried. It doubles after each consecutive failure."""
+
+RUN_STOPPED = "only complete backups were kept. Repeat the command to take another"
+
+RESTORE_UNFINISHED = (
+    "the restore has not finished: repeat the same `kvorum backup restore` command. If it has begun"
+    " to write, the cluster serves no keys until then, and `kvorum status` says how to abandon it"
+)
+MERGE_UNFINISHED = (
+    "only some keys may have been restored: repeat the same `kvorum backup restore` command"
+)
 
 _fast_option = click.option(
     "--fast", is_flag=True, help="Read ahead even while clients are writing."
@@ -64,6 +75,7 @@ def backup() -> None:
 @_without_option
 @cluster_options
 @connection_options
+@if_interrupted("the backup is incomplete, and no file was replaced. Repeat the command")
 def create(
     selector: Selector,
     connection: ConnectionOptions,
@@ -95,7 +107,7 @@ def create(
         "kvorum backup run /var/backups/kvorum --keep 28 --every 6h",
     ],
     exit_codes={
-        ExitCode.OK: "Success. With --every: stopped by SIGTERM.",
+        ExitCode.OK: "Success. With --every: stopped by SIGTERM or SIGHUP.",
         ExitCode.FAILED: "The backup failed, or an old one could not be deleted.",
     },
 )
@@ -116,6 +128,7 @@ def create(
 @_without_option
 @cluster_options
 @connection_options
+@if_interrupted(RUN_STOPPED)
 def run(
     selector: Selector,
     connection: ConnectionOptions,
@@ -146,7 +159,7 @@ def run(
         with keep_node_running(selector, connection):
             _add_backup(current, start, directory, keep)
 
-    with _exit_on_sigterm(ExitCode.OK if every else ExitCode.FAILED):
+    with _exit_on_termination(ExitCode.OK if every else ExitCode.FAILED):
         target = client_target(selector, connection)
         if every is None:
             with keep_node_running(selector, connection):
@@ -186,7 +199,9 @@ def restore(
     if region and force:
         raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
     started, target = time.monotonic(), client_target(selector, connection)
+    unfinished = MERGE_UNFINISHED if region or force else RESTORE_UNFINISHED
     with (
+        if_interrupted(unfinished),
         _open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
         BulkClerk(target if region else restore_target(target, reader), wait_reporter()) as clerk,
@@ -210,7 +225,7 @@ def restore(
             warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
         if job.sharded_blocks_done and not job.is_finished:
             warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-        with KeyCounter(reader.summary.keys, "Restoring") as bar:
+        with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
             job.run(bar.advance, _warn_of_slow_split)
     _report("restored", reader.header, reader.summary, started)
 
@@ -248,12 +263,21 @@ def inspect(file: Path) -> None:
     exit_codes={ExitCode.FAILED: "The backup is corrupt or incomplete."},
 )
 @click.argument("file", type=FILE)
+@if_interrupted("the backup has not been verified. Repeat the command")
 def verify(file: Path) -> None:
     """Read a whole backup and check its integrity."""
     started = time.monotonic()
     with _open_backup(file) as reader:
         _verify(reader)
     _report("verified", reader.header, reader.summary, started)
+
+
+@contextmanager
+def _if_failed(advice: str) -> Iterator[None]:
+    try:
+        yield
+    except KvorumError as error:
+        raise OperationError(f"{error}; {advice}") from None
 
 
 def _verify(reader: BackupReader) -> None:
@@ -299,7 +323,7 @@ def _add_backup(
     with BulkClerk(target, wait_reporter()) as clerk:
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
-        with _before_sigterm(directory.discard):
+        with _before_termination(directory.discard):
             summary = _write(job, directory.add(_verify), path)
         _record(job, clerk)
     try:
@@ -334,23 +358,24 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
         time.sleep(delay_s)
 
 
-def _exit_on_sigterm(code: ExitCode) -> AbstractContextManager[None]:
-    """Make SIGTERM end the process at once, even if it is PID 1 in a container.
+def _exit_on_termination(code: ExitCode) -> AbstractContextManager[None]:
+    """Make SIGTERM and SIGHUP end the process at once, even if it is PID 1 in a container.
 
     The handler calls `os._exit` instead of raising an exception, because Python would ignore the
     exception if the signal arrived during a `__del__` method.
     """
 
-    def stop(*_: object) -> None:
+    def stop(number: int, _frame: FrameType | None) -> None:
+        message = f"kvorum: stopped by {signal.Signals(number).name}: {RUN_STOPPED}\n"
         with suppress(OSError):
-            os.write(2, b"kvorum: stopped by SIGTERM\n")
+            os.write(2, message.encode())
         os._exit(code)
 
-    return on_sigterm(stop)
+    return on_termination(stop)
 
 
-def _before_sigterm(clean_up: Callable[[], None]) -> AbstractContextManager[None]:
-    """Within the block, make SIGTERM call `clean_up` first and then the existing handler."""
+def _before_termination(clean_up: Callable[[], None]) -> AbstractContextManager[None]:
+    """Within the block, make those signals call `clean_up` and then the existing handler."""
     stop = signal.getsignal(signal.SIGTERM)
     assert callable(stop)
 
@@ -358,7 +383,7 @@ def _before_sigterm(clean_up: Callable[[], None]) -> AbstractContextManager[None
         clean_up()
         stop(number, frame)
 
-    return on_sigterm(handle)
+    return on_termination(handle)
 
 
 @contextmanager

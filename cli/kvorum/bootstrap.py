@@ -12,6 +12,7 @@ from ...config import ConfigError, seconds
 from ...net.keys import FILE as KEY_FILE
 from ..commands import Command
 from ..output import ExitCode, report, warn
+from ..termination import if_interrupted
 from .selection import cluster_options
 
 NOTICE_DELAY_S = 5.0
@@ -37,6 +38,7 @@ NOTICE_DELAY_S = 5.0
     "--embedded", is_flag=True, help="Create the first node for `kvorum.open`, in an empty --data."
 )
 @cluster_options
+@if_interrupted("the cluster may not exist yet. It is safe to repeat the command")
 def bootstrap(selector: Selector, timeout: float, *, embedded: bool) -> None:
     """Create a new cluster from running, empty nodes.
 

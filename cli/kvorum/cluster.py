@@ -26,12 +26,14 @@ from ...host.audit import AuditReader, audit_files
 from ...host.limits import check_process_limits, check_threads
 from ...host.logging import format_audit
 from ...host.processes import ChildState
+from ...host.signals import stop_signals
 from ...host.systemd import Notifier
 from ...platforms import make_directory
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
 from ..progress import spinner
+from ..termination import if_interrupted
 from . import screen
 from .actions import select_local
 from .connection import client_target, cluster_monitor, node_timeout_option
@@ -114,6 +116,7 @@ def up(
     exit_codes={ExitCode.FAILED: "The nodes were started elsewhere, or did not stop in time."},
 )
 @cluster_options
+@if_interrupted("some nodes may still be running. Repeat the command to stop them")
 def down(selector: Selector) -> None:
     """Stop a cluster and keep its data.
 
@@ -244,6 +247,7 @@ def _print_audit(
 @click.command(cls=Command, examples=["kvorum wipe        # list the files", "kvorum wipe --yes"])
 @click.option("--yes", is_flag=True, help="Delete the files instead of only listing them.")
 @cluster_options
+@if_interrupted("some files may be left. Repeat the command to delete them")
 def wipe(selector: Selector, *, yes: bool) -> None:
     """Delete all data of a stopped cluster."""
     cluster = select_local(selector)
@@ -298,7 +302,10 @@ def _prepare(selector: Selector) -> ClusterHandle:
 
 def _start_detached(cluster: ClusterHandle, addresses: Addresses, timeout: float) -> None:
     command = cluster.selector.command("up", "--timeout", str(timeout))
-    with spinner("Waiting for the nodes to elect a leader"):
+    with (
+        if_interrupted("the nodes were stopped again. Repeat the command to start them"),
+        spinner("Waiting for the nodes to elect a leader"),
+    ):
         code, reason = detach.start_detached(command, log_path(cluster.data, "launcher"))
     if code:
         error_type = ConfigError if code == REFUSED_CODE else OperationError
@@ -355,7 +362,7 @@ def _supervise(
     if embedded:
         observer = Steward(cluster, observer, stop)
     supervisor = Supervisor(cluster, observer, waiter)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in stop_signals():
         signal.signal(number, stop)
     try:
         data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))

@@ -23,6 +23,7 @@ from ...net.keys import (
 from ...platforms import make_directory
 from ..commands import Group
 from ..output import format_table, report, wants_json, warn
+from ..termination import if_interrupted
 from .actions import select_local
 from .selection import cluster_options
 
@@ -128,6 +129,7 @@ def status(selector: Selector) -> None:
 @key.command(examples=["kvorum key introduce"])
 @force_option
 @cluster_options
+@if_interrupted("some nodes may not have taken this step. See `kvorum key status` for what is next")
 def introduce(selector: Selector, *, force: bool) -> None:
     """Start a rotation: add a new secret to cluster.key.
 
@@ -139,6 +141,7 @@ def introduce(selector: Selector, *, force: bool) -> None:
 @key.command(examples=["kvorum key switch"])
 @force_option
 @cluster_options
+@if_interrupted("some nodes may not have taken this step. See `kvorum key status` for what is next")
 def switch(selector: Selector, *, force: bool) -> None:
     """Continue a rotation: make the nodes use the new secret.
 
@@ -151,6 +154,7 @@ def switch(selector: Selector, *, force: bool) -> None:
 @click.option("--yes", is_flag=True, help="Retire, instead of only listing the members and users.")
 @force_option
 @cluster_options
+@if_interrupted("some nodes may not have taken this step. See `kvorum key status` for what is next")
 def retire(selector: Selector, *, yes: bool, force: bool) -> None:
     """Finish a rotation: remove the old secret from cluster.key.
 

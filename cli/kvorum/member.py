@@ -16,6 +16,7 @@ from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options
 from ..output import format_table, report, warn
 from ..progress import status_bar
+from ..termination import if_interrupted
 from .connection import cluster_monitor, node_timeout_option
 from .selection import cluster_options, node_argument, report_node, select_existing
 
@@ -50,6 +51,10 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
         @node_timeout_option
         @cluster_options
         @login_options
+        @if_interrupted(
+            "the change may be incomplete. See `kvorum member list`, and repeat the command to"
+            " finish it"
+        )
         @wraps(change)
         def command(selector: Selector, connection: ConnectionOptions, **kwargs: Any) -> None:  # noqa: ANN401
             if connection.endpoints:

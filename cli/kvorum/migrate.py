@@ -23,6 +23,7 @@ from ..files import FILE, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options, destination_options, prompt_password
 from ..output import report, warn
 from ..progress import spinner, status_bar
+from ..termination import if_interrupted
 from .connection import client_target
 from .selection import cluster_options, require_etcd_extra
 
@@ -32,6 +33,11 @@ if TYPE_CHECKING:
     from ...gateways.etcd.migration.source import EtcdSnapshot
 
 TIMEOUT_S = 60.0
+
+UNFINISHED = (
+    "the import has not finished: run it again. If it has begun to write, the cluster serves no"
+    " keys until then, and `kvorum status` says how to abandon it"
+)
 
 Callback = Callable[..., None]
 
@@ -66,6 +72,7 @@ def _etcdctl_option(name: str, **attributes: Any) -> Callable[[Callback], Callba
 @_etcdctl_option("insecure-skip-tls-verify", is_flag=True, help="Accept any certificate from etcd.")
 @cluster_options
 @destination_options
+@if_interrupted(UNFINISHED)
 def import_(
     selector: Selector,
     connection: ConnectionOptions,
@@ -139,15 +146,11 @@ def _login(user: str | None, password: str | None) -> tuple[str, str] | None:
 
 
 def _run(attempt: "Import") -> None:
-    unfinished = "the import has not finished: run it again, or import into a new cluster"
     attempt.begin()
     try:
         attempt.complete()
     except (KvorumError, MigrationError) as error:
-        raise OperationError(f"{error}; {unfinished}") from None
-    except KeyboardInterrupt:
-        warn(unfinished)
-        raise
+        raise OperationError(f"{error}; {UNFINISHED}") from None
 
 
 def _changes_since(snapshot: "EtcdSnapshot", live: "LiveEtcd") -> list[str]:
@@ -192,6 +195,7 @@ def _report_import(outcome: str, snapshot: "EtcdSnapshot", warnings: list[str]) 
 @click.argument("path", metavar="FILE", type=FILE)
 @cluster_options
 @connection_options
+@if_interrupted("the snapshot is incomplete, and no file was replaced. Repeat the command")
 def export(selector: Selector, connection: ConnectionOptions, path: Path) -> None:
     """Write a snapshot that etcd can restore.
 

@@ -22,6 +22,7 @@ from ...net.keys import FILE, client_port_keys, read_key
 from ..commands import Command
 from ..output import report, warn
 from ..progress import spinner
+from ..termination import if_interrupted
 from .selection import cluster_options, node_argument, node_fields
 
 
@@ -64,6 +65,7 @@ def _parse_entries(_: click.Context, __: click.Parameter, texts: tuple[str, ...]
 )
 @click.option("--yes", is_flag=True, help="Recover, instead of only inspecting the node's log.")
 @cluster_options
+@if_interrupted("the old data is unchanged, but its copy is incomplete. Repeat the command")
 def recover(
     selector: Selector, name: str, into: Path | None, discard_from: dict[int, int], *, yes: bool
 ) -> None:

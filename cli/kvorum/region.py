@@ -28,8 +28,14 @@ from ..commands import Group, as_invalid_input
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_table, report, warn
 from ..progress import spinner
+from ..termination import if_interrupted
 from .connection import client_target, cluster_monitor, node_timeout_option
 from .selection import cluster_options, node_argument
+
+CHANGE_CONTINUES = (
+    "the cluster continues a change that it has accepted. See `kvorum region list --all`, and"
+    " repeat the command if the change has not begun"
+)
 
 KEY_COLUMNS_MAX = 24
 
@@ -163,6 +169,7 @@ def list_regions(
 @click.argument("key", type=click.types.FuncParamType(os.fsencode))
 @timeout_option
 @with_regions
+@if_interrupted(CHANGE_CONTINUES)
 def split(cluster: Regions, space: str, key: bytes, timeout: float | None) -> None:
     """Split a sharded space so that a region starts at KEY.
 
@@ -192,6 +199,7 @@ def split(cluster: Regions, space: str, key: bytes, timeout: float | None) -> No
 @click.argument("second", type=click.IntRange(0), metavar="ID")
 @timeout_option
 @with_regions
+@if_interrupted(CHANGE_CONTINUES)
 def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> None:
     """Merge two neighboring regions of a space.
 
@@ -220,6 +228,7 @@ def merge(cluster: Regions, first: int, second: int, timeout: float | None) -> N
 @click.argument("target", metavar="TO")
 @timeout_option
 @with_regions
+@if_interrupted(CHANGE_CONTINUES)
 def move(cluster: Regions, region_id: int, source: str, target: str, timeout: float | None) -> None:
     """Move a region's replica from one node to another.
 
@@ -250,6 +259,7 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
 @node_argument()
 @timeout_option
 @with_regions
+@if_interrupted(CHANGE_CONTINUES)
 def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None) -> None:
     """Transfer a region's leadership to a node.
 
@@ -281,6 +291,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None)
 @click.option("--yes", is_flag=True, help="Recover, instead of only showing what would be lost.")
 @timeout_option
 @with_regions
+@if_interrupted(CHANGE_CONTINUES)
 def recover(
     cluster: Regions, region_id: int, name: str, timeout: float | None, *, empty: bool, yes: bool
 ) -> None:

@@ -16,6 +16,7 @@ from prometheus_client.core import Metric
 from ...client import AsyncClerk, Encryption, Target
 from ...client.admin.monitor import identify
 from ...host.gateway_health import GatewayHealth, GatewayState
+from ...host.signals import stop_signals
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from ..metrics import certificate_metrics
 from .calls import Api
@@ -28,8 +29,6 @@ from .transport.renewal import RenewingContext
 DISCOVERY_TIMEOUT_S = 2.0
 """How long a standalone gateway waits at startup for the nodes to report their names and IDs."""
 
-STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
-
 
 class Listener(NamedTuple):
     """A bound socket on which to accept clients, with its TLS context or None for plaintext."""
@@ -40,8 +39,8 @@ class Listener(NamedTuple):
 
 
 def exit_on_stop_signals() -> None:
-    """Make SIGTERM and SIGINT exit the process with status 0 while the gateway is starting."""
-    for number in STOP_SIGNALS:
+    """Make the stop signals exit the process with status 0 while the gateway is starting."""
+    for number in stop_signals():
         # There is nothing to clean up yet. SystemExit would be ignored if the signal interrupted a
         # finalizer, and could leave a half-created socket that blocks the exit.
         signal.signal(number, lambda *_: os._exit(0))
@@ -66,7 +65,7 @@ def serve(
     report: DropReporter | None = None,
     on_heartbeat: Callable[[GatewayHealth], None] = lambda _: None,
 ) -> None:
-    """Serve the etcd API until SIGTERM or SIGINT arrives, or `stopping` becomes readable.
+    """Serve the etcd API until a stop signal arrives, or `stopping` becomes readable.
 
     The connection limit is derived from the soft file descriptor limit, so raise that first.
 
@@ -97,7 +96,7 @@ async def _serve(
         if stopping is not None:
             loop.remove_reader(stopping)  # it stays readable, so the loop would spin
 
-    for number in STOP_SIGNALS:
+    for number in stop_signals():
         loop.add_signal_handler(number, stop)
     if stopping is not None:
         loop.add_reader(stopping, stop)

@@ -7,7 +7,6 @@ it without a cookie, which the browser would also send to other ports.
 import asyncio
 import hmac
 import secrets
-import signal
 import socket
 from collections.abc import Callable
 from contextlib import closing
@@ -16,6 +15,7 @@ from functools import partial
 from ...client import AsyncClerk, Target, Unavailable
 from ...client.admin.monitor import identify, monitor_of
 from ...config import Config, WebSettings, join_endpoint
+from ...host.signals import stop_signals
 from ..http import HttpRequest, HttpResponse, HttpServer
 from .security import SECURITY_HEADERS, allowed_hosts, check_origin
 from .server import BODY_BYTES_MAX, Page, message
@@ -25,7 +25,7 @@ BAD_TOKEN = "missing or invalid token; open the link that `kvorum web` printed" 
 
 
 async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str], None]) -> None:
-    """Log in, call `on_ready` with the page's link, and serve it until SIGINT or SIGTERM.
+    """Log in, call `on_ready` with the page's link, and serve it until a stop signal.
 
     Raises:
         KvorumError: No node responded, or the login failed.
@@ -37,7 +37,7 @@ async def serve(listener: socket.socket, target: Target, on_ready: Callable[[str
         target = Target([node.client for node in config.nodes], login, target.encryption)
     host, port, *_ = listener.getsockname()
     token, stopped = secrets.token_urlsafe(), asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
+    for number in stop_signals():
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     with closing(Page(PageSettings(config, None, None), cluster_id, target, lambda: token)) as page:
         handle = partial(_handle, page, token, allowed_hosts(host, port))
