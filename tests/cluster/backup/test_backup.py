@@ -191,8 +191,10 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
 
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         interrupt_restore(cluster, tmp_path, when=lambda keys: keys == 2)
-        (endpoint,) = cluster.endpoints()
-        until(lambda: clerk.admin.statuses()[endpoint].keys == 1_002, what="the key to expire")
+        until(
+            lambda: any(each and each.keys == 1_002 for each in clerk.admin.statuses().values()),
+            what="the key to expire",
+        )
 
         assert run("restore", cluster, tmp_path) == 0
 

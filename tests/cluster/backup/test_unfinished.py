@@ -1,6 +1,7 @@
 """A cluster keeps its clients out until a restore has finished."""
 
 import shutil
+from typing import Any
 
 import pytest
 
@@ -42,9 +43,15 @@ def test_an_unfinished_restore_is_visible_and_can_be_finished(make_cluster, tmp_
     cluster.stop()
     cluster.start()
     with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
-        requests = op.put("a/1", "new"), op.get("a/1", consistency="stale"), op.count(), op.grant(9)
+        requests: list[op.Request[Any]] = [
+            op.put("a/1", "new"),
+            op.get("a/1", consistency="stale"),
+            op.count(),
+            op.grant(9),
+            op.drop_space("orders"),
+        ]
         for name in "", "orders":
-            for request in (*requests, op.drop_space("orders")):
+            for request in requests:
                 with pytest.raises(Unavailable, match=ADVICE):
                     clerk.space(name).call(request)
         status, *_ = clerk.admin.statuses().values()
