@@ -126,6 +126,13 @@ class _Frame(NamedTuple):
     payload: bytes  # compressed
 
 
+class _BlockLocation(NamedTuple):
+    offset: int
+    space: bytes
+    first_key: bytes  # empty if the block has no keys
+    last_key: bytes
+
+
 class BackupWriter:
     """Writes a backup sequentially, so the output can be a pipe."""
 
@@ -208,32 +215,52 @@ class BackupReader:
         self.fingerprint = frame.crc or 1  # 0 means no backup
         self._blocks_offset = file.tell()
         self.block_count, self.summary = self._skip_to_summary()
-        self._offsets: dict[bytes, list[int]] | None = None  # of each space's blocks
+        self._locations: list[_BlockLocation] | None = None  # once the file has been verified
 
     def verify(self, on_progress: Callable[[int], object] = lambda _: None) -> None:
         """Read the whole file, and call `on_progress` with the number of keys in each block."""
-        offsets: dict[bytes, list[int]] = {}
+        locations = []
         offset = self._blocks_offset
         for frame in self._block_frames():
             space, _, items = _decode(self._decompress(frame))
-            offsets.setdefault(space, []).append(offset)
+            first_key = Entry(*items[0]).key if items else b""
+            last_key = Entry(*items[-1]).key if items else b""
+            locations.append(_BlockLocation(offset, space, first_key, last_key))
             offset = self._file.tell()
             on_progress(len(items))
-        self._offsets = offsets
+        self._locations = locations
 
     def blocks_of(self, spaces: Iterable[bytes]) -> Iterator[BackupBlock]:
         """Yield the blocks of some spaces, and skip the rest. The file is verified once, first."""
-        if self._offsets is None:
-            self.verify()
-        assert self._offsets is not None
-        offsets = [offset for space in spaces for offset in self._offsets.get(space, ())]
-        for offset in sorted(offsets):
-            self._file.seek(offset)
-            yield self._decode_block(self._read_frame())
+        names = set(spaces)
+        for location in self._verified_locations():
+            if location.space in names:
+                yield self._block_at(location.offset)
+
+    def entries_in(self, space: bytes, start: bytes, end: bytes) -> Iterator[list[Entry]]:
+        """Like `blocks_of`, but yield each block's keys in `[start, end)`. `end` may be empty."""
+
+        def overlaps(first_key: bytes, last_key: bytes) -> bool:
+            return start <= last_key and (not end or first_key < end)
+
+        for location in self._verified_locations():
+            if location.space == space and overlaps(location.first_key, location.last_key):
+                block = self._block_at(location.offset)
+                yield [entry for entry in block.items if overlaps(entry.key, entry.key)]
 
     def blocks(self) -> Iterator[BackupBlock]:
         """Yield the blocks. Exhausting the iterator verifies the whole file."""
         return map(self._decode_block, self._block_frames())
+
+    def _verified_locations(self) -> list[_BlockLocation]:
+        if self._locations is None:
+            self.verify()
+        assert self._locations is not None
+        return self._locations
+
+    def _block_at(self, offset: int) -> BackupBlock:
+        self._file.seek(offset)
+        return self._decode_block(self._read_frame())
 
     def _block_frames(self) -> Iterator[_Frame]:
         self._file.seek(0)

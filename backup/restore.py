@@ -44,8 +44,9 @@ from .sharded import BLOCKS_IN_FLIGHT, OTHER_WRITER, OnSlowSplit, ShardedRestore
 T = TypeVar("T")
 
 NOT_EMPTY = (
-    "the cluster is not empty: restore into a new cluster, or use --force to merge the backup into"
-    " it, overwriting keys that exist in both"
+    "the cluster is not empty: check that it is the one you mean. To get deleted keys back, use"
+    " --space or --prefix. Otherwise restore into a new cluster, or use --force to merge the whole"
+    " backup, which overwrites every newer value of its keys"
 )
 _REGION_HINT = ". To restore only a region that has lost its keys, use --region ID instead"
 

@@ -23,8 +23,6 @@ from ..client import (
 )
 from ..client.admin.revisions import LONG_CLOCK
 from ..client.bulk import NOTICE_S
-from ..kv.clerk.op.values import space_name
-from ..kv.commands.audit import RecordRegionRestore
 from ..kv.commands.transaction import Transaction
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
@@ -162,45 +160,6 @@ class ShardedRestore:
         for entry, result in zip(entries, results, strict=True):
             if not (force or result.succeeded or result.results == [entry.value]):
                 raise BackupError(OTHER_WRITER)
-
-
-def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress: OnProgress) -> int:
-    """Create the backup's keys that are missing from a region's range, and return their number.
-
-    No existing key is changed, so clients may keep writing.
-
-    Raises:
-        BackupError: The region does not exist, or its space is not in the backup.
-    """
-    regions = clerk.admin.regions(include_sealed=True)  # it may split before a retry
-    info = next((each for each in regions if each.id == region), None)
-    if info is None:
-        raise BackupError(f"no sharded space has a region {region}: see `kvorum region list`")
-    names = {space.name.decode(errors="replace"): space.name for space in backup.summary.spaces}
-    if info.space not in names:
-        raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
-    name = names[info.space]
-    created = 0
-    clerk.call(Request(RecordRegionRestore(space_name(name), region)))
-
-    def in_region(block: BackupBlock) -> list[Entry]:
-        entries = block.items if block.space == name else ()
-        return [e for e in entries if info.start <= e.key and (not info.end or e.key < info.end)]
-
-    entries = (entry for block in backup.blocks() for entry in in_region(block))
-    leases = RestoredLeases(clerk, entries, LONG_CLOCK.fresh_revision(0))
-    # The region's recovery has already ended the original leases.
-    leases.create(end_originals=False)
-    try:
-        for block in backup.blocks():
-            results = clerk.space(name).batch(map(leases.put_if_missing, in_region(block)))
-            created += sum(result.succeeded for result in results)
-            on_progress(len(block.items))
-    finally:
-        # Give the leases their real TTLs even after an error. A second attempt chooses other IDs,
-        # so these leases would otherwise keep their keys for `HOLD_MS`.
-        leases.start()
-    return created
 
 
 def _fill_empty_range(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> Request[bool]:

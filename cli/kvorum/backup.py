@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
@@ -16,7 +16,7 @@ from ...backup.create import Backup
 from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
 from ...backup.restore import Restore, restore_target
-from ...backup.sharded import restore_region
+from ...backup.selective import KeyState, Selection, SelectiveRestore
 from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
@@ -171,63 +171,75 @@ def run(
 @backup.command(
     examples=[
         "kvorum backup restore monday.kvorum --data /srv/new",
+        "kvorum backup restore monday.kvorum --prefix users/ --dry-run",
+        "kvorum backup restore monday.kvorum --space orders",
         "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
     ]
 )
 @click.argument("file", type=FILE)
-@click.option("--force", is_flag=True, help="Restore into a non-empty cluster, overwriting keys.")
+@click.option("--space", metavar="NAME", help="Only add the missing keys of this space.")
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    help="Only add the missing keys with this prefix, in --space or else the default space.",
+)
 @click.option(
     "--region",
     type=click.IntRange(min=1),
     metavar="ID",
     help="Only add the keys that are missing from this region of a sharded space.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also overwrite existing keys. Without --space or --prefix, that affects every space.",
+)
+@click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
 @cluster_options
 @connection_options
 def restore(
     selector: Selector,
     connection: ConnectionOptions,
     file: Path,
+    space: str | None,
+    prefix: str | None,
     region: int | None,
     *,
     force: bool,
+    dry_run: bool,
 ) -> None:
-    """Restore FILE into a running, empty cluster.
+    """Restore FILE, or some of its keys.
 
-    An interrupted restore resumes if you run it again. FILE can be - for standard input.
+    The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
+    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. FILE
+    can be - for standard input.
     """
+    selection = None
+    if space is not None or prefix is not None:
+        selection = Selection.of_prefix(os.fsencode(space or ""), os.fsencode(prefix or ""))
+    is_whole = not (selection or region)
     if region and force:
         raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
+    if region and selection:
+        raise ConfigError("--region cannot be combined with --space or --prefix")
+    if dry_run and is_whole:
+        raise ConfigError("--dry-run needs --space, --prefix or --region")
     started, target = time.monotonic(), client_target(selector, connection)
-    unfinished = MERGE_UNFINISHED if region or force else RESTORE_UNFINISHED
+    unfinished = RESTORE_UNFINISHED if is_whole and not force else MERGE_UNFINISHED
     with (
-        if_interrupted(unfinished),
+        if_interrupted("nothing was written" if dry_run else unfinished),
         _open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
-        BulkClerk(target if region else restore_target(target, reader), wait_reporter()) as clerk,
+        BulkClerk(restore_target(target, reader) if is_whole else target, wait_reporter()) as clerk,
     ):
         _verify(reader)  # first, so that a corrupt backup changes nothing
         if region:
-            with KeyCounter(reader.summary.keys, "Restoring") as bar:
-                keys = restore_region(clerk, reader, region, bar.advance)
-            report(f"restored {keys:,} missing keys of region {region}", done=True, keys=keys)
-            return
-        with spinner("Checking the backup and the cluster"):
-            job = Restore(clerk, reader, force=force)
-        if (reader.header.created_at_us or 0) > time.time() * 1e6:
-            warn(
-                f"the backup is dated {reader.header.created_at}, which is in the future. If this"
-                " machine's clock is wrong, restart the clients that used an earlier restore"
-            )
-        if job.is_finished:
-            warn("this backup has already been restored, so nothing is written")
-        elif job.blocks_done:
-            warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
-        if job.sharded_blocks_done and not job.is_finished:
-            warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-        with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
-            job.run(bar.advance, _warn_of_slow_split)
-    _report("restored", reader.header, reader.summary, started)
+            selection = Selection.of_region(clerk, reader, region)
+        if selection:
+            _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
+        else:
+            _restore_all(clerk, reader, unfinished, force=force)
+            _report("restored", reader.header, reader.summary, started)
 
 
 @backup.command(examples=["kvorum backup inspect monday.kvorum"])
@@ -270,6 +282,61 @@ def verify(file: Path) -> None:
     with _open_backup(file) as reader:
         _verify(reader)
     _report("verified", reader.header, reader.summary, started)
+
+
+def _restore_all(clerk: Clerk, reader: BackupReader, unfinished: str, *, force: bool) -> None:
+    with spinner("Checking the backup and the cluster"):
+        job = Restore(clerk, reader, force=force)
+    if (reader.header.created_at_us or 0) > time.time() * 1e6:
+        warn(
+            f"the backup is dated {reader.header.created_at}, which is in the future. If this"
+            " machine's clock is wrong, restart the clients that used an earlier restore"
+        )
+    if job.is_finished:
+        warn("this backup has already been restored, so nothing is written")
+    elif job.blocks_done:
+        warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
+    if job.sharded_blocks_done and not job.is_finished:
+        warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
+    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
+        job.run(bar.advance, _warn_of_slow_split)
+
+
+def _restore_selection(
+    clerk: Clerk, reader: BackupReader, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    with spinner("Selecting the keys"):
+        job = SelectiveRestore(clerk, reader, selection)
+    if dry_run:
+        with KeyCounter(job.key_count, "Comparing") as bar:
+            job.compare(bar.advance)
+    else:
+        with KeyCounter(job.key_count, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
+            job.run(bar.advance, _warn_of_slow_split, force=force)
+    _report_selection(job, selection, force=force, dry_run=dry_run)
+
+
+def _report_selection(
+    job: SelectiveRestore, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    verb, restored = ("would restore", job.found) if dry_run else ("restored", job.written)
+    amount = f"{restored[KeyState.MISSING]:,} missing"
+    if force:
+        amount += f" and {restored[KeyState.DIFFERENT]:,} different"
+    lines = [f"{verb} {amount} keys of {selection.description}"]
+    if job.is_space_missing:
+        lines.append(f"{verb} the space itself, with its options")
+    fields: dict[str, Any] = {"space_missing": job.is_space_missing, "examples": {}}
+    for state in KeyState:
+        examples = [key.decode(errors="backslashreplace") for key in job.examples[state]]
+        label = "skipped because of a lease" if state is KeyState.LEASED else state.value
+        line = f"  {job.found[state]:,} {label}"
+        if dry_run and examples:
+            line += f", such as {', '.join(map(repr, examples))}"
+        lines.append(line)
+        fields[state.value] = job.found[state]
+        fields["examples"][state.value] = examples
+    report("\n".join(lines), keys=job.written.total(), **fields)
 
 
 @contextmanager
