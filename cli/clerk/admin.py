@@ -17,6 +17,7 @@ from ...messages.codec import INTEGER_MAX
 from ..commands import Command, CommandError, Group
 from ..output import ExitCode, format_table
 from ..termination import if_interrupted
+from .deletions import confirm_deleting_all, yes_option
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -82,17 +83,21 @@ def create(session: CliSession, name: bytes, *, no_split: bool, **options: Any) 
     exit_codes=WRITE_EXIT_CODES | {ExitCode.NOT_FOUND: "The space does not exist."},
 )
 @click.argument("name", type=BYTES)
+@yes_option
 @pass_session
-@if_interrupted("the space may still be dropped. See `clerk space list`")
-def drop(session: CliSession, name: bytes) -> None:
-    """Delete a space and all of its keys."""
+def drop(session: CliSession, name: bytes, *, yes: bool) -> None:
+    """Delete a space and all of its keys. Only a backup can bring them back."""
+    request = op.drop_space(name)  # first, because it rejects an empty name
+    if not yes:
+        confirm_deleting_all(session, name)
     failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)
     if session.branch is None and is_sharded(session.clerk, name):
-        session.clerk.drop_space(name)  # waits until the name is free again
+        with if_interrupted("the space may still be dropped. See `clerk space list`"):
+            session.clerk.drop_space(name)  # waits until the name is free again
         fields = json_field("space", name) | {"ok": True, "revision": session.clerk.revision}
         session.finish(Result(fields, b"ok\n" if session.is_nested else b""))
     else:
-        write(session, op.drop_space(name), json_field("space", name), failure)
+        write(session, request, json_field("space", name), failure)
 
 
 @space.command("list", examples=["clerk space list"])

@@ -27,15 +27,23 @@ class Result(NamedTuple):
     text: bytes = b""
     warning: str = ""  # accompanies `text`, on standard error
     exit_code: ExitCode = ExitCode.OK
+    hint: str = ""  # on standard error, also with JSON
 
     def show(self, *, as_json: bool) -> None:
         """Print the result."""
         if as_json:
             write_line(encode_json(self.fields))
-            return
-        write(self.text)
-        if self.warning:
-            warn(self.warning)
+        else:
+            write(self.text)
+            if self.warning:
+                warn(self.warning)
+        if self.hint:
+            warn(self.hint)
+
+
+def format_key_count(keys: int) -> str:
+    """Return "1 key", or a text such as "1,000 keys"."""
+    return "1 key" if keys == 1 else f"{keys:,} keys"
 
 
 def missing_key(key: bytes, fields: dict[str, Any]) -> Result:

@@ -1,6 +1,7 @@
 """The options that every `clerk` command shares, and the connection that they select."""
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import wraps
@@ -64,6 +65,7 @@ class CliSession(NamedTuple):
             reads standard input, and always ends its output with a newline.
         branch: Inside a transaction, the list to which commands add their operations instead of
             running them.
+        arguments: The options with which another command reaches the same cluster and space.
     """
 
     connection: Clerk
@@ -71,6 +73,7 @@ class CliSession(NamedTuple):
     as_json: bool = False
     is_nested: bool = False
     branch: list[Operation] | None = None
+    arguments: tuple[str, ...] = ()
 
     @property
     def clerk(self) -> Clerk:
@@ -157,9 +160,26 @@ def pass_session(command: Callable[..., None]) -> Callable[..., None]:
         with _exit_codes(), _open_session(connection, config, data, timeout) as session:
             clerk = session.connection if space is None else session.connection.space(space)
             as_json = wants_json() or (write_out == "json" if write_out else session.as_json)
-            command(session._replace(connection=clerk, as_json=as_json), **kwargs)
+            arguments = (*session.arguments, *_destination_arguments())
+            current = session._replace(connection=clerk, as_json=as_json, arguments=arguments)
+            command(current, **kwargs)
 
     return wrapper
+
+
+def _destination_arguments() -> Iterator[str]:
+    """Yield the command line's options that select a cluster and a space, without passwords."""
+    ctx = click.get_current_context()
+    for name in "config", "data", "endpoints", "public_key", "login", "user", "space":
+        if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        value = os.fsdecode(ctx.params[name])
+        if name == "user":
+            value, _, _ = value.partition(":")
+        elif name == "endpoints":
+            value = re.sub(r"(://[^:/]*):.*@", r"\1@", value)
+        yield "--" + name.replace("_", "-")
+        yield value
 
 
 @contextmanager

@@ -23,7 +23,7 @@ from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, wait_reporter, warn
 from ..termination import if_interrupted, on_termination
-from .output import encode_json, json_field
+from .output import encode_json, format_key_count, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 
@@ -40,8 +40,9 @@ PROGRESS_KEYS = 1_000
 class Chunk(NamedTuple):
     """A batch of puts parsed from an export file, and the file offset at which the batch ends."""
 
-    puts: list[Request[int]]
+    puts: list[Request[Any]]
     end_offset: int
+    leased: int  # the number of keys that were skipped, because they had a lease
 
 
 @click.command(
@@ -66,7 +67,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
 
     All keys are read at one revision. In a sharded space, that is guaranteed only among keys with
     the same shard key (the prefix through the space's separator). A key with a TTL is exported with
-    its remaining seconds. Leases are not exported.
+    its remaining seconds. A key with a lease is marked as such, but the lease is not exported.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -86,19 +87,26 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
             file.writelines(_format_line(item, ttls.get(item.key)) for item in batch)
             keys += len(batch)
             bar.advance(len(batch))
-    _summarize(session, "exported", keys, started, stderr=is_stdout)
+    _summarize(session, "exported", keys, started, {}, stderr=is_stdout)
 
 
 @click.command(
     "import",
     cls=Command,
-    examples=["clerk import users.jsonl", "zcat all.jsonl.gz | clerk import"],
+    examples=[
+        "clerk import users.jsonl",
+        "zcat all.jsonl.gz | clerk import",
+        "clerk export --rev 41 users/ | clerk import --missing",
+    ],
     exit_codes=WRITE_EXIT_CODES | {ExitCode.FAILED: "Not all keys were imported."},
 )
 @click.argument("file", type=FILE, default="-")
+@click.option(
+    "--missing", is_flag=True, help="Create only missing keys, and skip those that had a lease."
+)
 @pass_session
 @on_termination(raise_terminated)
-def import_keys(session: CliSession, file: Path) -> None:
+def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     """Import the keys and values of an export.
 
     FILE defaults to standard input. The import is not atomic, but it is safe to run again. Each
@@ -107,42 +115,51 @@ def import_keys(session: CliSession, file: Path) -> None:
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
     clerk, started, keys = _bulk_clerk(session), time.monotonic(), 0
+    existing = leased = 0
     if file == STANDARD_STREAM and sys.stdin.isatty():
         print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
     with click.open_file(file, "rb") as lines:
         try:
             size = _file_size(lines)
             with KeyCounter() as bar, clerk.pipeline() as pipeline:
-                for puts, end_offset in read_chunks(lines):
-                    for put in puts:
-                        pipeline.submit(put)
+                for chunk in read_chunks(lines, missing=missing):
+                    futures = [pipeline.submit(put) for put in chunk.puts]
                     pipeline.wait()
-                    keys += len(puts)
-                    bar.advance(len(puts))
-                    if size and end_offset:
-                        bar.set_total(keys * size // end_offset)  # an estimate
+                    if missing:
+                        existing += sum(not future.result() for future in futures)
+                    leased += chunk.leased
+                    keys += len(chunk.puts)
+                    bar.advance(len(chunk.puts))
+                    if size and chunk.end_offset:
+                        bar.set_total(keys * size // chunk.end_offset)  # an estimate
         except BaseException:
-            warn(f"stopped after at least {_count(keys)}; it is safe to run the import again")
+            done = format_key_count(keys)
+            warn(f"stopped after at least {done}; it is safe to run the import again")
             raise
-    _summarize(session, "imported", keys, started)
+    skipped = {"existing": existing, "leased": leased} if missing else {}
+    _summarize(session, "imported", keys - existing, started, skipped)
 
 
-def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
+def read_chunks(file: IO[bytes], *, missing: bool = False) -> Iterator[Chunk]:
     """Parse an export. At an invalid line, yield the lines before it and raise ValueError."""
-    puts: list[Request[int]] = []
-    start = end = 0
+    puts: list[Request[Any]] = []
+    start = end = leased = 0
     for number, line in enumerate(iter(lambda: file.readline(LINE_BYTES_MAX), b""), 1):
         try:
             if line.strip():
-                puts.append(_parse_line(line))
+                if put := _parse_line(line, missing=missing):
+                    puts.append(put)
+                else:
+                    leased += 1
         except (ValueError, RecursionError) as error:
-            yield Chunk(puts, end)
+            yield Chunk(puts, end, leased)
             raise ValueError(f"line {number}: {error}") from None
         end += len(line)
         if len(puts) == CHUNK_KEYS or end - start > CHUNK_BYTES:
-            yield Chunk(puts, end)
+            yield Chunk(puts, end, leased)
             puts, start = [], end
-    yield Chunk(puts, end)
+            leased = 0
+    yield Chunk(puts, end, leased)
 
 
 def _bulk_clerk(session: CliSession) -> Clerk:
@@ -152,17 +169,23 @@ def _bulk_clerk(session: CliSession) -> Clerk:
 
 
 def _summarize(
-    session: CliSession, action: str, keys: int, started: float, *, stderr: bool = False
+    session: CliSession,
+    action: str,
+    keys: int,
+    started: float,
+    skipped: dict[str, int],
+    *,
+    stderr: bool = False,
 ) -> None:
     elapsed = time.monotonic() - started
     if session.as_json:
-        print_json({"keys": keys, "seconds": round(elapsed, 3)}, stderr=stderr)
+        print_json({"keys": keys, **skipped, "seconds": round(elapsed, 3)}, stderr=stderr)
     else:
-        print(f"{action} {_count(keys)} in {elapsed:,.1f} s", file=sys.stderr)
-
-
-def _count(keys: int) -> str:
-    return "1 key" if keys == 1 else f"{keys:,} keys"
+        message = f"{action} {format_key_count(keys)} in {elapsed:,.1f} s"
+        if skipped:
+            counts = " and ".join(f"{count:,} {kind}" for kind, count in skipped.items())
+            message += f"; skipped {counts}"
+        print(message, file=sys.stderr)
 
 
 def _ttl_reader(clerk: Clerk, consistency: Consistency) -> Callable[[list[Item]], dict[bytes, int]]:
@@ -173,13 +196,15 @@ def _ttl_reader(clerk: Clerk, consistency: Consistency) -> Callable[[list[Item]]
     def remaining_ms(items: list[Item]) -> dict[bytes, int]:
         if not (items and has_region_clocks()):
             return {item.key: item.deadline_ms - clock_ms() for item in items}
-        ttls = clerk.batch(op.ttl(item.key, consistency=consistency) for item in items)
-        remaining = {item.key: ttl for item, ttl in zip(items, ttls, strict=True)}
-        # A key without a TTL has since either expired or been made permanent.
-        unclear = [key for key, ttl in remaining.items() if ttl is None]
-        exist = clerk.batch(op.contains(key, consistency=consistency) for key in unclear)
-        expired = {key: 0 for key, exists in zip(unclear, exist, strict=True) if not exists}
-        return expired | {k: round(ttl * 1000) for k, ttl in remaining.items() if ttl is not None}
+        # The key may have been deleted since. Reading it only sends the request to its region.
+        results = clerk.batch(
+            op.txn(then=[op.ttl(item.key), op.clock()], consistency=consistency) for item in items
+        )
+        clocks_ms = (result.results[-1] for result in results)
+        return {
+            item.key: item.deadline_ms - now_ms
+            for item, now_ms in zip(items, clocks_ms, strict=True)
+        }
 
     return remaining_ms
 
@@ -188,10 +213,12 @@ def _format_line(item: Item, ttl_ms: int | None) -> bytes:
     fields = json_field("key", item.key) | json_field("value", item.value)
     if ttl_ms is not None:  # an overdue key that has not been deleted yet must still get a TTL
         fields["ttl"] = max(1, ttl_ms) / 1000
+    if item.lease:
+        fields["leased"] = True
     return encode_json(fields).encode() + b"\n"
 
 
-def _parse_line(line: bytes) -> Request[int]:
+def _parse_line(line: bytes, *, missing: bool) -> Request[Any] | None:
     if len(line) == LINE_BYTES_MAX:
         raise ValueError("the line is too long for any valid key and value")
     try:
@@ -201,7 +228,9 @@ def _parse_line(line: bytes) -> Request[int]:
     key, value, ttl = _parse_field(fields, "key"), _parse_field(fields, "value"), fields.get("ttl")
     if ttl is not None and type(ttl) not in (int, float):
         raise ValueError('"ttl" must be a number of seconds')
-    return op.put(key, value, ttl=ttl)
+    if not missing:
+        return op.put(key, value, ttl=ttl)
+    return None if fields.get("leased") else op.create(key, value, ttl=ttl)
 
 
 def _parse_field(fields: object, name: str) -> bytes:

@@ -12,6 +12,7 @@ from ...kv.clerk.op.values import UNSET, encode_key, key_range
 from ...messages.client import VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..output import ExitCode
+from .deletions import confirm_deleting_all, undo_hint, yes_option
 from .output import Result, item_fields, json_field, missing_key, value_text
 from .ranges import KeyRange, etcdctl_range, prefix_or_bounds, select_range
 from .session import BYTES, MISSING_KEY, WRITE_EXIT_CODES, CliSession, pass_session
@@ -81,6 +82,7 @@ def put(
 @click.argument("key", type=BYTES)
 @etcdctl_range
 @previous_option
+@yes_option
 @pass_session
 def delete(
     session: CliSession,
@@ -90,14 +92,16 @@ def delete(
     prefix: bool,
     from_key: bool,
     previous: bool,
+    yes: bool,
 ) -> None:
     """Delete a key, or the keys in a range.
 
-    With END, the range is [KEY, END). It prints the number of deleted keys, which may be 0.
+    With END, the range is [KEY, END). It prints the number of deleted keys, which may be 0. On a
+    terminal, it also prints the command that undoes the deletion of a range.
     """
     bounds = select_range(key, end, prefix=prefix, from_key=from_key)
     if bounds or previous:
-        _delete_range(session, bounds or (encode_key(key), key + b"\0"), previous=previous)
+        _delete_range(session, bounds or (encode_key(key), key + b"\0"), previous=previous, yes=yes)
     else:
         session.execute(op.delete(key), partial(_number, json_field("key", key)))
 
@@ -109,14 +113,21 @@ def delete(
 )
 @prefix_or_bounds
 @previous_option
+@yes_option
 @pass_session
 def delete_range(
-    session: CliSession, prefix: bytes | None, start: bytes, end: bytes, *, previous: bool
+    session: CliSession,
+    prefix: bytes | None,
+    start: bytes,
+    end: bytes,
+    *,
+    previous: bool,
+    yes: bool,
 ) -> None:
     """Delete the keys with a prefix or in a range."""
     if prefix is None and not (start or end):
         raise ValueError("pass PREFIX, --start or --end; to delete all keys, pass '' as PREFIX")
-    _delete_range(session, key_range(prefix, start, end), previous=previous)
+    _delete_range(session, key_range(prefix, start, end), previous=previous, yes=yes)
 
 
 @click.command(
@@ -266,21 +277,30 @@ def write_key(
         write(session, request, json_field("key", key), failure)
 
 
-def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool) -> None:
+def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool, yes: bool) -> None:
+    start, end = bounds
+
+    def render(deleted: int, revision: int) -> Result:
+        is_one_key = end == start + b"\0"
+        hint = "" if is_one_key else undo_hint(session, bounds, deleted, revision)
+        return _number({}, deleted, revision)._replace(hint=hint)
+
     def render_with_previous(outcome: TxnResult, revision: int) -> Result:
         items, deleted = outcome.results
-        result = _number({}, deleted, revision)
-        return Result(
-            result.fields | {"previous": [item_fields(item) for item in items]},
-            result.text + b"".join(b"%b\t%b\n" % (item.key, item.value) for item in items),
+        result = render(deleted, revision)
+        return result._replace(
+            fields=result.fields | {"previous": [item_fields(item) for item in items]},
+            text=result.text + b"".join(b"%b\t%b\n" % (item.key, item.value) for item in items),
         )
 
+    is_whole_space = start <= b"\0" and not end
+    if is_whole_space and not yes:
+        confirm_deleting_all(session, session.connection.target.space)
     if previous:
-        start, end = bounds
         requests: list[Request[Any]] = [op.sort(start=start, end=end), op.delete_range(*bounds)]
         session.execute(op.txn(then=requests), render_with_previous)
     else:
-        session.execute(op.delete_range(*bounds), partial(_number, {}))
+        session.execute(op.delete_range(*bounds), render)
 
 
 def _number(fields: dict[str, Any], number: int, revision: int) -> Result:

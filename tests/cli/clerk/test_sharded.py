@@ -41,7 +41,7 @@ def test_sharding_options_are_listed_and_a_dropped_name_is_free_at_once(run, mon
         table = run("space", "list")[1].decode()
     assert all(text in table for text in ("SHARD KEY", "5  up to ':'", "3  whole space"))
 
-    assert run("space", "drop", "carts")[0] == ExitCode.OK
+    assert run("space", "drop", "carts", "--yes")[0] == ExitCode.OK
     assert run("space", "create", "carts")[0] == ExitCode.OK
 
 

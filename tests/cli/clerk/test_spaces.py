@@ -24,7 +24,7 @@ def test_space_can_precede_or_follow_the_command(run, stdin):
     assert run("count", "--space", "jobs")[1] == b"1\n"
     exported = run("export", "--space", "jobs")[1]
     assert exported == b'{"key": "space-a", "value": "1"}\n'
-    assert run("del", "--prefix", "", "--space", "jobs")[1] == b"1\n"
+    assert run("del", "--prefix", "", "--yes", "--space", "jobs")[1] == b"1\n"
     stdin(exported)
     assert run("import", "--space", "jobs")[0] == ExitCode.OK
     assert run("get", "space-a", "--space", "jobs")[1] == b"1"
@@ -74,7 +74,7 @@ def test_spaces_are_created_listed_and_dropped(run, monkeypatch):
     assert (large.split()[2], len(large)) == ("all", len(header))
 
     for name in ("small", "large"):
-        assert run("space", "drop", name)[0] == ExitCode.OK
+        assert run("space", "drop", name, "--yes")[0] == ExitCode.OK
     missing = b"clerk: space small does not exist\n"
     assert run("space", "drop", "small") == (ExitCode.NOT_FOUND, b"", missing)
     assert run("get", "k", "--space", "small")[0] == ExitCode.FAILED

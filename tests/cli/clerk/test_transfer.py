@@ -122,9 +122,9 @@ def test_interrupted_import_reports_its_progress(run, stdin, monkeypatch):
     monkeypatch.setattr(transfer, "CHUNK_KEYS", 1)
     parse, read = transfer._parse_line, []
 
-    def once(line: bytes):
+    def once(line: bytes, **options: bool):
         read.append(line)
-        return parse(line) if len(read) == 1 else interrupt()
+        return parse(line, **options) if len(read) == 1 else interrupt()
 
     monkeypatch.setattr(transfer, "_parse_line", once)
     stdin(b'{"key": "move-c", "value": "c"}\n' * 3)

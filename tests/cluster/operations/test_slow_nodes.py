@@ -264,7 +264,7 @@ def test_routine_bulk_work_on_starved_nodes_fails_no_request(site):
         run("kvorum", "backup", "create", "backup")
         run("kvorum", "member", "replace", "node1", "node4")
         run("kvorum", "region", "list")
-        run("clerk", "delete", "", "--from-key", *SPACE)
+        run("clerk", "delete", "", "--from-key", "--yes", *SPACE)
 
     print(f"{len(failures)} failures; the longest of {len(waits)} waits took {max(waits):.2f} s")
     assert failures == []
