@@ -8,6 +8,9 @@ that is warmed up before the clock starts. With `--op watch`, all clients watch 
 from the start of the put. `--op txn` puts a key if it exists, in a transaction.
 
 Without --endpoints, the script starts a three-node cluster. Ctrl-C ends the run early.
+
+Each run has a prefix of its own under `_bench/`, and deletes it at the end. Runs with --keep share
+`_bench/kept/` and leave it, so that one can read what another has written.
 """
 
 import argparse
@@ -17,11 +20,12 @@ import json
 import math
 import multiprocessing
 import os
+import secrets
 import signal
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import contextmanager
 from functools import partial
 from itertools import cycle, islice
 from multiprocessing.connection import Connection, wait
@@ -33,9 +37,10 @@ from typing import NamedTuple
 
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from .. import AsyncClerk, Cluster, KvorumError
+from .. import AsyncClerk, Clerk, Cluster, KvorumError
 from ..client import Consistency, op
 from ..client.target import resolve_target
+from ..host.signals import raise_on_termination, stop_signals, termination_signals
 from .measurements import LoadResult, Measurement, Recorder, merge, summarize
 
 WATCH_OPS = ("watch", "prefixes")
@@ -47,8 +52,10 @@ MINUTE_S = 60.0
 LEASE_S = 3_600.0
 """The TTL of the lease that each connection holds for `--op keepalive`."""
 
+KEPT_PREFIX = b"_bench/kept/"
+
 WATCHED = b"watched/"
-"""The prefix that clients watch."""
+"""The prefix that clients watch, after that of the run."""
 
 ROUND_PUTS_MAX, ROUND_EVENTS = 16, 10_000
 """Limits on each batch of puts in the watch benchmark.
@@ -85,13 +92,15 @@ class LoadPlan(NamedTuple):
     public_key: str | None = None  # set if the cluster requires encryption
     login: str | None = None  # path to a user's key file
     idle_watches: int = 0
+    prefix: bytes = KEPT_PREFIX  # of all keys
 
 
 def main() -> int:
     """Run the load and print its result; the exit code is 1 if no operation succeeded."""
     arguments = parse_arguments()
+    raise_on_termination()
     try:
-        with nullcontext() if arguments.endpoints else Cluster(3) as cluster:
+        with _borrowed_cluster(arguments) if arguments.endpoints else Cluster(3) as cluster:
             if cluster:
                 arguments.endpoints = cluster.endpoints
             result = _run(arguments)
@@ -102,6 +111,28 @@ def main() -> int:
     else:
         print(", ".join(f"{name} {_formatted(value)}" for name, value in result.items()))
     return 0 if result["ops"] else 1
+
+
+@contextmanager
+def _borrowed_cluster(arguments: argparse.Namespace) -> Iterator[None]:
+    """Remove the run's keys from someone else's cluster, however the run ends."""
+    try:
+        yield
+    finally:
+        for worker in multiprocessing.active_children():  # it would write the keys again
+            worker.kill()
+        if not arguments.keep:
+            _remove_keys(arguments)
+
+
+def _remove_keys(arguments: argparse.Namespace) -> None:
+    target = resolve_target(arguments.endpoints, arguments.login, arguments.public_key)
+    try:
+        with Clerk(target, timeout=arguments.timeout) as clerk:
+            clerk.delete_prefix(arguments.prefix)
+    except (KvorumError, KeyboardInterrupt):
+        command = f"clerk del --prefix {arguments.prefix.decode()}"
+        print(f"kvorum.bench.load: keys may be left: run `{command}`", file=sys.stderr)
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -127,11 +158,14 @@ def parse_arguments() -> argparse.Namespace:
     help_text = "the cluster's public key; enables encryption"
     parser.add_argument("--public-key", metavar="HEX", help=help_text)
     parser.add_argument("--login", metavar="FILE", help="a user's key file")
+    parser.add_argument("--keep", action="store_true", help="leave the keys for a later run")
     parser.add_argument("--json", action="store_true", help="print the result as JSON")
     parser.add_argument(
         "--announce", action="store_true", help="print a line when the clock starts"
     )
     arguments = parser.parse_args()
+    own_prefix = f"_bench/{secrets.token_hex(4)}/".encode()
+    arguments.prefix = KEPT_PREFIX if arguments.keep else own_prefix
     arguments.conns = arguments.conns or min(arguments.clients, 100)
     arguments.seconds = arguments.seconds or (0.0 if arguments.total else 10.0)
     if not 1 <= arguments.processes <= arguments.conns <= arguments.clients:
@@ -185,6 +219,7 @@ def plan_for(arguments: argparse.Namespace, index: int) -> LoadPlan:
         endpoints=arguments.endpoints,
         public_key=arguments.public_key,
         login=arguments.login,
+        prefix=arguments.prefix,
         idle_watches=share(arguments.idle_watches),
         round_puts=share(ROUND_PREFIXES if arguments.op == "prefixes" else shared_puts),
     )
@@ -214,6 +249,13 @@ def _run_processes(
         for worker in workers:
             worker.join()  # the one that failed prints the reason
         sys.exit("kvorum.bench.load: a worker process failed")
+
+    def stop_workers(*_: object) -> None:
+        for worker in workers:
+            worker.terminate()  # it ends its run, and sends the result
+
+    for number in termination_signals():
+        signal.signal(number, stop_workers)
     on_start()
     waiting = set(done)
     while waiting:
@@ -260,7 +302,8 @@ async def _load(
         await asyncio.gather(*(call(keys[0]) for call in calls for _ in range(2)))
         if plan.op in WATCH_OPS:
             await watches.warm_up()
-        await asyncio.gather(*map(_watch_idly, cycle(clerks), range(plan.idle_watches)))
+        watch_idly = partial(_watch_idly, plan.prefix)
+        await asyncio.gather(*map(watch_idly, cycle(clerks), range(plan.idle_watches)))
     except KvorumError as error:
         sys.exit(f"kvorum.bench.load: {', '.join(plan.endpoints)}: {error}")
     work = watches.run() if plan.op in WATCH_OPS else run_clients(plan, calls, keys, recorder)
@@ -272,7 +315,7 @@ async def _load(
 
 def shuffled_keys(plan: LoadPlan) -> list[bytes]:
     """Return every key once, in the same order in each run."""
-    keys = [b"key/%09d" % number for number in plan.keys]
+    keys = [b"%s%09d" % (plan.prefix, number) for number in plan.keys]
     Random(0).shuffle(keys)
     return keys
 
@@ -296,7 +339,8 @@ async def measure(
     """Start the clock, await `work`, and return what it has recorded."""
     gc.collect()
     gc.freeze()  # keeps the garbage collector from scanning the keys
-    asyncio.get_running_loop().add_signal_handler(signal.SIGINT, recorder.end)
+    for number in stop_signals():
+        asyncio.get_running_loop().add_signal_handler(number, recorder.end)
     on_start()
     recorder.start(time.perf_counter(), plan.seconds or math.inf)
     cpu_before = time.process_time()
@@ -311,9 +355,9 @@ async def measure(
     )
 
 
-async def _watch_idly(clerk: AsyncClerk, number: int) -> None:
+async def _watch_idly(prefix: bytes, clerk: AsyncClerk, number: int) -> None:
     """Open a watch that lasts as long as the clerk, and wait until the server has it."""
-    watch = clerk.watch(b"idle/%d/%d/" % (os.getpid(), number), after=clerk.revision - 1)
+    watch = clerk.watch(b"%sidle/%d/%d/" % (prefix, os.getpid(), number), after=clerk.revision - 1)
     watch.request_progress(clerk.revision)
     await anext(watch)
     watch.each(lambda _: None)
@@ -357,7 +401,7 @@ class WatchRounds:
 
     async def warm_up(self) -> None:
         """Start the watches, and deliver one set of writes to them before measuring begins."""
-        after = await self._clerks[0].put("watch", b"")
+        after = await self._clerks[0].put(self._plan.prefix + b"watch", b"")
         for number in range(self._plan.clients):
             clerk = self._clerks[number % self._plan.conns]
             self._clients.append(asyncio.create_task(self._listen(clerk, number, after)))
@@ -387,7 +431,8 @@ class WatchRounds:
         await clerk.put(key, stamp + self._plan.value)
 
     def _prefix(self, client: int) -> bytes:
-        return WATCHED if self._is_shared else b"%s%d/%d/" % (WATCHED, os.getpid(), client)
+        shared = self._plan.prefix + WATCHED
+        return shared if self._is_shared else b"%s%d/%d/" % (shared, os.getpid(), client)
 
     async def _listen(self, clerk: AsyncClerk, client: int, after: int) -> None:
         own_pid = os.getpid()

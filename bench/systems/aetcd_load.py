@@ -9,7 +9,15 @@ from functools import partial
 import aetcd
 
 from ... import KvorumError
-from ..load import LoadPlan, measure, parse_arguments, plan_for, run_clients, shuffled_keys
+from ..load import (
+    KEPT_PREFIX,
+    LoadPlan,
+    measure,
+    parse_arguments,
+    plan_for,
+    run_clients,
+    shuffled_keys,
+)
 from ..measurements import Measurement, Recorder, summarize
 
 PAUSE_S = 0.01
@@ -17,7 +25,7 @@ PAUSE_S = 0.01
 
 
 async def _load(arguments: argparse.Namespace) -> Measurement:
-    plan = plan_for(arguments, 0)
+    plan = plan_for(arguments, 0)._replace(prefix=KEPT_PREFIX)
     keys = shuffled_keys(plan)
     recorder = Recorder()
     async with AsyncExitStack() as stack:

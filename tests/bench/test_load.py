@@ -60,12 +60,33 @@ def test_every_event_is_counted_for_every_watcher(load):
 
 def test_every_key_is_written_before_any_repeats(cluster, load):
     load(
-        "--total", "90", "--keys", "90", "--value-bytes", "7", "--clients", "6", "--processes", "3"
+        "--keep",
+        "--total",
+        "90",
+        "--keys",
+        "90",
+        "--value-bytes",
+        "7",
+        "--clients",
+        "6",
+        "--processes",
+        "3",
     )
 
     with Clerk(cluster.endpoints, timeout=30) as clerk:
-        values = {clerk.get(f"key/{number:09}") for number in range(90)}
+        values = {clerk.get(f"_bench/kept/{number:09}") for number in range(90)}
     assert values == {b"vvvvvvv"}
+
+
+@pytest.mark.parametrize("op", ["put", "watch"])
+def test_a_run_leaves_the_keys_as_they_were(cluster, load, op):
+    with Clerk(cluster.endpoints, timeout=30) as clerk:
+        clerk.put_many({"key/000000000": "precious", "watch": "precious"})
+        before = list(clerk.scan())
+
+        load("--op", op, "--keys", "5", "--clients", "2", "--seconds", "0.2")
+
+        assert list(clerk.scan()) == before
 
 
 def test_seconds_limits_the_run(load):

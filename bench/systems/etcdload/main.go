@@ -117,7 +117,7 @@ func main() {
 func shuffledKeys(count int) []string {
 	keys := make([]string, count)
 	for index, number := range rand.New(rand.NewSource(0)).Perm(count) {
-		keys[index] = fmt.Sprintf("key/%09d", number)
+		keys[index] = fmt.Sprintf("_bench/kept/%09d", number)
 	}
 	return keys
 }

@@ -17,7 +17,7 @@ import (
 // roundPrefixes clients.
 const (
 	roundPrefixes = 100
-	watched       = "watched/"
+	watched       = "_bench/kept/watched/"
 	roundPutsMax  = 16
 	roundEvents   = 10000
 )
