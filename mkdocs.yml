@@ -107,6 +107,7 @@ nav:
           - Survive the loss of a zone: guides/operations/zones.md
           - Operate a cluster: guides/operations/operating.md
           - Back up and restore: guides/operations/backup.md
+          - Undo a deletion: guides/operations/undo.md
           - Check a cluster: guides/operations/doctor.md
           - Test the guarantees: guides/operations/torture.md
           - Troubleshoot and recover: guides/operations/troubleshooting.md
