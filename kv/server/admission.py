@@ -147,7 +147,8 @@ class Admission:
             region.writes.postpone(client, session, first_sequence)
             self.valid_writes += 1
             return None
-        if replica.id != SYSTEM_REGION and self._is_kept_out(session, operations):
+        closed_by = self.system.machine.catalog.backups.closed_by
+        if closed_by and self._is_kept_out(replica, session, operations):
             replica.refuse(client, session, first_sequence, ErrorCode.IMPORTING)
             return None
         user = self.user_of(client)
@@ -185,6 +186,7 @@ class Admission:
         replica = region.replica
         operations = request.operations
         validator = self._validator_for(request)
+        closed_by = self.system.machine.catalog.backups.closed_by
         if self.system.machine.auth.is_enabled and self.user_of(client) is None:
             self._require_login(replica, client, request)
         elif validator.first_too_large(operations) is not None:
@@ -195,7 +197,7 @@ class Admission:
             # A client retries OVERLOADED at the same node, which may be the only one affected.
             code = ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
             replica.refuse(client, 0, request.request_id, code)
-        elif replica.id != SYSTEM_REGION and self._is_kept_out(0, operations):
+        elif closed_by and self._is_kept_out(replica, 0, operations):
             replica.refuse(client, 0, request.request_id, ErrorCode.IMPORTING)
         elif isinstance(request, OpenWatch):
             region.watches.open(client, request)
@@ -394,12 +396,15 @@ class Admission:
         command = cast("Prepare", decode(prepare))
         return encode(command._replace(epoch=REVOCABLE))
 
-    def _is_kept_out(self, session: int, operations: tuple[Operation, ...]) -> bool:
+    def _is_kept_out(
+        self, replica: Replica, session: int, operations: tuple[Operation, ...]
+    ) -> bool:
         """Return whether an unfinished restore keeps a request out of a sharded space.
 
         The system region records the restore, so only its state machine can check that itself.
         """
-        if not self.system.machine.catalog.backups.keeps_out(session):
+        record = self.system.machine.catalog.backups
+        if replica.id == SYSTEM_REGION or not record.keeps_out(session):
             return False
         return any(operation[OPCODE] not in _WITHOUT_KEYS for operation in operations)
 
