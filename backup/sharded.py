@@ -2,7 +2,7 @@
 
 Other keyspaces use the revision to track the progress of a restore. That does not work here,
 because each Raft group counts its own revisions. Instead, each key is created by an idempotent
-request, and a resumed restore compares the stored keys with the backup to find what is missing.
+request, and a resumed restore sends it again.
 """
 
 from collections import deque
@@ -23,8 +23,6 @@ from ..client import (
 )
 from ..client.admin.revisions import LONG_CLOCK
 from ..client.bulk import NOTICE_S
-from ..kv.clerk.op.values import space_name
-from ..kv.commands.audit import RecordRegionRestore
 from ..kv.commands.transaction import Transaction
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
@@ -124,14 +122,14 @@ class ShardedRestore:
         Raises:
             BackupError: A key already exists with a different value, and `force` is not set.
         """
-        in_flight: deque[tuple[Sequence[Entry], Future[op.TxnResult]]] = deque()
+        in_flight: deque[tuple[Sequence[Entry], Future[bool]]] = deque()
 
         def finish_oldest() -> None:
             entries, future = in_flight.popleft()
             error = future.exception()
             # A block may exceed the limits of a transaction across regions.
             is_refused = isinstance(error, NotApplied) and not isinstance(error, Unavailable)
-            if is_refused or not future.result().succeeded:
+            if is_refused or not future.result():
                 self._write_each(entries, leases, force=force)
             on_progress(len(entries))
 
@@ -139,7 +137,7 @@ class ShardedRestore:
             if index in self.blocks_done:
                 on_progress(len(block.items))
                 continue
-            future = self._clerk.submit(_fill_empty_range(block, leases))
+            future = self._clerk.submit(_fill_empty_range(block, leases, force=force))
             in_flight.append((block.items, future))
             if len(in_flight) == BLOCKS_IN_FLIGHT:
                 finish_oldest()
@@ -164,51 +162,25 @@ class ShardedRestore:
                 raise BackupError(OTHER_WRITER)
 
 
-def restore_region(clerk: Clerk, backup: BackupReader, region: int, on_progress: OnProgress) -> int:
-    """Create the backup's keys that are missing from a region's range, and return their number.
+def _fill_empty_range(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> Request[bool]:
+    """Build the request that restores a whole block, unless its range already has a key.
 
-    No existing key is changed, so clients may keep writing.
-
-    Raises:
-        BackupError: The region does not exist, or its space is not in the backup.
+    Its result is whether the block is done. Without `force`, that includes a range which an
+    interrupted restore has filled.
     """
-    regions = clerk.admin.regions(include_sealed=True)  # it may split before a retry
-    info = next((each for each in regions if each.id == region), None)
-    if info is None:
-        raise BackupError(f"no sharded space has a region {region}: see `kvorum region list`")
-    names = {space.name.decode(errors="replace"): space.name for space in backup.summary.spaces}
-    if info.space not in names:
-        raise BackupError(f"region {region} is in space {info.space}, which is not in the backup")
-    name = names[info.space]
-    created = 0
-    clerk.call(Request(RecordRegionRestore(space_name(name), region)))
-
-    def in_region(block: BackupBlock) -> list[Entry]:
-        entries = block.items if block.space == name else ()
-        return [e for e in entries if info.start <= e.key and (not info.end or e.key < info.end)]
-
-    entries = (entry for block in backup.blocks() for entry in in_region(block))
-    leases = RestoredLeases(clerk, entries, LONG_CLOCK.fresh_revision(0))
-    # The region's recovery has already ended the original leases.
-    leases.create(end_originals=False)
-    try:
-        for block in backup.blocks():
-            results = clerk.space(name).batch(map(leases.put_if_missing, in_region(block)))
-            created += sum(result.succeeded for result in results)
-            on_progress(len(block.items))
-    finally:
-        # Give the leases their real TTLs even after an error. A second attempt chooses other IDs,
-        # so these leases would otherwise keep their keys for `HOLD_MS`.
-        leases.start()
-    return created
-
-
-def _fill_empty_range(block: BackupBlock, leases: RestoredLeases) -> Request[op.TxnResult]:
-    """Build the request that restores a whole block, unless its range already has a key."""
     space, _, entries = block
-    is_empty = op.missing(start=entries[0].key, end=entries[-1].key + b"\0")
-    command = Transaction((is_empty,), leases.put_commands(space, entries), ())
-    return Request(command, parse=lambda raw, _: op.TxnResult(*raw))
+    start = entries[0].key
+    end = entries[-1].key + b"\0"
+    is_empty = op.missing(start=start, end=end)
+    count = op.count(start=start, end=end)
+    otherwise = () if force else (count.command,)
+
+    def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> bool:
+        was_empty, results = raw
+        return was_empty or (not force and count.returns(results[0]) == len(entries))
+
+    command = Transaction((is_empty,), leases.put_commands(space, entries), otherwise)
+    return Request(command, parse=parse)
 
 
 def _write_key(put: Request[int], key: bytes, *, force: bool) -> Request[Any]:

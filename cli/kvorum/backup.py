@@ -8,15 +8,15 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
 from ...backup.create import Backup
 from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
-from ...backup.restore import Restore
-from ...backup.sharded import restore_region
+from ...backup.restore import Restore, restore_target
+from ...backup.selective import KeyState, Selection, SelectiveRestore
 from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
@@ -24,7 +24,7 @@ from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
-from ..commands import Group, describe_error, on_sigterm
+from ..commands import Group, describe_error
 from ..durations import parse_duration
 from ..files import (
     FILE,
@@ -37,11 +37,22 @@ from ..files import (
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
 from ..progress import KeyCounter, spinner
+from ..termination import if_interrupted, on_termination
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 """The delay before a failed backup is retried. It doubles after each consecutive failure."""
+
+RUN_STOPPED = "only complete backups were kept. Repeat the command to take another"
+
+RESTORE_UNFINISHED = (
+    "the restore has not finished: repeat the same `kvorum backup restore` command. If it has begun"
+    " to write, the cluster serves no keys until then, and `kvorum status` says how to abandon it"
+)
+MERGE_UNFINISHED = (
+    "only some keys may have been restored: repeat the same `kvorum backup restore` command"
+)
 
 _fast_option = click.option(
     "--fast", is_flag=True, help="Read ahead even while clients are writing."
@@ -64,6 +75,7 @@ def backup() -> None:
 @_without_option
 @cluster_options
 @connection_options
+@if_interrupted("the backup is incomplete, and no file was replaced. Repeat the command")
 def create(
     selector: Selector,
     connection: ConnectionOptions,
@@ -95,7 +107,7 @@ def create(
         "kvorum backup run /var/backups/kvorum --keep 28 --every 6h",
     ],
     exit_codes={
-        ExitCode.OK: "Success. With --every: stopped by SIGTERM.",
+        ExitCode.OK: "Success. With --every: stopped by SIGTERM or SIGHUP.",
         ExitCode.FAILED: "The backup failed, or an old one could not be deleted.",
     },
 )
@@ -116,6 +128,7 @@ def create(
 @_without_option
 @cluster_options
 @connection_options
+@if_interrupted(RUN_STOPPED)
 def run(
     selector: Selector,
     connection: ConnectionOptions,
@@ -146,7 +159,7 @@ def run(
         with keep_node_running(selector, connection):
             _add_backup(current, start, directory, keep)
 
-    with _exit_on_sigterm(ExitCode.OK if every else ExitCode.FAILED):
+    with _exit_on_termination(ExitCode.OK if every else ExitCode.FAILED):
         target = client_target(selector, connection)
         if every is None:
             with keep_node_running(selector, connection):
@@ -158,61 +171,75 @@ def run(
 @backup.command(
     examples=[
         "kvorum backup restore monday.kvorum --data /srv/new",
+        "kvorum backup restore monday.kvorum --prefix users/ --dry-run",
+        "kvorum backup restore monday.kvorum --space orders",
         "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
     ]
 )
 @click.argument("file", type=FILE)
-@click.option("--force", is_flag=True, help="Restore into a non-empty cluster, overwriting keys.")
+@click.option("--space", metavar="NAME", help="Only add the missing keys of this space.")
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    help="Only add the missing keys with this prefix, in --space or else the default space.",
+)
 @click.option(
     "--region",
     type=click.IntRange(min=1),
     metavar="ID",
     help="Only add the keys that are missing from this region of a sharded space.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also overwrite existing keys. Without --space or --prefix, that affects every space.",
+)
+@click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
 @cluster_options
 @connection_options
 def restore(
     selector: Selector,
     connection: ConnectionOptions,
     file: Path,
+    space: str | None,
+    prefix: str | None,
     region: int | None,
     *,
     force: bool,
+    dry_run: bool,
 ) -> None:
-    """Restore FILE into a running, empty cluster.
+    """Restore FILE, or some of its keys.
 
-    An interrupted restore resumes if you run it again. FILE can be - for standard input.
+    The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
+    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. FILE
+    can be - for standard input.
     """
+    selection = None
+    if space is not None or prefix is not None:
+        selection = Selection.of_prefix(os.fsencode(space or ""), os.fsencode(prefix or ""))
+    is_whole = not (selection or region)
     if region and force:
         raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
+    if region and selection:
+        raise ConfigError("--region cannot be combined with --space or --prefix")
+    if dry_run and is_whole:
+        raise ConfigError("--dry-run needs --space, --prefix or --region")
     started, target = time.monotonic(), client_target(selector, connection)
+    unfinished = RESTORE_UNFINISHED if is_whole and not force else MERGE_UNFINISHED
     with (
+        if_interrupted("nothing was written" if dry_run else unfinished),
         _open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
-        BulkClerk(target, wait_reporter()) as clerk,
+        BulkClerk(restore_target(target, reader) if is_whole else target, wait_reporter()) as clerk,
     ):
         _verify(reader)  # first, so that a corrupt backup changes nothing
         if region:
-            with KeyCounter(reader.summary.keys, "Restoring") as bar:
-                keys = restore_region(clerk, reader, region, bar.advance)
-            report(f"restored {keys:,} missing keys of region {region}", done=True, keys=keys)
-            return
-        with spinner("Checking the backup and the cluster"):
-            job = Restore(clerk, reader, force=force)
-        if (reader.header.created_at_us or 0) > time.time() * 1e6:
-            warn(
-                f"the backup is dated {reader.header.created_at}, which is in the future. If this"
-                " machine's clock is wrong, restart the clients that used an earlier restore"
-            )
-        if job.is_finished:
-            warn("this backup has already been restored, so nothing is written")
-        elif job.blocks_done:
-            warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
-        if job.sharded_blocks_done and not job.is_finished:
-            warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-        with KeyCounter(reader.summary.keys, "Restoring") as bar:
-            job.run(bar.advance, _warn_of_slow_split)
-    _report("restored", reader.header, reader.summary, started)
+            selection = Selection.of_region(clerk, reader, region)
+        if selection:
+            _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
+        else:
+            _restore_all(clerk, reader, unfinished, force=force)
+            _report("restored", reader.header, reader.summary, started)
 
 
 @backup.command(examples=["kvorum backup inspect monday.kvorum"])
@@ -248,12 +275,76 @@ def inspect(file: Path) -> None:
     exit_codes={ExitCode.FAILED: "The backup is corrupt or incomplete."},
 )
 @click.argument("file", type=FILE)
+@if_interrupted("the backup has not been verified. Repeat the command")
 def verify(file: Path) -> None:
     """Read a whole backup and check its integrity."""
     started = time.monotonic()
     with _open_backup(file) as reader:
         _verify(reader)
     _report("verified", reader.header, reader.summary, started)
+
+
+def _restore_all(clerk: Clerk, reader: BackupReader, unfinished: str, *, force: bool) -> None:
+    with spinner("Checking the backup and the cluster"):
+        job = Restore(clerk, reader, force=force)
+    if (reader.header.created_at_us or 0) > time.time() * 1e6:
+        warn(
+            f"the backup is dated {reader.header.created_at}, which is in the future. If this"
+            " machine's clock is wrong, restart the clients that used an earlier restore"
+        )
+    if job.is_finished:
+        warn("this backup has already been restored, so nothing is written")
+    elif job.blocks_done:
+        warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
+    if job.sharded_blocks_done and not job.is_finished:
+        warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
+    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
+        job.run(bar.advance, _warn_of_slow_split)
+
+
+def _restore_selection(
+    clerk: Clerk, reader: BackupReader, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    with spinner("Selecting the keys"):
+        job = SelectiveRestore(clerk, reader, selection)
+    if dry_run:
+        with KeyCounter(job.key_count, "Comparing") as bar:
+            job.compare(bar.advance)
+    else:
+        with KeyCounter(job.key_count, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
+            job.run(bar.advance, _warn_of_slow_split, force=force)
+    _report_selection(job, selection, force=force, dry_run=dry_run)
+
+
+def _report_selection(
+    job: SelectiveRestore, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    verb, restored = ("would restore", job.found) if dry_run else ("restored", job.written)
+    amount = f"{restored[KeyState.MISSING]:,} missing"
+    if force:
+        amount += f" and {restored[KeyState.DIFFERENT]:,} different"
+    lines = [f"{verb} {amount} keys of {selection.description}"]
+    if job.is_space_missing:
+        lines.append(f"{verb} the space itself, with its options")
+    fields: dict[str, Any] = {"space_missing": job.is_space_missing, "examples": {}}
+    for state in KeyState:
+        examples = [key.decode(errors="backslashreplace") for key in job.examples[state]]
+        label = "skipped because of a lease" if state is KeyState.LEASED else state.value
+        line = f"  {job.found[state]:,} {label}"
+        if dry_run and examples:
+            line += f", such as {', '.join(map(repr, examples))}"
+        lines.append(line)
+        fields[state.value] = job.found[state]
+        fields["examples"][state.value] = examples
+    report("\n".join(lines), keys=job.written.total(), **fields)
+
+
+@contextmanager
+def _if_failed(advice: str) -> Iterator[None]:
+    try:
+        yield
+    except KvorumError as error:
+        raise OperationError(f"{error}; {advice}") from None
 
 
 def _verify(reader: BackupReader) -> None:
@@ -299,7 +390,7 @@ def _add_backup(
     with BulkClerk(target, wait_reporter()) as clerk:
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
-        with _before_sigterm(directory.discard):
+        with _before_termination(directory.discard):
             summary = _write(job, directory.add(_verify), path)
         _record(job, clerk)
     try:
@@ -334,23 +425,24 @@ def _repeat(back_up: Callable[[], None], interval_s: float) -> None:
         time.sleep(delay_s)
 
 
-def _exit_on_sigterm(code: ExitCode) -> AbstractContextManager[None]:
-    """Make SIGTERM end the process at once, even if it is PID 1 in a container.
+def _exit_on_termination(code: ExitCode) -> AbstractContextManager[None]:
+    """Make SIGTERM and SIGHUP end the process at once, even if it is PID 1 in a container.
 
     The handler calls `os._exit` instead of raising an exception, because Python would ignore the
     exception if the signal arrived during a `__del__` method.
     """
 
-    def stop(*_: object) -> None:
+    def stop(number: int, _frame: FrameType | None) -> None:
+        message = f"kvorum: stopped by {signal.Signals(number).name}: {RUN_STOPPED}\n"
         with suppress(OSError):
-            os.write(2, b"kvorum: stopped by SIGTERM\n")
+            os.write(2, message.encode())
         os._exit(code)
 
-    return on_sigterm(stop)
+    return on_termination(stop)
 
 
-def _before_sigterm(clean_up: Callable[[], None]) -> AbstractContextManager[None]:
-    """Within the block, make SIGTERM call `clean_up` first and then the existing handler."""
+def _before_termination(clean_up: Callable[[], None]) -> AbstractContextManager[None]:
+    """Within the block, make those signals call `clean_up` and then the existing handler."""
     stop = signal.getsignal(signal.SIGTERM)
     assert callable(stop)
 
@@ -358,7 +450,7 @@ def _before_sigterm(clean_up: Callable[[], None]) -> AbstractContextManager[None
         clean_up()
         stop(number, frame)
 
-    return on_sigterm(handle)
+    return on_termination(handle)
 
 
 @contextmanager
