@@ -1,8 +1,8 @@
 """Runs this machine's nodes as child processes, restarts them, and monitors the whole cluster."""
 
-import errno
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple, Protocol
 
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus
@@ -116,6 +116,7 @@ class Supervisor:
         self._stops_requested = 0
         self._stops_handled = 0
         self._next_log_rotation = 0.0
+        self._failing_writes: set[str] = set()
 
     def run(self) -> int:
         """Run until a stop was requested and all nodes have exited. Return the exit code."""
@@ -167,7 +168,20 @@ class Supervisor:
             self._next_log_rotation = now + LOG_ROTATION_INTERVAL_S
             for name in (*self._children, "launcher"):
                 log = log_path(self._config.data_directory, name)
-                rotate_log(log, self._config.logging.file_bytes_max)
+                rotate = partial(rotate_log, log, self._config.logging.file_bytes_max)
+                self._try_write(f"rotate {log}", rotate)
+
+    def _try_write(self, description: str, write: Callable[[], None]) -> bool:
+        """Return whether `write` succeeded. A failure is logged once, and stops no node."""
+        try:
+            write()
+        except OSError as error:
+            if description not in self._failing_writes:
+                self._emit(f"cannot {description}, and will keep trying: {error}")
+            self._failing_writes.add(description)
+            return False
+        self._failing_writes.discard(description)
+        return True
 
     def _status_interval_s(self) -> float:
         if not self._has_started:
@@ -215,12 +229,9 @@ class Supervisor:
             self._non_voters = listed.keys() - self._status.voters
         known = self._monitor.known
         if known != self._known_members:
-            try:
-                write_members_file(self._config.data_directory, known)  # nodes read it on startup
-            except OSError as error:
-                if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
-                    raise
-                return  # the running nodes keep serving, and the next turn tries again
+            save = partial(write_members_file, self._config.data_directory, known)
+            if not self._try_write("save the member list", save):
+                return  # nodes read that file on startup
             self._known_members = known
             previous = self._config.nodes
             self._config = self._config.with_nodes(known.nodes(previous))

@@ -24,9 +24,17 @@ def rotate_log(log: Path, bytes_max: int) -> None:
 
     The node keeps the file open, so it cannot be renamed. A line written between the copy and the
     truncation is lost.
+
+    Raises:
+        OSError: The log could not be rotated, and is unchanged.
     """
     if log.exists() and log.stat().st_size > bytes_max:
-        shutil.copyfile(log, log.with_name(f"{log.name}.1"))
+        previous = log.with_name(f"{log.name}.1")
+        try:
+            shutil.copyfile(log, previous)
+        except OSError:
+            previous.unlink(missing_ok=True)  # a partial copy would keep the disk full
+            raise
         os.truncate(log, 0)
 
 
