@@ -10,6 +10,9 @@ NEWEST_WITH_WHEELS=14
 
 LOG=.venv/install.log
 
+# Marks an environment that this script created, and may therefore clear.
+MARKER=.venv/.created-by-make
+
 fail() {
     printf 'make: %s\n' "$@" >&2
     exit 1
@@ -80,14 +83,28 @@ import os, sys, sysconfig
 sys.exit(os.path.isdir(sysconfig.get_path("purelib")))' 2>/dev/null
 }
 
+set_aside_unless_ours() {
+    [ -e .venv ] || [ -L .venv ] || return 0
+    [ ! -e "$MARKER" ] || return 0
+    number=1
+    while [ -e ".venv.old$number" ] || [ -L ".venv.old$number" ]; do
+        number=$((number + 1))
+    done
+    mv .venv ".venv.old$number"
+    echo "make: moved .venv to .venv.old$number, because it must be replaced and may hold your files"
+}
+
 create() {
     if is_outdated; then
-        rm .venv/bin/python*
+        set_aside_unless_ours
+        rm -f .venv/bin/python*
     fi
     choose_python
     if [ "$(describe .venv/bin/python)" != "$(describe "$python")" ]; then
+        set_aside_unless_ours
         echo "make: creating .venv with $("$python" --version) from $python"
         "$python" -m venv --clear .venv
+        : >"$MARKER"
     fi
 }
 

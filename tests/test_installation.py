@@ -44,7 +44,7 @@ class Machine:
         self.directory = directory
         self._programs = directory / "bin"
         self._programs.mkdir()
-        for name in ("sh", "tr", "sed", "grep", "paste", "tail"):
+        for name in ("sh", "tr", "sed", "grep", "paste", "tail", "mv"):
             (self._programs / name).symlink_to(str(shutil.which(name)))
         script = (ROOT / "venv.sh").read_text()
         (directory / "venv.sh").write_text(script.replace("/usr/bin/python3", "/missing"))
@@ -113,6 +113,19 @@ def test_a_working_environment_is_kept_until_another_python_is_named(machine):
     assert machine.run("create", PYTHON="python3").returncode == 1
     assert installed.exists()
     assert machine.create(PYTHON="python3.12") == "Python 3.12.0"
+
+
+@pytest.mark.slow
+def test_only_an_environment_that_make_created_is_cleared(machine):
+    machine.install_python("python3.12", 12)
+    machine.install_python("python3.13", 13)
+    for name in (".venv", ".venv.old1"):
+        (machine.directory / name / "mine").mkdir(parents=True)
+
+    assert "moved .venv to .venv.old2" in machine.run("create").stdout
+    assert machine.create(PYTHON="python3.13") == "Python 3.13.0"
+
+    assert [path.name for path in machine.directory.glob(".venv.old*/*")] == ["mine", "mine"]
 
 
 @pytest.mark.slow
