@@ -57,7 +57,7 @@ from ..storage.damage import crash_reports
 from ..storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
 from ..storage.directory import NodeDirectory, lock_node, open_environments, set_aside
 from ..storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
-from ..storage.identity import Identity, MemberFile
+from ..storage.identity import Identity, MemberFile, check_not_renamed
 from ..storage.lmdb_env import RESERVE, free_bytes
 from ..storage.log import EMPTY_LOG, LogStore
 from ..storage.log_writer import LogWriter
@@ -131,6 +131,7 @@ def run(
             config, name, data, log, partitioned or Event(), notifier, gateway_counters
         )
         identity = Identity(process.key.cluster, process.address.node_id)
+        check_not_renamed(process.path, identity)
         code = FINISHED
         while code == FINISHED:
             member = lock_node(process.path, identity, create_member_key)

@@ -6,6 +6,7 @@ the node's bootstrap state, and serves as the directory's lock.
 
 import fcntl
 import json
+import os
 from pathlib import Path
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -139,6 +140,40 @@ class MemberFile:
         self.state = state
 
 
+def node_directories(data: Path) -> list[Path]:
+    """Return the subdirectories that a node has used, whether or not a config lists that node.
+
+    A node's name has no dot, so copies that were set aside, such as NODE.damaged, are left out.
+    """
+    candidates = (path for path in sorted(data.glob("*")) if "." not in path.name)
+    # Unlike `Path.is_file`, this does not raise for lost+found, which only root may enter.
+    return [path for path in candidates if os.path.isfile(path / MEMBER_FILE)]  # noqa: PTH113
+
+
+def read_owner(directory: Path) -> Identity | None:
+    """Return whose data a directory holds, or None if its `member` file is missing or damaged."""
+    try:
+        lines = (directory / MEMBER_FILE).read_bytes().split(b"\n")[:-1]
+        fields = _parse_line(lines[-1])
+        return Identity(*(fields[name] for name in Identity._fields))
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, *_PARSE_ERRORS):
+        return None
+
+
+def check_not_renamed(directory: Path, identity: Identity) -> None:
+    """Raise `StorageUnusable` if a node would start empty beside its data under another name."""
+    if has_joined(directory):
+        return
+    for other in node_directories(directory.parent):
+        if has_joined(other) and read_owner(other) == identity:
+            raise StorageUnusable(
+                f"{directory.name} has no data, but {other} holds the data of its ID,"
+                f" {identity.node}. If you renamed the node in the config, change the name back to"
+                f" {other.name}. If that directory is an obsolete copy, move it out of"
+                f" {directory.parent}"
+            )
+
+
 def has_joined(directory: Path) -> bool:
     """Return whether a node's directory has taken part in a cluster. The node may be running."""
     try:
@@ -173,7 +208,11 @@ def _check_owner(path: Path, owner: Identity, expected: Identity) -> None:
         )
     if owner.cluster != expected.cluster:
         raise StorageUnusable(
-            f"{path} belongs to cluster {owner.cluster}, not to {expected.cluster}"
+            f"{path} belongs to cluster {owner.cluster}, not to {expected.cluster}: check that the"
+            " right volume is mounted, and that cluster.key has not been replaced"
         )
     if owner.node != expected.node:
-        raise StorageUnusable(f"{path} belongs to node {owner.node}, not to node {expected.node}")
+        raise StorageUnusable(
+            f"{path} belongs to node {owner.node}, not to node {expected.node}: check that the"
+            " right volume is mounted, and the node's ID in the config"
+        )

@@ -17,7 +17,7 @@ from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import KeySource, client_port_keys, read_key
-from ...storage.identity import has_joined
+from ...storage.identity import has_joined, node_directories
 from ..local.handle import OperationError
 
 POLL_INTERVAL_S = 0.05
@@ -38,8 +38,8 @@ def bootstrap_cluster(
         OperationError: The timeout expired.
     """
     key, deadline = read_key(config.data_directory), time.monotonic() + timeout_s
-    for directory in sorted(config.data_directory.glob("*/")):
-        if "." not in directory.name and has_joined(directory):  # not NODE.damaged or NODE.older
+    for directory in node_directories(config.data_directory):
+        if has_joined(directory):
             raise _already_exists(f"{directory} holds data of that cluster")
     has_begun = False
     with closing(_poller(config)) as poller:
