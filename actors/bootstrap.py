@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from ..config import member_address
 from ..messages.hello import MemberStage, MemberState
 from ..net.curve import ConnectionProbe
+from ..net.keys import DIFFERENT_KEY_ADVICE
 from ..raftstore.bootstrap import Bootstrap
 from .connections.peers import PeerTransport
 from .connections.probe import ClusterProbe
@@ -147,7 +148,7 @@ def bootstrap_wait_reason(
     """
     name = names[node]
     if foreign:
-        return f"{min(foreign)} has a different cluster.key: copy the same file to every host"
+        return f"{min(foreign)} has a different cluster.key: {DIFFERENT_KEY_ADVICE}"
     if bootstrap.unlisted:
         return f"{CLUSTER_EXISTS}: {name} is waiting for member {min(bootstrap.unlisted)}"
     if bootstrap.mismatched:

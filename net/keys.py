@@ -37,6 +37,16 @@ RELOAD_S = 0.2
 
 GENERATION_MAX = 2**31
 
+LOST_KEY_ADVICE = (
+    "copy the key from another host or from the deployment directory. If every copy is lost,"
+    " `kvorum recover` saves a node's data under a new key, but clients lose their leases"
+)
+
+DIFFERENT_KEY_ADVICE = (
+    "check the addresses in the config, and the mounted volumes. Replace the key only on a host"
+    " whose nodes have no data yet, because data is unusable without its own key"
+)
+
 _MALFORMED = (ValueError, TypeError, KeyError, AttributeError, RecursionError, zmq.ZMQError)
 _EXPORTED = re.compile(r"([0-9a-f]{12})-([0-9a-f]{64})(?:-([0-9]{1,10})(?:-([0-9a-f]{64}))?)?")
 
@@ -165,13 +175,16 @@ def read_key(data: Path) -> ClusterKey:
         return _parse(file.read_text())
     except FileNotFoundError:
         raise ConfigError(
-            f'there is no {FILE} in {data}: run "kvorum key create" once,'
-            " and copy the file to the data directory of every host"
+            f"there is no {FILE} in {data}: check the path, and that the data volume is mounted."
+            f" Otherwise {LOST_KEY_ADVICE}"
         ) from None
     except OSError as error:
-        raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
+        raise ConfigError(
+            f"{file} cannot be read ({error.strerror}): check its owner, and run this command as"
+            " the node's user"
+        ) from None
     except _MALFORMED:
-        raise ConfigError(f"{file} is damaged: copy it from another host") from None
+        raise ConfigError(f"{file} is damaged: {LOST_KEY_ADVICE}") from None
 
 
 def follow_key(data: Path) -> KeySource:
@@ -223,9 +236,14 @@ def read_cluster_id(data: Path) -> str:
         return ""
 
 
+def new_key() -> ClusterKey:
+    """Generate the ID and the secret of a new cluster."""
+    return ClusterKey(secrets.token_hex(CLUSTER_BYTES), _new_secret())
+
+
 def make_key(data: Path) -> ClusterKey:
     """Create cluster.key with mode 600 if it does not exist, and return the file's contents."""
-    install_key(data, ClusterKey(secrets.token_hex(CLUSTER_BYTES), _new_secret()))
+    install_key(data, new_key())
     return read_key(data)
 
 
@@ -243,7 +261,10 @@ def replace_key(data: Path, key: ClusterKey) -> None:
     """
     file, installed = data / FILE, read_key(data)
     if key.cluster != installed.cluster:
-        raise ConfigError(f"{file} belongs to cluster {installed.cluster}, not {key.cluster}")
+        raise ConfigError(
+            f"{file} belongs to cluster {installed.cluster}, not {key.cluster}: check the host and"
+            " --data"
+        )
     if not key.may_replace(installed):
         raise ConfigError(
             f"the key was rotated: {file} has generation {installed.generation}, which generation"

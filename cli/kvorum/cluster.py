@@ -11,7 +11,8 @@ from typing import NoReturn
 import click
 
 from ...client.admin.monitor import ClusterMonitor
-from ...cluster.admin import deployment, operations
+from ...cluster.admin import operations
+from ...cluster.admin.wipe import wipe_cluster
 from ...cluster.embedded.steward import Steward
 from ...cluster.launch import detach
 from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
@@ -245,19 +246,16 @@ def _print_audit(
 @click.option("--yes", is_flag=True, help="Delete the files instead of only listing them.")
 @cluster_options
 def wipe(selector: Selector, *, yes: bool) -> None:
-    """Delete all data of a stopped cluster."""
+    """Delete all data of a stopped cluster.
+
+    This deletes cluster.key and the nodes' data and logs in one data directory. It keeps other
+    files, and does not affect other hosts.
+    """
     cluster = select_local(selector)
-    if deployment.is_deployment(cluster.data) and not cluster.local_nodes:
-        raise ConfigError(
-            f"{cluster.data} holds the deployment files that `kvorum init` wrote: to wipe"
-            " the data, run this command on each host"
-        )
-    operations.check_stopped(cluster)
-    files = operations.cluster_files(cluster)
+    files = wipe_cluster(cluster, has_config_option=bool(selector.config), is_confirmed=yes)
     if not files:
         report(f"nothing to delete in {cluster.data}")
     elif yes:
-        data_directory.remove(cluster.data, files)
         report(f"wiped {cluster.data}")
     else:
         names = ", ".join(file.name for file in files)

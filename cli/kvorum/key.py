@@ -54,18 +54,21 @@ def create(selector: Selector) -> None:
     """Create cluster.key for a new multi-host cluster.
 
     Run this once, and copy cluster.key to the data directory of every host. For a cluster on a
-    single machine, `kvorum up` creates the key itself.
+    single machine, `kvorum up` creates the key itself. A new key cannot replace a lost one.
     """
-    data = ClusterHandle.select(selector, use_record=False).data
+    cluster = ClusterHandle.select(selector, use_record=False)
+    data = cluster.data
     file = data / FILE
     if file.exists():
-        raise ConfigError(f"{file} already exists: copy it to the data directory of every host")
+        raise ConfigError(f"{file} already exists: copy it to the hosts that have no key yet")
+    cluster.check_has_no_data()
     make_directory(data)
     mark_first_start(data)
     cluster_id = make_key(data).cluster
     report(
         f"created {file} for cluster {cluster_id}\n"
-        "Copy it to the data directory of every host, and keep it secret.",
+        "Copy it to the data directory of each host of the new cluster, and keep it secret.\n"
+        f"Never overwrite an existing {FILE}: the data next to it would become unusable.",
         cluster_id=cluster_id,
         file=str(file),
     )

@@ -9,15 +9,17 @@ from pathlib import Path
 import click
 
 from ...client.admin.status import leadership
-from ...cluster.local.data_directory import check_recovery_target
+from ...cluster.local.data_directory import has_running_node
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.recovery.rebuild import Recovery, recover_cluster
 from ...cluster.recovery.salvage import RegionPlan
+from ...cluster.recovery.target import check_recovery_target
 from ...cluster.status.members import query_nodes
 from ...cluster.status.regions import show_range
 from ...config import ConfigError
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import RegionState
+from ...net.curve import NoPublicKey
 from ...net.keys import FILE, client_port_keys, read_key
 from ..commands import Command
 from ..output import report, warn
@@ -52,7 +54,7 @@ def _parse_entries(_: click.Context, __: click.Parameter, texts: tuple[str, ...]
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="The new data directory. Default: the old path with the suffix -recovered, or"
-    " NODE.recovered inside it if its parent is not writable.",
+    " NODE.recovered inside it if it is a mount point or its parent is not writable.",
 )
 @click.option(
     "--discard-from",
@@ -70,7 +72,8 @@ def recover(
     """Recover from the permanent loss of a quorum.
 
     Verifies the data of NODE, and copies it into a new cluster in which it is the only voter.
-    Writes that NODE had not received are lost. The old data is not modified.
+    Writes that NODE had not received are lost, and so are the clients' leases. The old data is not
+    modified. The new cluster has a new key, so this also works if cluster.key is lost.
     """
     cluster = ClusterHandle.select(selector)
     node, data = cluster.config.node(name), cluster.data
@@ -122,9 +125,10 @@ def _describe_losses(recovery: Recovery) -> str:
 
 def _default_target(data: Path, name: str) -> Path:
     beside = data.with_name(f"{data.name}-recovered")
-    if beside.exists() or os.access(data.parent, os.W_OK):
+    is_volume = os.path.ismount(data) or not os.access(data.parent, os.W_OK)
+    if beside.exists() or not is_volume:
         return beside
-    return data / f"{name}.recovered"  # a container can write only to its volume
+    return data / f"{name}.recovered"
 
 
 def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> Iterator[str]:
@@ -165,12 +169,22 @@ def _region_fields(plan: RegionPlan) -> dict[str, list[int]]:
 
 
 def _check(cluster: ClusterHandle, name: str, into: Path, *, discards: bool) -> None:
-    if leader := leadership(response.status for response in query_nodes(cluster).values()).leader:
+    if not cluster.cluster_id and (cluster.data / name).exists():
+        warn(
+            f"{cluster.data} has no usable {FILE}. If another host still has the key, copy it here"
+            " instead of recovering, which loses nothing. Otherwise, stop all nodes first"
+        )
+    if leader := _find_leader(cluster):
         if discards:
             raise ConfigError(f"{leader} still leads the cluster: stop all nodes first")
         raise ConfigError(f"the cluster does not need recovery: {leader} is its leader")
-    if not (cluster.data / name).exists():
-        raise ConfigError(f"{name} has no data in {cluster.data}")
-    if not (cluster.data / FILE).exists():
-        raise ConfigError(f"there is no {FILE} in {cluster.data}: restore that file from a copy")
+    if has_running_node(cluster.data, name):
+        raise ConfigError(f"{cluster.data / name} is in use by another process: stop {name} first")
     check_recovery_target(into)
+
+
+def _find_leader(cluster: ClusterHandle) -> str | None:
+    try:
+        return leadership(response.status for response in query_nodes(cluster).values()).leader
+    except NoPublicKey:
+        return None

@@ -36,6 +36,7 @@ from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
+from ..local.deletion import check_cluster, is_node_directory
 from ..local.handle import ClusterHandle, OperationError
 from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
@@ -227,6 +228,9 @@ class MemberChanges:
         has_data = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
         if not (has_data or cluster.runs(node)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
+        check_cluster([directory], cluster.cluster_id)
+        if directory.exists() and not is_node_directory(directory):
+            raise ConfigError(f"{directory} holds other files: check --data, or move them away")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
                 f"wiping {name} would lose the quorum permanently: grow the cluster to three"
@@ -593,7 +597,7 @@ class MemberChanges:
     def _stop(self, name: str) -> None:
         if has_supervisor(self._cluster.data):
             apply_action(self._cluster, "stop", name)
-        elif has_running_node(self._cluster.data, name):
+        if has_running_node(self._cluster.data, name):
             raise ConfigError(f"{name} is running without a supervisor: stop it first")
 
 

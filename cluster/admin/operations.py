@@ -3,7 +3,7 @@
 import shlex
 import time
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -223,21 +223,6 @@ def _directory_of(status: Status) -> Path | None:
         return None
     # The process ID may be that of another machine or container.
     return data if read_cluster_id(data) == status.cluster_id else None
-
-
-def check_stopped(cluster: ClusterHandle) -> None:
-    """Raise `ConfigError` if the cluster's supervisor or any of its nodes is running."""
-    if data_directory.has_supervisor(cluster.data):
-        raise ConfigError(f"the cluster in {cluster.data} is running: stop it with `kvorum down`")
-    with suppress(NoPublicKey):  # cluster.key is missing, so no node can be running
-        if running := query_nodes(cluster):
-            raise ConfigError(f"these nodes are still running: {', '.join(running)}; stop them")
-
-
-def cluster_files(cluster: ClusterHandle) -> list[Path]:
-    """Return the cluster's files in its data directory, including those of removed nodes."""
-    nodes = (*cluster.config.nodes, *cluster.known_members().removed)
-    return data_directory.cluster_files(cluster.data, dict.fromkeys(node.name for node in nodes))
 
 
 def _region_reader(cluster: ClusterHandle) -> RegionReader:

@@ -524,11 +524,9 @@ def _key_files(survey: Survey) -> Iterator[Finding]:
             yield finding(OK, f"`kvorum up` will create {KEY_FILE}")
         else:
             problem, _, remedy = str(error).partition(": ")
-            if "cannot be read" in problem:
-                problem, remedy = str(error), "run this command as the node's user"
             is_needed = not survey.can_connect or any(not node.report for node in local)
             result = FAILED if is_needed else WARNING
-            yield finding(result, problem, f"Check --data, or {remedy}.")
+            yield finding(result, problem, _sentence(remedy))
     files = [data / KEY_FILE, *(data / node.name / "member.key" for node in local)]
     files += filter(None, [config.etcd.key or config.etcd.cert])
     modes = {file: mode for file in files if (mode := _mode(file)) is not None}
@@ -539,6 +537,10 @@ def _key_files(survey: Survey) -> Iterator[Finding]:
             yield finding(result, f"{file} has mode {mode:o}, so {who} can access it", fix)
     if modes and not any(mode & 0o066 for mode in modes.values()):
         yield finding(OK, "readable only by their owner")
+
+
+def _sentence(text: str) -> str:
+    return f"{text[:1].upper()}{text[1:]}."
 
 
 def _mode(file: Path) -> int | None:

@@ -15,8 +15,8 @@ from ...config import Config, ConfigError
 from ...messages.client import Status
 from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
+from ...net.keys import DIFFERENT_KEY_ADVICE, KeySource, client_port_keys, read_key
 from ...net.keys import FILE as KEY_FILE
-from ...net.keys import KeySource, client_port_keys, read_key
 from ...storage.identity import has_joined, node_directories
 from ..local.handle import OperationError
 
@@ -147,4 +147,4 @@ def _already_exists(evidence: str) -> ConfigError:
 
 
 def _different_key(name: str) -> ConfigError:
-    return ConfigError(f"{name} has a different {KEY_FILE}: copy the same file to every host")
+    return ConfigError(f"{name} has a different {KEY_FILE}: {DIFFERENT_KEY_ADVICE}")

@@ -6,19 +6,12 @@ They are a lock file, a control socket and a record of the options that it was s
 import fcntl
 import json
 import os
-import shutil
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from itertools import product
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
-from ...host import first_start, key_generation, members_file
-from ...host.audit import audit_files
+from ...config import LAUNCHER_RECORD, ConfigError
 from ...host.processes import wait_until
-from ...net import keys as cluster_key
-from ...platforms import make_directory, sync_directory
 from ...storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
@@ -37,16 +30,6 @@ RECOVERY_MARKER = "recovery.incomplete"
 """Exists from the start of `kvorum recover` until the new cluster's data is complete."""
 
 GITIGNORE, GITIGNORE_TEXT = ".gitignore", "# This directory holds the cluster's secret key.\n*\n"
-
-NODE_FILES = {"member", "member.key", "creating", "log", "state", "regions"}
-"""The names of the files and directories that a node creates in its own directory."""
-
-SHARED_FILES = (
-    *("launcher.log", "launcher.log.1", LAUNCHER_RECORD, SOCKET, LOCK),
-    *(members_file.FILE, cluster_key.FILE, first_start.FILE, key_generation.FILE),
-    *(EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS, DOWN_MARKER, UNINSTALLED_MARKER),
-)
-"""The names of the files that belong to the cluster or its supervisor, and not to one node."""
 
 LOCK_RETRY_S = 0.3
 """How long a starting supervisor keeps trying to lock the data directory.
@@ -85,51 +68,8 @@ def check_recovery_finished(data: Path) -> None:
     if os.path.lexists(data / RECOVERY_MARKER):
         raise ConfigError(
             f"the recovery into {data} did not finish, so it holds no usable data: run `kvorum"
-            " recover` again on the old data directory, or delete this one"
+            " recover` again on the old data directory"
         )
-
-
-@contextmanager
-def recovery_target(data: Path) -> Iterator[None]:
-    """Create an empty data directory that cannot be used unless the `with` block succeeds.
-
-    What an earlier, unfinished recovery left in the directory is deleted.
-
-    Raises:
-        ConfigError: The directory has other contents, or another recovery is writing to it.
-    """
-    marker = data / RECOVERY_MARKER
-    check_recovery_target(data)
-    make_directory(data)
-    with marker.open("a") as lock:
-        if not try_lock(lock.fileno(), fcntl.LOCK_EX):
-            raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
-        data.chmod(0o700)
-        _clear_recovery(data)
-        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
-        sync_directory(data)
-        try:
-            yield
-        except BaseException:
-            _clear_recovery(data)  # the marker stays, or `kvorum up` would create an empty cluster
-            raise
-        sync_directory(data)
-        marker.unlink()
-        sync_directory(data)
-
-
-def check_recovery_target(data: Path) -> None:
-    """Check that `kvorum recover` may write to the directory `data`, or raise `ConfigError`.
-
-    The directory must not exist, be empty, or be left over from an unfinished recovery.
-    """
-    is_reusable = data.is_dir() and ((data / RECOVERY_MARKER).exists() or not any(data.iterdir()))
-    if data.exists() and not is_reusable:
-        raise ConfigError(f"{data} already exists: choose another directory with --into")
-
-
-def _clear_recovery(data: Path) -> None:
-    remove(data, [path for path in data.iterdir() if path.name not in {RECOVERY_MARKER, GITIGNORE}])
 
 
 def has_supervisor(data: Path) -> bool:
@@ -191,35 +131,6 @@ def read_record(data: Path) -> LauncherRecord | None:
         return LauncherRecord(**{key: saved[key] for key in LauncherRecord._fields if key in saved})
     except (OSError, ValueError, TypeError):
         return None
-
-
-def cluster_files(data: Path, names: Iterable[str]) -> list[Path]:
-    """Return the existing files that belong to the named nodes, the cluster or its supervisor."""
-    suffixes = "", OLDER, DAMAGED, ".log", ".log.1"
-    files = [data / f"{name}{suffix}" for suffix, name in product(suffixes, names)]
-    files += [data / name for name in SHARED_FILES] + audit_files(data)
-    if (data / GITIGNORE).is_file() and (data / GITIGNORE).read_bytes() == GITIGNORE_TEXT.encode():
-        files.append(data / GITIGNORE)
-    return [path for path in files if path.exists() and not _is_foreign(path)]
-
-
-def _is_foreign(path: Path) -> bool:
-    """Return whether a directory has a node's name but holds unrelated files, not node data."""
-    member = path / "member"
-    if path.name == SOCKETS or not path.is_dir() or (member.exists() and member.stat().st_size):
-        return False
-    return any(file.name not in NODE_FILES for file in path.iterdir())
-
-
-def remove(data: Path, paths: Iterable[Path]) -> None:
-    """Delete the given files and directories. Then delete the `data` directory if it is empty."""
-    for path in paths:
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
-    if data.exists() and not any(data.iterdir()):
-        data.rmdir()
 
 
 def try_lock(lock: int, kind: int) -> bool:

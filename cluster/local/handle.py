@@ -23,8 +23,9 @@ from ...host.members_file import KnownMembers, read_members_file
 from ...host.processes import wait_until
 from ...net.addresses import is_local
 from ...net.keys import FILE as KEY_FILE
-from ...net.keys import make_key, read_cluster_id, read_key
+from ...net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
 from ...platforms import pid_namespace
+from ...storage.identity import node_directories
 from .control import Report, send_request
 from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
 
@@ -263,30 +264,40 @@ class ClusterHandle(NamedTuple):
         Raises:
             ConfigError: The key file is corrupt or missing, or the data belongs to other nodes.
         """
-        data, nodes = self.data, self.config.nodes
+        data = self.data
         self._check_data_belongs_to_nodes()
         if not (data / KEY_FILE).exists():
-            for node in nodes:
-                if any((data / node.name).glob("*")):
-                    raise ConfigError(
-                        f"{data} has data of {node.name} but no {KEY_FILE}: restore the key that"
-                        " the node was started with, or delete the data with `kvorum wipe`"
-                    )
-            if all(map(self.runs, nodes)):
-                mark_first_start(data)
-                make_key(data)
+            self.check_has_no_data()
+            if not all(map(self.runs, self.config.nodes)):
+                raise ConfigError(
+                    f"there is no {KEY_FILE} in {data}: check the path, and that the data volume is"
+                    " mounted. Otherwise copy the key from another host. Only if no host has one,"
+                    " run `kvorum key create` for a new cluster, which cannot use any existing data"
+                )
+            mark_first_start(data)
+            make_key(data)
         read_key(data)
+
+    def check_has_no_data(self) -> None:
+        """Raise `ConfigError` if the directory has data that a new cluster.key would not fit."""
+        configured = [self.data / node.name for node in self.config.nodes]
+        for directory in (*configured, *node_directories(self.data)):
+            if any(directory.glob("*")):
+                raise ConfigError(
+                    f"{self.data} has data of {directory.name} but no {KEY_FILE}: {LOST_KEY_ADVICE}"
+                )
 
     def _check_data_belongs_to_nodes(self) -> None:
         # Added nodes are recorded only in members.json. If that file is lost, the configured nodes
         # would start empty, and wait forever next to the existing data.
         configured = {node.name for node in self.config.nodes}
         removed = {node.name for node in self.known_members().removed}
-        on_disk = {file.parent.name for file in self.data.glob("*/member")}
+        on_disk = {directory.name for directory in node_directories(self.data)}
         if (unknown := on_disk - configured - removed) and not on_disk & configured:
             raise ConfigError(
                 f"{self.data} has data of {', '.join(sorted(unknown))} but not of any configured"
-                " node: add those nodes to the config file, or use another data directory"
+                " node: list those nodes in the config file under these names, or use another data"
+                " directory"
             )
 
 

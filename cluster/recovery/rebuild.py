@@ -32,23 +32,25 @@ from ...messages.payload import (
     encode_payload,
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
-from ...net.keys import make_key, read_key, write_private_file
+from ...net.keys import read_cluster_id, read_key, write_private_file
 from ...net.member_key import create_member_key
 from ...platforms import sync
 from ...raft.membership import memberships_in
 from ...storage.boot import RecoveredState, load_region
 from ...storage.directory import NodeDirectory, copy_node, lock_node, open_environments
 from ...storage.errors import REBUILD_HINT, STATE, Damaged, DiskFailed, OutOfSpace, StorageUnusable
-from ...storage.identity import Identity
+from ...storage.identity import MEMBER_FILE, Identity, read_owner
 from ...storage.lmdb_env import ReadFailed
 from ...storage.log import LogStore
 from ...storage.peers import PeerDirectory, check_state
 from ...storage.state import StateStore
-from ..local.data_directory import recovery_target
 from .discard import Discard, Replayer
 from .salvage import RegionPlan, copy_peers, intact_peers, plan_regions
+from .target import recovery_target
 
-RECOVERY_HINT = "recover from another node, or restore a backup"
+RECOVERY_HINT = "recover from another node, or restore a backup, which loses all later writes"
+
+NO_DATA = "{name} has no data in {data}: check --data, and that its volume is mounted"
 
 SESSION = 1
 """An arbitrary client session ID for the writes that recovery appends to the Raft log."""
@@ -89,16 +91,16 @@ def recover_cluster(
         ConfigError: The node has no usable data, an entry cannot be applied or discarded, or the
             copy failed.
     """
-    key = read_key(data)
+    identity = Identity(_cluster_of(data, name), node)
     replayer = Replayer(discard_from or {})
     try:
         with ExitStack() as stack:
             if into is not None:
-                stack.enter_context(recovery_target(into))
-            directory = _open_verified(data / name, Identity(key.cluster, node), stack)
+                stack.enter_context(recovery_target(into, name))
+            directory = _open_verified(data / name, identity, stack)
             stage = directory.member.state.stage
             if stage is MemberStage.WAITING or (end := _last_position(_load(directory))) == (0, 0):
-                raise ConfigError(f"{name} has no data in {data}")
+                raise ConfigError(NO_DATA.format(name=name, data=data))
             machine = replayer.replay(
                 SYSTEM_REGION, SYSTEM_REGION, StateStore(directory.state), _load(directory)
             )
@@ -124,6 +126,25 @@ def recover_cluster(
         raise ConfigError(f"{data / name} cannot be copied: {error}") from None
     except (StorageUnusable, OutOfSpace, DiskFailed, UnsupportedFeatureLevel) as error:
         raise ConfigError(str(error).replace(REBUILD_HINT, RECOVERY_HINT)) from None
+
+
+def _cluster_of(data: Path, name: str) -> str:
+    """Return the cluster ID in a node's own directory, because cluster.key may be lost."""
+    path = data / name
+    if not path.exists():
+        raise ConfigError(NO_DATA.format(name=name, data=data))
+    owner = read_owner(path)
+    if owner is None:
+        raise ConfigError(
+            f"{path / MEMBER_FILE} is missing or damaged: check --data, and that the volume is"
+            f" mounted. Otherwise {RECOVERY_HINT}"
+        )
+    if read_cluster_id(data) not in {"", owner.cluster}:
+        raise ConfigError(
+            f"{path} belongs to cluster {owner.cluster}, but cluster.key does not: check that the"
+            " right volume is mounted. If the key is the wrong one, move it away and run this again"
+        )
+    return owner.cluster
 
 
 def _replay_regions(directory: NodeDirectory, plan: RegionPlan, replayer: Replayer) -> None:
@@ -169,7 +190,7 @@ def _copy(
 ) -> None:
     """Copy the surviving node's data to `into`, the data directory of the recovered cluster."""
     node = directory.member.identity.node
-    identity = Identity(make_key(into).cluster, node)
+    identity = Identity(read_key(into).cluster, node)
     write_members_file(into, known._replace(cluster_id=identity.cluster))
     copy_node(directory, into / name, identity, create_member_key)
     for file in audit_files(directory.path.parent, name):

@@ -1,0 +1,88 @@
+"""The directory into which `kvorum recover` writes the new cluster.
+
+Until the data is complete, a marker file keeps other commands from using the directory. The marker
+names the new cluster and its node, so that the next attempt deletes only what this one wrote.
+"""
+
+import fcntl
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from ...config import EMBEDDED_CONFIG, ConfigError
+from ...host import members_file
+from ...host.audit import audit_files
+from ...net import keys
+from ...platforms import make_directory, sync, sync_directory
+from ..local import deletion
+from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, RECOVERY_MARKER, try_lock
+
+
+def check_recovery_target(data: Path) -> None:
+    """Raise `ConfigError` unless `data` is missing, empty or left by an unfinished recovery."""
+    if not data.exists() or (data / RECOVERY_MARKER).exists():
+        return
+    if not data.is_dir() or any(path.name != "lost+found" for path in data.iterdir()):
+        raise ConfigError(f"{data} already exists: choose another directory with --into")
+
+
+@contextmanager
+def recovery_target(data: Path, name: str) -> Iterator[None]:
+    """Create a data directory with a new key, into which the `with` block copies the node `name`.
+
+    Raises:
+        ConfigError: The directory has other contents, or is in use.
+    """
+    check_recovery_target(data)
+    make_directory(data)
+    with (data / RECOVERY_MARKER).open("a+") as marker:
+        if not try_lock(marker.fileno(), fcntl.LOCK_EX):
+            raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
+        marker.seek(0)
+        earlier_cluster, _, earlier_name = marker.read().strip().partition(" ")
+        _delete_attempt(data, earlier_cluster, earlier_name or name)
+        if (data / name).exists():
+            raise ConfigError(
+                f"{data / name} holds files that the recovery did not write: move them away, or"
+                " choose another directory with --into"
+            )
+        key = keys.new_key()
+        marker.truncate(0)
+        print(key.cluster, name, file=marker, flush=True)
+        sync(marker.fileno())
+        sync_directory(data)
+        try:
+            _make_private(data)
+            keys.install_key(data, key)
+            yield
+        except BaseException:
+            # The marker stays, or `kvorum up` would create an empty cluster.
+            _delete_attempt(data, key.cluster, name)
+            raise
+        sync_directory(data)
+        (data / RECOVERY_MARKER).unlink()
+        sync_directory(data)
+
+
+def _make_private(data: Path) -> None:
+    with suppress(PermissionError):  # a volume may belong to root; the files are private as well
+        data.chmod(0o700)
+    if not (data / GITIGNORE).exists():
+        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
+
+
+def _delete_attempt(data: Path, cluster_id: str, name: str) -> None:
+    """Delete what a recovery wrote. `cluster_id` is empty if it did not record one."""
+    if cluster_id and keys.read_cluster_id(data) not in {"", cluster_id}:
+        raise ConfigError(
+            f"{data / keys.FILE} was not written by the unfinished recovery: move it away, or"
+            " choose another directory with --into"
+        )
+    node = data / name
+    shared = [data / file for file in (members_file.FILE, EMBEDDED_CONFIG, keys.FILE)]
+    with deletion.lock_stopped(data):
+        deletion.check_cluster([node], cluster_id)
+        if deletion.is_node_directory(node):
+            deletion.delete([node])
+        deletion.delete([*audit_files(data, name), *shared])
+    sync_directory(data)
