@@ -5,6 +5,8 @@
 set -eu
 cd "$(dirname "$0")"
 
+host=%H
+
 fail() {
     echo "install.sh: $1" >&2
     exit 1
@@ -14,6 +16,16 @@ cluster_id() {
     sed -n 's/.*"cluster": *"\([0-9a-f]*\)".*/\1/p' "$1"
 }
 
+nodes_of() {
+    sed -n 's/^ExecStart=.* node run \([^ ]*\).*/\1/p' "$@"
+}
+
+# Succeeds if these files run the node, or if `kvorum init --remove` has taken it off this host.
+is_ours() {
+    nodes_of $(cat units) | grep -qxF "$1" ||
+        grep -q "# removed: {name: '\?$1'\?, .* host: '\?$host'\?," config.yaml
+}
+
 [ "$(id -u)" = 0 ] || fail "run this script as root"
 [ -x /opt/kvorum/bin/kvorum ] || fail "/opt/kvorum/bin/kvorum is missing: install Kvorum first"
 [ -s units ] || fail "$PWD/units is missing: copy this host's files again"
@@ -21,8 +33,14 @@ cluster_id() {
 # The units of removed nodes, and those that have been renamed.
 obsolete=
 for file in /etc/systemd/system/kvorum.service /etc/systemd/system/kvorum@?*.service; do
+    [ -e "$file" ] || continue
     unit=$(basename "$file")
-    if [ -e "$file" ] && ! grep -qxF "$unit" units; then
+    node=$(nodes_of "$file")
+    is_ours "$node" ||
+        fail "this host runs $node, but these files are for $(nodes_of $(cat units) | xargs) on $host.
+Check the host, and that the deployment directory is not an outdated copy. Only if $node should no
+longer run here, run 'systemctl disable --now $unit', delete $file, and run this again."
+    if ! grep -qxF "$unit" units; then
         [ ! -d "$file.d" ] ||
             fail "$unit is obsolete, but has overrides in $file.d.
 Move them to the new units ($(xargs <units)), delete that directory, and run this again."
@@ -35,7 +53,7 @@ if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cl
     installed=$(cluster_id /var/lib/kvorum/cluster.key)
     [ -n "$ours" ] || fail "$PWD/cluster.key is missing or damaged: copy this host's files again"
     [ -n "$installed" ] ||
-        fail "/var/lib/kvorum/cluster.key is damaged: delete only that file, and run this again"
+        fail "/var/lib/kvorum/cluster.key is damaged: check the host, move only that file away, and run this again"
     [ "$ours" = "$installed" ] ||
         fail "/var/lib/kvorum belongs to another cluster ($installed, not $ours): check the host.
 Only if that cluster is obsolete, stop its nodes and move the directory's contents away."

@@ -28,6 +28,7 @@ from ...config import (
     checked_node,
     is_loopback,
     join_endpoint,
+    member_address,
     parse_zone,
     split_endpoint,
 )
@@ -180,6 +181,7 @@ class MemberChanges:
 
     def remove(self, name: str) -> ChangeResult:
         """Remove a member, given by name or ID, once its regions have moved to other nodes."""
+        self._check_config_is_current(name)
         node_id = self._node_id(name)
         node = self._snapshot.addresses.get(node_id)
         self._submit(remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
@@ -202,11 +204,20 @@ class MemberChanges:
         `new` first catches up as a learner. It is then promoted to voter, and `old` is removed. If
         `old` is down, it is removed before the promotion, so that the quorum does not grow.
         """
+        self._check_config_is_current(old)
         old_id = self._node_id(old)
         node = self._node_to_add(new, replacing=old_id)
         if old_id == node.node_id:
             raise ConfigError(f"{new} cannot replace itself: use `kvorum member rebuild {new}`")
         is_voter = self._snapshot.kind(node.node_id) == "voter"
+        # An interrupted replacement has a voter to spare, such as the fourth.
+        voters = self._snapshot.voters - self._snapshot.draining
+        if is_voter and old_id in voters and len(voters) % 2:
+            raise ConfigError(
+                f"{new} is already a voter, at {node.client}, so this would leave only"
+                f" {len(voters) - 1} voters: check `kvorum member list`. If that is intended, or a"
+                f" replacement was interrupted, run `kvorum member remove {old}`"
+            )
         if not is_voter and not (result := self._make_learner(node)).done:
             return result
         steps = [partial(self._make_voter, node), partial(self.remove, old)]
@@ -510,7 +521,23 @@ class MemberChanges:
             )
         return zone
 
+    def _check_config_is_current(self, name: str) -> None:
+        """Raise `ConfigError` if the config and the cluster mean different nodes by this name."""
+        node = next((each for each in self._cluster.config.nodes if each.name == name), None)
+        if node is None:
+            return
+        for member in filter(None, map(member_address, self._snapshot.listed.values())):
+            is_related = member.name == name or member.node_id == node.node_id
+            if is_related and member != node._replace(zone=""):
+                raise ConfigError(
+                    f"the config has {name} (ID {node.node_id}) at {node.client}, but {member.name}"
+                    f" (ID {member.node_id}) is already a member at {member.client}. The config may"
+                    " be an outdated copy: make it agree with `kvorum member list`, and give a new"
+                    " node an unused name and ID. To change an address, use `kvorum member move`"
+                )
+
     def _node_to_add(self, name: str, replacing: int = 0) -> NodeAddress:
+        self._check_config_is_current(name)
         directory, node = self._cluster.data / name, self._find(name)
         if node is None:
             node = self._allocate_node(name)

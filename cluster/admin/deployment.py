@@ -193,15 +193,16 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
         target = directory / HOSTS / host
         if (target / KEY_FILE).exists() and not read_key(directory).may_replace(read_key(target)):
             raise ConfigError(
-                f"{target / KEY_FILE} differs from {directory / KEY_FILE}, and is not older: if the"
-                f" cluster was recovered, delete {target / KEY_FILE}"
+                f"{target / KEY_FILE} differs from {directory / KEY_FILE}, and is not older: check"
+                " which of them the hosts use, and put that one in both places. After a recovery,"
+                f" it is the new key, so delete {target / KEY_FILE}"
             )
         _write(target / KEY_FILE, key, 0o600)
         _write(target / CONFIG, text)
         _write_node_units(target, nodes, program)
         for name in BACKUP_UNITS:
             _write(target / name, _template(name, program))
-        _write(target / "install.sh", _template("install.sh", program), 0o755)
+        _write(target / "install.sh", _template("install.sh", program).replace("%H", host), 0o755)
     _write_monitoring(directory / MONITORING, config)
 
 
