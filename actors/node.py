@@ -33,7 +33,7 @@ from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
 from ..kv.region.replica import RegionSetup, load_machine
-from ..kv.server.admin import NodeInfo
+from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
@@ -457,6 +457,11 @@ class Node:
             self._server,
             names={node.node_id: node.name for node in config.nodes},
             zone=config.host.zone or address.zone,
+            moves={
+                node.node_id: Move(config.moved_from[node.name], node.client, node.peer)
+                for node in config.nodes
+                if node.name in config.moved_from
+            },
             lineage=crc32(
                 f"{self._cluster_id} {self._directory.member.state.initial_members}".encode()
             ),

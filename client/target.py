@@ -22,7 +22,7 @@ from ..config import (
     load,
     normalize_host,
 )
-from ..host.members_file import read_members_file
+from ..host.members_file import read_known_members
 from ..kv.clerk.login import Credentials
 from ..kv.clerk.op.values import space_name
 from ..net.curve import configured_encryption, encryption_with_key
@@ -109,7 +109,7 @@ def load_target(path: Path | None) -> Target:
     """
     config = load(path)
     with suppress(ConfigError, OSError):  # only the operator can read the data directory
-        config = config.with_nodes(read_members_file(config.data_directory).nodes(config.nodes))
+        config = config.with_nodes(read_known_members(config).nodes(config.nodes))
     return operator_target(config)
 
 

@@ -22,6 +22,7 @@ from .values import (
     PORT_MAX,
     ConfigError,
     Delay,
+    Endpoint,
     EntryCount,
     KeyDigest,
     ListenAddress,
@@ -160,6 +161,7 @@ class Config(Struct, frozen=True):
     cluster: Name = "kvorum"
     data_directory: Path = Path("data")
     nodes: tuple[NodeAddress, ...] = field(default_factory=lambda: local_nodes(BASE_PORT, 3))
+    moved_from: dict[Name, Endpoint] = field(default_factory=dict)
     raft: RaftSettings = RaftSettings()
     replication: ReplicationSettings = ReplicationSettings()
     limits: LimitSettings = LimitSettings()

@@ -45,6 +45,9 @@ Host = Annotated[
         rf"[A-Za-z0-9]([A-Za-z0-9.-]{{0,251}}[A-Za-z0-9])?|{_IPV6}|\[{_IPV6}\]", HOST_DESCRIPTION
     ),
 ]
+Endpoint = Annotated[
+    str, _pattern(rf"([A-Za-z0-9.-]+|\[{_IPV6}\]):[0-9]{{1,5}}", "HOST:PORT or [IPV6]:PORT")
+]
 _LISTEN_ADDRESS = 'an IP address without a port or brackets, such as 0.0.0.0 or "::",'
 _OCTET = "(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 ListenAddress = Annotated[str, _pattern(rf"({_OCTET}\.){{3}}{_OCTET}|{_IPV6}", _LISTEN_ADDRESS)]

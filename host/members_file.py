@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
 
-from ..config import ConfigError, NodeAddress, member_address
+from ..config import Config, ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 from ..net.keys import read_cluster_id, write_private_file
@@ -102,6 +102,14 @@ def read_members_file(data: Path) -> KnownMembers:
     if checksum != _checksum(members):
         raise corrupt
     return members if empty.cluster_id in ("", cluster_id) else empty
+
+
+def read_known_members(config: Config) -> KnownMembers:
+    """Like `read_members_file`, but without the addresses that `config.moved_from` replaces."""
+    known = read_members_file(config.data_directory)
+    replaced = {(node.node_id, config.moved_from.get(node.name)) for node in config.nodes}
+    current = (node for node in known.updated if (node.node_id, node.client) not in replaced)
+    return known._replace(updated=tuple(current))
 
 
 def write_members_file(data: Path, members: KnownMembers) -> None:

@@ -288,7 +288,8 @@ def _prepare(selector: Selector) -> ClusterHandle:
     if not cluster.local_nodes:
         raise ConfigError(
             "no node of this cluster is on this machine: check `host` in the config file, or add"
-            " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead"
+            " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead. If"
+            " the machine's address has changed, also set `moved_from`"
         )
     check_threads(len(cluster.local_nodes))
     return cluster

@@ -161,6 +161,8 @@ def move(changes: MemberChanges, name: str, address: str) -> ChangeResult:
     """Change a node's address.
 
     HOST:PORT is the new client address. The peer port shifts by the same amount as the client port.
+    This needs a leader. If most nodes have already lost their addresses, first set `moved_from` in
+    the config.
     """
     return changes.move(name, address)
 

@@ -24,6 +24,7 @@ from ...cluster.status.survival import down_zones, node_names, survival
 from ...config import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
+from ...messages.client import ListedMember
 from ...messages.errors import ErrorCode
 from . import region_status
 from .trends import Trends, samples_by_node
@@ -221,7 +222,17 @@ def config_differences(view: ClusterStatus) -> Iterator[str]:
             where = f" at {member.client}" if member.client else ""
             yield f"{name}{where} is a member but is not configured: add it to the config file"
         elif member.client not in {"", configured[member.node].client}:
-            yield f"{member.name} has moved to {member.client}: update the config file"
+            yield _describe_move(view, member)
+
+
+def _describe_move(view: ClusterStatus, member: ListedMember) -> str:
+    if view.leader or member.node in view.statuses:
+        return f"{member.name} has moved to {member.client}: update the config file"
+    return (
+        f"the cluster expects {member.name} at {member.client}, so the config may be outdated. If"
+        f' the config is right, add `{member.name}: "{member.client}"` to its moved_from setting'
+        " on every host, and restart the nodes"
+    )
 
 
 def lags(view: ClusterStatus) -> Iterator[str]:

@@ -275,6 +275,11 @@ class MemberChanges:
         """
         before = self._member(name)
         node = _with_address(before, address)
+        if node.client == self._cluster.config.moved_from.get(name):
+            raise ConfigError(
+                f"moved_from in the config says that {name} has left {node.client}: to move it"
+                " back, first delete that entry on every host, and restart the nodes"
+            )
         self._check_address(node)
         self._check_ports_free(node, before)
         self._check_regions(safety.region_stop_risk, node)

@@ -11,7 +11,7 @@ from ...client.admin.status import (
 )
 from ...config import NodeAddress, is_loopback
 from ...host.first_start import is_first_start
-from ...host.members_file import read_members_file, write_members_file
+from ...host.members_file import write_members_file
 from ...host.processes import SERVING_STATES, ChildState
 from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
@@ -93,7 +93,7 @@ class Supervisor:
         self._selector = cluster.selector
         self._observer = observer
         self._waiter = waiter
-        self._known_members = read_members_file(config.data_directory)
+        self._known_members = cluster.known_members()
         self._non_voters: set[int] = set()
         self._children = {node.name: self._new_child(node.name) for node in cluster.local_nodes}
         self._leaving: dict[str, Child] = {}  # nodes that were removed, or moved to another machine

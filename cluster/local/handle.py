@@ -19,7 +19,7 @@ from ...config import (
     setting_variables,
 )
 from ...host.first_start import mark_first_start
-from ...host.members_file import KnownMembers, read_members_file
+from ...host.members_file import KnownMembers, read_known_members
 from ...host.processes import wait_until
 from ...net.addresses import is_local
 from ...net.keys import FILE as KEY_FILE
@@ -134,7 +134,7 @@ class ClusterHandle(NamedTuple):
             )
             config = selector.load({**(record.variables or {}), **setting_variables(os.environ)})
         config = config.with_data_directory(data)
-        return cls(config.with_nodes(read_members_file(data).nodes(config.nodes)), selector)
+        return cls(config.with_nodes(read_known_members(config).nodes(config.nodes)), selector)
 
     @classmethod
     def _select_embedded(cls, selector: Selector, data: Path) -> Self:
@@ -144,7 +144,7 @@ class ClusterHandle(NamedTuple):
         check_recovery_finished(data)
         selector = selector._replace(config=data / EMBEDDED_CONFIG, data=data)
         config = selector.load({})
-        members = read_members_file(data).nodes(config.nodes)
+        members = read_known_members(config).nodes(config.nodes)
         return cls(config.with_nodes(members), selector, config.nodes[0].name)
 
     @property
@@ -170,7 +170,7 @@ class ClusterHandle(NamedTuple):
 
     def known_members(self) -> KnownMembers:
         """Read the membership changes recorded in the data directory's members.json."""
-        return read_members_file(self.data)
+        return read_known_members(self.config)
 
     def record(self) -> LauncherRecord:
         """Build the record that `kvorum up` saves so that later commands can find the cluster.

@@ -77,6 +77,14 @@ ListingRequest = MembersRequest | ZonesRequest | SamplesRequest | ClientsRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
+class Move(NamedTuple):
+    """A member's new addresses, which the config provides because no leader could record them."""
+
+    previous_client: str
+    client: str
+    peer: str
+
+
 class NodeInfo(NamedTuple):
     """A node's name and IDs, the cluster that it belongs to, and the other nodes' addresses."""
 
@@ -93,6 +101,7 @@ class NodeInfo(NamedTuple):
     key_fingerprint: str = ""
     lineage: int = 0  # see `Welcome`
     zone: str = ""  # the zone that the node was started with, if any
+    moves: Mapping[int, Move] = {}  # by node ID
 
 
 class AdminService:
@@ -208,9 +217,8 @@ class AdminService:
 
     def announce_members(self) -> None:
         """Pass the desired membership in the catalog on to Raft."""
-        catalog = self._system.machine.catalog
-        members = catalog.members
-        regions = catalog.regions
+        members = self._desired_members()
+        regions = self._system.machine.catalog.regions
         if not members:
             return
         active = {node: member for node, member in members.items() if member}
@@ -221,6 +229,19 @@ class AdminService:
         for node, member in active.items():
             if _valid_endpoint(member.client):
                 self._endpoints[node] = member.client
+
+    def _desired_members(self) -> dict[int, MemberAddress | None]:
+        """Return the catalog's members, at the addresses to which the config has moved them.
+
+        A move applies only to the address that it names, so an outdated config cannot undo a later
+        change of that address.
+        """
+        members = dict(self._system.machine.catalog.members)
+        for node, move in self._info.moves.items():
+            member = members.get(node)
+            if member and member.client == move.previous_client:
+                members[node] = member._replace(client=move.client, peer=move.peer)
+        return members
 
     def _serve_listings(self) -> None:
         for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
@@ -439,7 +460,7 @@ class AdminService:
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""
         membership = self._system.machine.membership
-        members = self._system.machine.catalog.members
+        members = self._desired_members()
         voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
         in_raft = {node_of(server) for server in membership.servers()}
         listed = []
