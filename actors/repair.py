@@ -31,7 +31,10 @@ from .loop import Actor, Handler
 from .ports import StandbyActor, StandbyPort, new_bootstrap, open_peer_port
 from .process import FINISHED, NodeProcess
 
-LAST_RESORT = "start the other nodes; if their data is lost, see `kvorum recover`"
+LAST_RESORT = (
+    "start the other nodes, and check their volumes. Only if their data is gone, run `kvorum"
+    " recover` on an intact node, which loses the writes that it had not received"
+)
 
 
 def repair(process: NodeProcess, member: MemberFile, damage: Damaged) -> int:
@@ -95,7 +98,8 @@ def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
     clear_mark(process.path, damage)  # the operator may restore the files and start the node again
     return StorageUnusable(
         f"{process.path / damage.part} is damaged ({damage.detail}), and no other node has a copy:"
-        " restore a backup"
+        " check that the right volume is mounted. Otherwise restore a backup, which loses all later"
+        " writes"
     )
 
 
@@ -129,7 +133,8 @@ class StateRepairActor(StandbyActor):
     def _progress(self) -> str:
         if self._download.is_disk_full:
             return (
-                f"a new copy does not fit: free disk space, or delete {self._process.path / STATE}"
+                f"a new copy does not fit: free disk space, or delete {self._process.path / STATE},"
+                " which loses only the damaged copy"
             )
         if self._download.source:
             return "it is downloading a snapshot to replace it"

@@ -204,7 +204,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} regions of {{ $labels.job }} have no leader and are unavailable."
-          action: "Start the nodes that are down. If they are lost, see `kvorum region recover`."
+          action: "Start the nodes that are down, and check their volumes. If they are lost, see `kvorum region recover`, which can lose writes."
 
       - alert: KvorumRegionShortOfReplicas
         # A dead node's replicas are replaced after regions.store_timeout_ms, by default 10 minutes.

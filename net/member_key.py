@@ -16,7 +16,7 @@ from zmq.utils import z85
 from ..messages.hello import INCARNATION_MAX
 from ..platforms import sync
 from ..storage.directory import MEMBER_KEY
-from ..storage.errors import REBUILD_HINT, StorageUnusable
+from ..storage.errors import REBUILD_HINT, Inaccessible, StorageUnusable
 from .keys import ClusterKey, CurveKeys, peer_port_keys
 
 SCRYPT_COST = 2**11
@@ -46,7 +46,7 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
     """Load the CURVE keys with which this node authenticates to its peers.
 
     Raises:
-        StorageUnusable: The key file is missing or damaged, or its public key does not hash to
+        StorageUnusable: The key file is unreadable or damaged, or its public key does not hash to
             `incarnation`, the identity recorded in the node's data.
     """
     port = peer_port_keys(cluster_key)
@@ -54,8 +54,10 @@ def read_member_keys(directory: Path, incarnation: int, cluster_key: ClusterKey)
     try:
         secret = file.read_bytes()
         public = zmq.curve_public(secret)
-    except (OSError, ValueError, zmq.ZMQError):
+    except (FileNotFoundError, ValueError, zmq.ZMQError):
         raise StorageUnusable(f"{file} is missing or damaged: {REBUILD_HINT}") from None
+    except OSError as error:
+        raise Inaccessible(file, error) from None
     if derive_incarnation(z85.decode(public)) != incarnation:
         raise StorageUnusable(f"{file} is damaged, or belongs to another node: {REBUILD_HINT}")
     return CurveKeys(port.public, public, secret)

@@ -34,6 +34,13 @@ def commit_notices(raft: Raft) -> list[CommitNotice]:
     ]
 
 
+def is_superseded(raft: Raft, notice: CommitNotice) -> bool:
+    """Return whether this node has rejoined its cluster with another data directory."""
+    theirs = notice.membership
+    nodes = set(map(node_of, theirs.servers() - {raft.server_id}))
+    return raft.server_id in theirs.removed and node_of(raft.server_id) in nodes
+
+
 def check_notice(raft: Raft, notice: CommitNotice) -> None:
     """Raise `OutdatedCopy` if this server is the only voter, and lacks what a member committed."""
     own = raft.membership

@@ -51,7 +51,7 @@ from ..raft import core, timeouts
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
 from .idle import IdleRegions
-from .outdated import check_notice, commit_notices
+from .outdated import check_notice, commit_notices, is_superseded
 from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
 from .reporter import BugReporter, Reporter
@@ -129,6 +129,7 @@ class Store:
         self._active = dict(self.peers)  # the peers that have had input since the last turn
         self._elections_due: set[int] = set()  # regions whose next tick starts an election
         self._unknown_region_messages = 0
+        self._is_superseded = False
         self._pings: list[Ping] = []  # only the latest, if the process was paused
         self._to_peers: list[PeerMessage] = []
         self._to_server: list[ToServer] = []
@@ -222,6 +223,7 @@ class Store:
                 self._on_announcement(message)
             elif type(message) is CommitNotice:
                 check_notice(system.raft, message)
+                self._is_superseded |= is_superseded(system.raft, message)
             elif type(message) is StoreHeartbeat:
                 self._on_store_heartbeat(message)
             elif type(message) is Ping:
@@ -430,6 +432,8 @@ class Store:
             return
         if kind is LogStatusRequest:
             counters = self.reporter.counters(self._pace, self._tick_ms)
+            if self._is_superseded and not self.system.raft.leader_id:
+                counters = (*counters, ("superseded", 1))
             peer.report_status(counters, self.reporter.bugs)
             return
         if kind is LogWritten:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TextIO
 
 from ..platforms import sync, sync_directory
-from .errors import LOG, REGIONS, STATE, Damaged
+from .errors import LOG, REGIONS, STATE, Damaged, Inaccessible
 
 MARKER = "damaged"
 CRASH_REPORT = "crash.log"
@@ -46,9 +46,15 @@ def clear_mark(node: Path, damage: Damaged) -> None:
 def check_usable(environment: Path) -> None:
     """Raise `Damaged` if an LMDB environment's directory is marked as damaged or has no data."""
     marker, file = environment / MARKER, environment / "data.mdb"
+    try:
+        size = file.stat().st_size
+    except (FileNotFoundError, NotADirectoryError):
+        size = 0
+    except PermissionError as error:  # intact data must not be replaced because of its owner
+        raise Inaccessible(file, error) from error
     if marker.exists():
         raise Damaged(environment.name, marker.read_text(errors="replace").strip())
-    if not file.exists() or not file.stat().st_size:  # LMDB would silently start a new one
+    if not size:  # LMDB would silently start a new one
         raise Damaged(environment.name, f"{file} is missing or empty")
 
 

@@ -21,7 +21,7 @@ import lmdb
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
 from ..platforms import make_directory, sync_directory
 from .damage import check_usable
-from .errors import LOG, REBUILD_HINT, REGIONS, STATE, StorageUnusable
+from .errors import LOG, REBUILD_HINT, REGIONS, STATE, Inaccessible, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile
 from .lmdb_env import copy_environment, open_environment, open_log
 
@@ -97,7 +97,7 @@ def lock_node(path: Path, identity: Identity, new_incarnation: IncarnationFactor
         make_directory(path, 0o777)
         member = MemberFile(path, identity)
     except OSError as error:
-        raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
+        raise Inaccessible(path, error) from error
     with ExitStack() as cleanup:
         cleanup.callback(member.close)
         if not member.load():
@@ -164,7 +164,8 @@ def set_aside(
     except OSError as error:
         raise StorageUnusable(
             f"{path} has lost acknowledged log entries, and moving it aside failed"
-            f" ({error.strerror}): delete its contents and restart the node"
+            f" ({error.strerror}): check the permissions, or move its contents away yourself, and"
+            " restart the node"
         ) from error
     with closing(open_node(path, identity, new_incarnation)) as directory:
         incarnation = directory.member.state.incarnation
@@ -230,5 +231,5 @@ def _check_unused(environment: lmdb.Environment) -> None:
     if environment.stat()["entries"] > 1:
         raise StorageUnusable(
             f"{environment.path()} contains data, but the `{MEMBER_FILE}` file is missing or"
-            f" empty: restore the whole directory, or {REBUILD_HINT}"
+            f" empty: {REBUILD_HINT}"
         )

@@ -2,7 +2,11 @@
 
 from pathlib import Path
 
-REBUILD_HINT = "run `kvorum member rebuild` to wipe the node and resync it from the other nodes"
+REBUILD_HINT = (
+    "check that the right volume is mounted, and that no file was moved. Otherwise run `kvorum"
+    " member rebuild`, which sets the node's data aside and resyncs it. That loses nothing if the"
+    " other nodes have a quorum"
+)
 """The advice in errors about damage that a node cannot repair by itself."""
 
 LOG, STATE = "log", "state"
@@ -14,6 +18,16 @@ REGIONS = "regions"
 
 class StorageUnusable(Exception):
     """The data on disk cannot be used. The message tells the user why, and what to do."""
+
+
+class Inaccessible(StorageUnusable):
+    """The system refused access to a file, which says nothing about its contents."""
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(
+            f"cannot use {path}: {error.strerror}. Check the volume, and that the node's user is"
+            " the owner of all its files (`chown -R`)"
+        )
 
 
 class Damaged(StorageUnusable):

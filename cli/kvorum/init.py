@@ -232,11 +232,15 @@ def _change_steps(directory: Path, change: deployment.Change) -> str:
     remaining_hosts = {node.host.lower() for node in config.nodes}
     for host, nodes in layout.by_host(change.removed).items():
         if host.lower() in remaining_hosts:
-            steps += [f"Erase /var/lib/kvorum/{node.name} on {host}." for node in nodes]
+            steps += [
+                f"Erase /var/lib/kvorum/{node.name} on {host}, once `kvorum doctor` passes."
+                for node in nodes
+            ]
         else:
             steps.append(
                 f"Erase /var/lib/kvorum, /etc/kvorum and /var/backups/kvorum on {host}, which hold"
-                " cluster.key and the data."
+                " cluster.key and the data. First check that `kvorum doctor` passes, and copy the"
+                " backups that you still need."
             )
     steps.append("Reload Prometheus with the new monitoring/prometheus.yaml.")
     return "\n" + "\n".join(f"{number}. {step}" for number, step in enumerate(steps, 1))

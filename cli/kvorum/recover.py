@@ -156,10 +156,11 @@ def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> It
         yield f"LOST: region {record.id}, {keys}, which was on {', '.join(nodes)}"
     if plan.lost:
         yield (
-            "A lost region is unavailable until you replace it with `kvorum region recover ID NODE"
-            " --empty`. Then run `kvorum backup restore FILE --region ID` for the new region. If"
-            " one of its nodes has survived, keep that node's data: recover it --into another"
-            " directory, and copy the keys from there with `clerk export` and `clerk import`."
+            "A lost region is unavailable. First check whether one of its nodes has survived. If"
+            " so, keep that node's data: recover it --into another directory, and later copy the"
+            " keys from there with `clerk export` and `clerk import`. Replace the region with"
+            " `kvorum region recover ID NODE --empty`, which loses its keys. Then import them, or"
+            " run `kvorum backup restore FILE --region ID` for the new region."
         )
 
 

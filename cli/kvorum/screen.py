@@ -163,7 +163,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         if node.report and node.report.status.slowness
     ]
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
-    warnings = [*_down_zone_lines(view), *_problem_lines(view)]
+    warnings = [*_down_zone_lines(view), *_problem_lines(view), *_empty_node_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
     if view.is_importing:
         warnings.append(Text(ErrorCode.IMPORTING.message, "red"))
@@ -176,6 +176,20 @@ def _down_zone_lines(view: ClusterStatus) -> Iterator[Text]:
     for zone in down_zones(view):
         nodes = [node for node, each in view.zones.items() if each == zone]
         yield Text(f"zone {zone} is down: no response from {node_names(view, nodes)}", "red")
+
+
+def _empty_node_lines(view: ClusterStatus) -> Iterator[Text]:
+    """Yield advice if nodes wait for a leader that cannot be elected without their data."""
+    if view.leader:
+        return
+    if view.waiting & view.voters:
+        yield Text(view.no_leader_advice, "red")
+    elif not view.listed and any(status.reason for status in view.statuses.values()):
+        yield Text(
+            "if this cluster has had data, check --data and that the volumes are mounted: a"
+            " bootstrap would create an empty cluster",
+            "yellow",
+        )
 
 
 def _survival_line(view: ClusterStatus) -> Iterator[Text]:

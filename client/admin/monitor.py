@@ -225,11 +225,20 @@ class ClusterStatus(NamedTuple):
         may_have_quorum = len(self.voters & running) >= self.quorum if self.listed else self.silent
         if may_have_quorum:
             return describe_silent(self.members) or (
-                "a majority of the voters is running, so check their load and the network between"
-                " them, and try again"
+                "a majority of the voters is running, so check their load, their logs and the"
+                " network between their peer ports, and try again"
+            )
+        joining = (self.statuses[node] for node in sorted(self.waiting - self.damaged))
+        empty = [status.name for status in joining if not status.last_index]
+        first_step = "start a majority of the voters, and check their addresses and the network"
+        if empty:
+            first_step = (
+                f"look for the disks of {', '.join(empty)}, which started without data and cannot"
+                " vote: check --data and that the volumes are mounted, and restart them"
             )
         return (
-            "start a majority of the voters, or run `kvorum recover` if they are permanently lost"
+            f"{first_step}. Only if the data of a majority is permanently lost, run `kvorum"
+            " recover` on a surviving node, which loses the writes that it had not received"
         )
 
     def kind(self, node: int) -> str:

@@ -37,6 +37,20 @@ DISK_FULL = Problem(
     readiness_check=None,  # clients must still reach the node, to read and to delete keys
 )
 
+SUPERSEDED = Problem(
+    check="node",
+    detail=(
+        "its data directory is outdated, because the node has since resynced into another one, for"
+        " example while its volume was not mounted"
+    ),
+    fix=(
+        "Check whether the newer directory is hidden under the mount point, and stop the node to"
+        " move it onto the volume. Otherwise run `kvorum member rebuild NODE`, which loses nothing"
+        " if the other nodes have a quorum."
+    ),
+    readiness_check=None,  # a node without a leader is not ready anyway
+)
+
 ADDRESS_SPACE_FULL = Problem(
     check="address space",
     detail="the process has too little address space for more regions or larger files",
@@ -53,7 +67,7 @@ UNKNOWN_FILE_LAYOUT = Problem(
     ),
     fix=(
         "Install the `lmdb` package from its wheel, which includes LMDB 0.9, and run"
-        " `kvorum member rebuild NODE`."
+        " `kvorum member rebuild NODE`, which loses nothing if the other nodes have a quorum."
     ),
     readiness_check=None,
     is_warning=True,
@@ -117,6 +131,8 @@ CERTIFICATE_STALE = Problem(
 def node_problems(counters: Mapping[str, int]) -> list[Problem]:
     """Return a node's problems, the most serious first. An older node may lack some counters."""
     problems = []
+    if counters.get("superseded"):
+        problems.append(SUPERSEDED)
     if counters.get("disk_hung"):
         problems.append(DISK_HUNG)
     if counters.get("disk_full"):

@@ -58,9 +58,9 @@ def recovery_obstacle(
         )
     if not (left or is_empty):
         return (
-            f"region {region.id} has no running replica with data: add --empty (in Python,"
-            " empty=True) to replace it with an empty region, and then restore the keys with"
-            " `kvorum backup restore --region`"
+            f"region {region.id} has no running replica with data: check that its nodes have their"
+            " volumes mounted. Otherwise add --empty (in Python, empty=True), which loses all its"
+            " keys, and then restore them with `kvorum backup restore --region`"
         )
     if node not in running:
         return f"{name(node)} is not responding: choose a node that is running"

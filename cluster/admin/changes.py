@@ -51,6 +51,7 @@ RETRY_S = 0.5
 _PROMOTION_RISK = (
     "only {limit} of {total} voters are healthy, so the cluster would lose its quorum if {name}"
     " became a voter and then failed: start or remove the other voters first, or use --force"
+    " to accept that risk"
 )
 _REMOVAL_RISK = (
     "without {name}, only {limit} of {others} voters are healthy, which is not a quorum: start"
@@ -62,7 +63,8 @@ _MOVE_RISK = (
 )
 _REBUILD_RISK = (
     "too few voters are healthy to continue without {name}, and the quorum is lost permanently"
-    " unless the others return with their data: start them first, or use --force"
+    " unless the others return with their data: start them first, or use --force to risk losing"
+    " the writes that only {name} has"
 )
 _NOT_UPGRADED = (
     "cannot give {name} a zone until every member runs a version that supports zones: upgrade and"
@@ -73,7 +75,8 @@ _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.MEMBER_EXISTS: "another node was just added with the same ID: add {name} again",
     ErrorCode.REGION_AT_RISK: (
         "region {limit} would have no quorum without {name} (see `kvorum region list`): start the"
-        " nodes of its other replicas and wait for their repair, or use --force"
+        " nodes of its other replicas and wait for their repair, or use --force to accept its"
+        " downtime. A rebuild can then lose its latest writes"
     ),
     ErrorCode.MEMBER_BUSY: safety.CHANGE_IN_PROGRESS,
 }
@@ -245,8 +248,9 @@ class MemberChanges:
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
                 f"wiping {name} would lose the quorum permanently: grow the cluster to three"
-                f" voters first. If {name} cannot start, run `kvorum recover` on another node or"
-                " restore a backup"
+                f" voters first. If {name} cannot start, check its log and its volume. As a last"
+                " resort, run `kvorum recover` on another node or restore a backup, which loses the"
+                " writes that are not in that copy"
             )
         self._check_regions(safety.region_rebuild_risk, node)
         with self._outage(node) as expires_at:
@@ -553,7 +557,10 @@ class MemberChanges:
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists() and not self._is_empty(name):
-            raise ConfigError(f"{name} was removed, but its old data remains: delete {directory}")
+            raise ConfigError(
+                f"{name} was removed, but its old data remains: stop it, and move {directory} out"
+                " of the data directory"
+            )
         return node
 
     def _is_empty(self, name: str) -> bool:
@@ -616,7 +623,10 @@ class MemberChanges:
 
     def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
         if destination.exists():
-            raise ConfigError(f"{destination} is left over from an earlier rebuild: delete it")
+            raise ConfigError(
+                f"{destination} is left over from an earlier rebuild: move it away, or delete it"
+                " if you no longer need that data"
+            )
         self._stop(name)
         if time.monotonic() >= expires_at:
             raise ConfigError(

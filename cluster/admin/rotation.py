@@ -83,12 +83,13 @@ def check_next_step(cluster: ClusterHandle, key: ClusterKey) -> list[str]:
     if behind := [node.name for node, each in statuses.items() if each and not has_key(each, key)]:
         raise ConfigError(
             f"{cluster.data / FILE} is not in use on {', '.join(behind)}: see `kvorum key status`."
-            f" If a member is yours, {INSTALL_ADVICE}. Otherwise remove it, or pass --force"
+            f" If a member is yours, {INSTALL_ADVICE}. Otherwise remove it, or pass --force, with"
+            " which it loses contact with the cluster"
         )
     if key.stage is not Stage.RETIRED and (problem := _quorum_problem(cluster, key)):
         raise ConfigError(
             f"this step could cost a quorum, because {problem}. Start the nodes that are down with"
-            f" the current {FILE}, or pass --force"
+            f" the current {FILE}, or pass --force to accept the downtime"
         )
     return [node.name for node, status in statuses.items() if not status]
 

@@ -24,8 +24,8 @@ def restart_risk(snapshot: ClusterStatus, node_id: int, name: str) -> str:
         return CHANGE_IN_PROGRESS
     if len(healthy) == len(voters) - 1:
         return (
-            f"a cluster of {len(voters)} voters has no quorum while {name} restarts: use --force"
-            " to accept the downtime"
+            f"a cluster of {len(voters)} voters has no quorum while {name} restarts: add voters"
+            " first, or use --force to accept the downtime"
         )
     return (
         f"while {name} restarts, only {len(healthy)} of {len(voters)} voters are healthy, which is"
@@ -72,6 +72,7 @@ def region_rebuild_risk(regions: RegionMap, node_id: int, name: str) -> str:
     return (
         f"{name_regions(at_risk)} would have no quorum without the data of {name}, and could lose"
         f" acknowledged writes (see `kvorum region list`): {_remedy(at_risk, name)}, or use --force"
+        " to accept that loss"
     )
 
 
@@ -84,4 +85,7 @@ def _remedy(at_risk: list[RegionInfo], name: str) -> str:
 
 
 def _unknown_regions(reason: str) -> str:
-    return f"cannot check the regions ({reason}): use --force to skip the check"
+    return (
+        f"cannot check the regions ({reason}): check `kvorum status` and try again, or use --force"
+        " to skip the check, although a region could lose its quorum"
+    )

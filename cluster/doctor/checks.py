@@ -20,6 +20,7 @@ from ...client.admin.monitor import SILENT
 from ...client.admin.problems import (
     DISK_FULL,
     INTERNAL_ERRORS,
+    SUPERSEDED,
     describe_expiry,
 )
 from ...config import Config, ConfigError, is_loopback, raft_config
@@ -30,6 +31,7 @@ from ...messages.regions import CRAMPED_PREFIX
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...version import __version__
+from ..status.regions import LOST_QUORUM_ADVICE
 from ..status.survival import survival
 from .layout import Layout
 from .survey import NodeFacts, Survey
@@ -150,9 +152,15 @@ def _running_node(survey: Survey, node: NodeFacts, status: Status) -> Finding:
     finding = partial(Finding, "node", node.name)
     if status.reason:
         result = FAILED if status.role == "damaged" else WARNING
-        return finding(result, status.reason, "Follow the node's progress in its log.")
-    if status.term and not status.leader and survey.leader:
-        fix = "Check that the node and the leader can reach each other's peer ports."
+        fix = "Follow the node's progress in its log."
+        if not survey.leader:
+            fix = "If the node has had data, check --data and that its volume is mounted."
+        return finding(result, status.reason, fix)
+    if status.term and not status.leader and survey.leader and SUPERSEDED not in node.problems:
+        fix = (
+            "Read the node's log, and check that it has the right volume, and that it and the"
+            " leader can reach each other's peer ports."
+        )
         return finding(WARNING, f"{status.role} at {node.endpoint}, with no known leader", fix)
     return finding(OK, f"{status.role} at {node.endpoint}")
 
@@ -168,6 +176,8 @@ def _leader(survey: Survey) -> Finding:
             detail = "none, because a log entry stops the nodes"
             return finding(FAILED, detail, node.failed_entry.fix)
     fix = "Start a majority of the nodes, and let them reach each other's peer ports."
+    if survey.status and survey.status.listed:
+        fix = _sentence(survey.status.no_leader_advice)
     if any(node.is_silent for node in survey.nodes):
         fix = f"Check the nodes that are {SILENT}, because one of them may be the leader."
     return finding(FAILED, "no node that responded is the leader", fix)
@@ -190,10 +200,7 @@ def _regions(survey: Survey) -> Iterator[Finding]:
     elif count := counters["regions_without_leader"]:
         fix = "Run `kvorum status`, which tells slow replicas from lost ones."
         if any(node.is_member and not (node.report or node.is_silent) for node in survey.nodes):
-            fix = (
-                "Start the nodes that `kvorum region list` shows as down. If their data is"
-                " permanently lost, run `kvorum region recover`."
-            )
+            fix = _sentence(LOST_QUORUM_ADVICE)
         yield finding(FAILED, f"{count:,} of {total:,} without a leader", fix)
     elif count := counters["regions_short_of_replicas"]:
         fix = "Start the nodes that are down, and follow the repair in `kvorum region list`."
@@ -263,6 +270,8 @@ def _peers(survey: Survey) -> Iterator[Finding]:
     timeout_ms, leader, findings = _election_timeout_ms(survey), survey.leader, []
     is_node_host = any(node.is_local for node in survey.nodes)
     for node in survey.nodes:
+        if SUPERSEDED in node.problems:
+            continue  # it ignores heartbeats, however good the network is
         if leader and node.report and node.id in survey.heartbeats_ms:
             link, time_ms = f"{leader.name} -> {node.name}", survey.heartbeats_ms[node.id]
             if time_ms is None:

@@ -9,7 +9,7 @@ from ..status.survival import down_members, member_hosts, node_names
 
 FIX_DOWN = "Start {names}. If a node is permanently lost, run `kvorum member replace OLD NEW`."
 FIX_REMOVED = (
-    "To keep using a removed node without a vote, stop it, delete its data directory, run"
+    "To keep using a removed node without a vote, stop it, move its own directory away, run"
     " `kvorum member add NODE --learner`, and start it."
 )
 FIX_REPLICAS = (

@@ -86,7 +86,8 @@ def _find_cluster(
     if not (key and others):
         raise ClusterUnreachable(
             f"{data} is empty, so it can only join a cluster: pass address and key, and another"
-            " host in join. To create a new cluster, run `kvorum bootstrap --embedded --data"
+            " host in join. If it has had data, check that its volume is mounted. To create a new"
+            " cluster without any keys, run `kvorum bootstrap --embedded --data"
             f" {data}`"
         )
     node = directory.node_at(endpoint)

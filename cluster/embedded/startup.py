@@ -150,13 +150,16 @@ def _check_can_start(cluster: ClusterHandle) -> None:
     if not cluster.local_nodes:
         raise OpenError(
             f"{name} was removed from its cluster, or its address is not this host's: check"
-            f" `address`, or delete {data} to join as a new member"
+            f" `address`, or move {data} away to join as a new member"
         )
     if not wait_until(lambda: not has_running_node(data, name), RELEASE_S):
         raise DirectoryLocked(f"{data / name} is locked by a process without a supervisor: stop it")
     has_data = any((data / cluster.local_nodes[0].name).glob("*"))
     if len(cluster.config.nodes) == 1 and not has_data and not directory.is_empty(data):
-        raise OpenError(f"the data in {data / name} is lost: restore it, or delete {data}")
+        raise OpenError(
+            f"the data in {data / name} is lost: check that its volume is mounted, or restore it."
+            f" To start again without any keys, move {data} away"
+        )
 
 
 def _start(data: Path) -> str:

@@ -59,7 +59,10 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Ch
     ClusterHandle(config, Selector()).ensure_key()
     is_new = is_first_start(data)
     if not is_new and not has_data(directory):
-        raise ConfigError(f"{data} has lost its node's data: restore it, or delete the directory")
+        raise ConfigError(
+            f"{data} has lost its node's data: check that its volume is mounted, or restore it. To"
+            " start again without any keys, move the directory away"
+        )
     with child_node(config, config.nodes[0], bootstrap=is_new) as node:
         yield node
 

@@ -317,6 +317,8 @@ class Supervisor:
                 for child in self._children.values()
             )
             details = "; ".join(sorted(self._waiting_reasons)) or states
+            if self._status.waiting & self._status.voters:
+                details = self._status.no_leader_advice
             self._give_up(1, f"timed out waiting for a leader: {details}")
 
     def _errors(self) -> str:

@@ -88,7 +88,8 @@ def _check_can_discard(region: int, index: int, unapplied: range) -> None:
     if index < unapplied.start:
         raise ConfigError(
             f"{problem}, because the stored state already includes the entries up to"
-            f" {unapplied.start - 1}. Recover from another node, or restore a backup"
+            f" {unapplied.start - 1}. Recover from another node, or restore a backup, which loses"
+            " all later writes"
         )
     if index >= unapplied.stop:
         raise ConfigError(

@@ -40,8 +40,8 @@ NAMED_MAX = 5
 """The maximum number of region IDs to list in one message."""
 
 LOST_QUORUM_ADVICE = (
-    "start the nodes that `kvorum region list` shows as down or, only if they are permanently lost,"
-    " run `kvorum region recover`"
+    "start the nodes that `kvorum region list` shows as down, and check their volumes. Only if"
+    " they are permanently lost, run `kvorum region recover`, which can lose the latest writes"
 )
 
 NO_ACCESS = "this login may not list the regions: pass --user or --login"

@@ -44,8 +44,12 @@ from ..shares import is_within_share
 from .metrics import SAMPLE_MS, HostProbe, OperationTotals, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
+JOINING_NO_LEADER = "the node does not vote yet, and has found no leader to catch up from"
 JOINING_DISK_FULL = "the node cannot catch up with the cluster, because its disk is full"
-REMOVED = "the node was removed from the cluster; stop it and delete its data"
+REMOVED = (
+    "the node was removed from the cluster; stop it, and keep its data until `kvorum status` shows"
+    " that the others have a leader"
+)
 
 SLOWNESS = {
     "slow_disk_ms": "slow disk (a write takes {:,} ms)",
@@ -357,7 +361,9 @@ class AdminService:
         is_permanent_learner = server_id in learners and not desired.votes
         if is_voter or is_permanent_learner:
             return ""
-        return JOINING if self._host.disk.has_space else JOINING_DISK_FULL
+        if not self._host.disk.has_space:
+            return JOINING_DISK_FULL
+        return JOINING if self._system.role.leader_id else JOINING_NO_LEADER
 
     def _counters(self, raft: LogStatus) -> CounterList:
         machine = self._system.machine
