@@ -176,7 +176,7 @@ def read_key(data: Path) -> ClusterKey:
     except FileNotFoundError:
         raise ConfigError(
             f"there is no {FILE} in {data}: check the path, and that the data volume is mounted."
-            f" Otherwise {LOST_KEY_ADVICE}"
+            f" Otherwise {LOST_KEY_ADVICE}. For a cluster that never ran, see `kvorum key --help`"
         ) from None
     except OSError as error:
         raise ConfigError(

@@ -98,7 +98,7 @@ def select_existing(selector: Selector) -> ClusterHandle:
     cluster = ClusterHandle.select(selector)
     if selector.data and not (cluster.data / KEY_FILE).exists():
         raise ConfigError(
-            f"there is no {KEY_FILE} in {cluster.data}: check --data, and that its volume is mounted"
+            f"there is no {KEY_FILE} in {cluster.data}: check --data and the mounted volumes"
         )
     return cluster
 

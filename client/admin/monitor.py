@@ -230,7 +230,10 @@ class ClusterStatus(NamedTuple):
             )
         joining = (self.statuses[node] for node in sorted(self.waiting - self.damaged))
         empty = [status.name for status in joining if not status.last_index]
-        first_step = "start a majority of the voters, and check their addresses and the network"
+        first_step = (
+            "start a majority of the voters, and check the network. If their addresses have"
+            " changed, set `moved_from` in the config"
+        )
         if empty:
             first_step = (
                 f"look for the disks of {', '.join(empty)}, which started without data and cannot"

@@ -39,13 +39,12 @@ def recovery_target(data: Path, name: str) -> Iterator[None]:
         if not try_lock(marker.fileno(), fcntl.LOCK_EX):
             raise ConfigError(f"another recovery into {data} is running: wait for it to finish")
         marker.seek(0)
-        earlier_cluster, _, earlier_name = marker.read().strip().partition(" ")
-        _delete_attempt(data, earlier_cluster, earlier_name or name)
-        if (data / name).exists():
-            raise ConfigError(
-                f"{data / name} holds files that the recovery did not write: move them away, or"
-                " choose another directory with --into"
-            )
+        if earlier := marker.read().strip():
+            earlier_cluster, _, earlier_name = earlier.partition(" ")
+            _delete_attempt(data, earlier_cluster, earlier_name)
+        for path in _files_of_attempt(data, name):
+            if path.exists():
+                raise _not_ours(path)
         key = keys.new_key()
         marker.truncate(0)
         print(key.cluster, name, file=marker, flush=True)
@@ -71,18 +70,24 @@ def _make_private(data: Path) -> None:
         (data / GITIGNORE).write_text(GITIGNORE_TEXT)
 
 
+def _files_of_attempt(data: Path, name: str) -> list[Path]:
+    names = (name, members_file.FILE, EMBEDDED_CONFIG, keys.FILE)
+    return [*audit_files(data, name), *(data / each for each in names)]
+
+
 def _delete_attempt(data: Path, cluster_id: str, name: str) -> None:
-    """Delete what a recovery wrote. `cluster_id` is empty if it did not record one."""
-    if cluster_id and keys.read_cluster_id(data) not in {"", cluster_id}:
-        raise ConfigError(
-            f"{data / keys.FILE} was not written by the unfinished recovery: move it away, or"
-            " choose another directory with --into"
-        )
     node = data / name
-    shared = [data / file for file in (members_file.FILE, EMBEDDED_CONFIG, keys.FILE)]
-    with deletion.lock_stopped(data):
-        deletion.check_cluster([node], cluster_id)
-        if deletion.is_node_directory(node):
-            deletion.delete([node])
-        deletion.delete([*audit_files(data, name), *shared])
+    if (data / keys.FILE).exists() and keys.read_cluster_id(data) != cluster_id:
+        raise _not_ours(data / keys.FILE)
+    if node.exists() and not deletion.is_node_directory(node):
+        raise _not_ours(node)
+    deletion.check_cluster([node], cluster_id)
+    deletion.delete(_files_of_attempt(data, name))
     sync_directory(data)
+
+
+def _not_ours(path: Path) -> ConfigError:
+    return ConfigError(
+        f"{path} is in the way, and the unfinished recovery may not have written it: move it away,"
+        " or choose another directory with --into"
+    )
