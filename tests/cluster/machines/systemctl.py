@@ -46,6 +46,8 @@ def start(name: str, service: SectionProxy) -> None:
 
 
 def stop(name: str) -> None:
+    if not (RUN / name).exists():
+        return
     pid = int((RUN / name).read_text())
     script = f"kill {pid}; while [ -e /proc/{pid}/exe ]; do sleep 0.02; done"  # a zombie has no exe
     subprocess.run(["sh", "-ec", script], check=True, timeout=DEADLINE_S)

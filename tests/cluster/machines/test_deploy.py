@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -56,11 +57,16 @@ for tree in etc opt var; do
     upper=$PWD/disk/$tree
     mount -t overlay $tree -o lowerdir=/$tree,upperdir=$upper,workdir=$upper.work /$tree
 done
+for volume in /var/lib/kvorum /var/backups/kvorum; do
+    mkdir -p $volume
+    mount -t tmpfs volume $volume
+    mkdir -m 700 $volume/lost+found
+done
 install -D "$(command -v kvorum)" /opt/kvorum/bin/kvorum
 echo ready
 cat
 """
-"""Gives a host its own /etc, /opt and /var. All its processes end when its standard input does."""
+"""Gives a host its own /etc, /opt, /var and volumes. Its processes end with its standard input."""
 
 FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
 
@@ -76,6 +82,22 @@ with Clerk(sys.argv[1], login="admin.key", timeout=60) as clerk:
             print(space.get(key))
 """
 """Increments and prints four unsharded counters, and one in each region of `orders`."""
+
+INTERRUPT = """
+set +e
+: > steps
+step() {{
+    command "$@" || return
+    echo "$1" >> steps
+    [ $(wc -l < steps) != {step} ] || return 99
+}}
+for program in ssh scp kvorum clerk mv cp; do
+    eval "$program() {{ step $program \\"\\$@\\"; }}"
+done
+{runbook}
+echo exit $? after $(wc -l < steps)
+"""
+"""Runs a runbook in an operator's shell, and makes one step fail after it has taken effect."""
 
 
 def blocks(section: str, language: str = "sh") -> str:
@@ -185,8 +207,15 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
         metrics = site.python(FETCH, f"http://{target}/metrics")
         assert "\nkvorum_backup_age_seconds" in metrics
 
+    wrong_host = "scp -r hosts/10.0.0.2 10.0.0.1: && ssh 10.0.0.1 sh 10.0.0.2/install.sh"
+    assert "this host runs node1, but these files are for node2" in site.run(wrong_host, code=1)
+
     site.power_off("10.0.0.3")
+    site.run("cp -r . ../outdated")
     site.run(blocks("Replace a host"))
+    outdated = "cd ../outdated; kvorum init --add 10.0.0.5; kvorum member replace node2 node4"
+    assert "already a member at" in site.run(outdated, code=2)
+    assert "only 2 voters" in site.run("kvorum member replace node2 node4", code=2)
     admin = "--endpoints 10.0.0.4 --login admin.key"
     members = json.loads(site.run(f"kvorum member list --json {admin}"))["members"]
     assert [member["id"] for member in members if member["role"] in {"voter", "leader"}] == [
@@ -206,6 +235,33 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     site.run(f"clerk {admin} put shop/greeting after-the-backup")
     site.run("kvorum member transfer node1")  # so that the survivor has the write
     assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
+
+
+@pytest.mark.timeout(1_200)
+@pytest.mark.parametrize("site", ["ipv4"], indirect=True)
+@pytest.mark.parametrize("section", ["Restore a backup", "Recover from a lost quorum"])
+def test_a_runbook_stops_at_the_first_error_and_can_start_over_after_each_step(site, section):
+    site.run("kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.4")
+    for setup in ("Start the cluster", "Give applications a login"):
+        site.run(blocks(setup).replace("10.0.0.3", "10.0.0.4"))
+    site.run("clerk space create orders --sharded; kvorum region split orders c")
+    site.python(INCREMENT, "10.0.0.1")
+    read_all = "clerk --timeout 60 export 2>/dev/null; clerk --timeout 60 export --space orders 2>/dev/null"
+    keys = site.run(read_all)
+    assert len(keys.splitlines()) == 9
+    site.run("ssh 10.0.0.1 systemctl start kvorum-backup")
+    for host in ("10.0.0.2", "10.0.0.4"):
+        site.run(f"ssh {host} 'systemctl stop kvorum; rm -r /var/lib/kvorum/node*'")
+    runbook = blocks(section).partition("\n)\n")[0] + "\n)"
+
+    for step in count(1):
+        output = site.run(INTERRUPT.format(step=step, runbook=runbook))
+        if not output.endswith(f"exit 99 after {step}\n"):
+            break
+
+    assert step > 1 and output.endswith(f"exit 0 after {step - 1}\n"), output
+    assert site.run(read_all) == keys
+    until(lambda: voters(site) == [1, 2, 3], 60)
 
 
 @pytest.mark.parametrize("site", ["ipv4"], indirect=True)
