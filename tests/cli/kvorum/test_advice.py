@@ -1,5 +1,7 @@
 """`kvorum status` is quiet about healthy nodes, and `kvorum doctor` names the likely causes."""
 
+import errno
+
 import pytest
 
 from kvorum.cli.kvorum.screen import lags
@@ -9,6 +11,10 @@ from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember, Status
+from kvorum.net.keys import new_key
+from kvorum.net.member_key import read_member_keys
+from kvorum.storage.damage import check_usable
+from kvorum.storage.errors import Inaccessible
 
 (NODE,) = local_nodes(7100, 1)
 
@@ -35,3 +41,16 @@ def test_a_silent_node_may_have_a_frozen_file_system(busy_ports):
 
     (fix,) = (each.fix for each in findings if each.check == "node")
     assert "file system is frozen" in fix
+
+
+def test_files_of_another_user_are_not_called_damaged(tmp_path, monkeypatch):
+    def deny(*_, **__):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    with monkeypatch.context() as patches:
+        patches.setattr("pathlib.Path.read_bytes", deny)
+        patches.setattr("pathlib.Path.stat", deny)
+        with pytest.raises(Inaccessible, match=r"member\.key: Permission denied.*chown"):
+            read_member_keys(tmp_path, 1, new_key())
+        with pytest.raises(Inaccessible):
+            check_usable(tmp_path / "log")

@@ -56,7 +56,7 @@ def test_no_new_key_is_created_for_existing_data(sandbox, capsys):
     capsys.readouterr()
 
     assert sandbox.up() == 2
-    assert "has data of node1 but no cluster.key: restore the key" in capsys.readouterr().err
+    assert "has data of node1 but no cluster.key: copy the key" in capsys.readouterr().err
 
 
 def test_multi_host_cluster_needs_an_explicitly_created_key(sandbox, capsys):
@@ -83,7 +83,7 @@ def test_corrupt_key_is_rejected(sandbox, capsys):
     for damaged in ("", "{}", "[]", "\0", *(json.dumps(key | fault) for fault in faults)):
         (sandbox.data / FILE).write_text(damaged)
         assert sandbox.up() == 2
-        assert "cluster.key is damaged: copy it from another host\n" in capsys.readouterr().err
+        assert "cluster.key is damaged: copy the key from another host" in capsys.readouterr().err
 
 
 @pytest.mark.slow

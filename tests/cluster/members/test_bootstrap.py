@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import yaml
 
-from kvorum.kv.server.admin import JOINING
+from kvorum.kv.server.admin import JOINING_NO_LEADER
 from kvorum.net.keys import FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS
@@ -54,7 +54,7 @@ def test_an_acknowledged_write_survives_a_lost_disk(make_cluster):
     cluster.stop(1)
 
     cluster.start(3, 2)
-    until(lambda: reason(cluster, 2) == JOINING, what=JOINING)
+    until(lambda: reason(cluster, 2) == JOINING_NO_LEADER, what=JOINING_NO_LEADER)
     stays(lambda: not cluster.has_leader([2, 3]), OBSERVE_S, "there is no leader")
 
     cluster.start(1)
