@@ -122,10 +122,9 @@ def _describe(expected: inspect.Type) -> str:
             return "null"
         case inspect.VarTupleType(item_type=inspect.StrType()):
             return "a list of strings"
-        case inspect.DictType(value_type=inspect.IntType()):
-            return "a mapping from node names to ports"
-        case inspect.DictType():
-            return f"a mapping from node names to {_describe(expected.value_type)}"
+        case inspect.DictType(value_type=value):
+            values = "ports" if isinstance(value, inspect.IntType) else _describe(value)
+            return f"a mapping from node names to {values}"
     return "a path"
 
 

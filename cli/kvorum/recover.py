@@ -147,7 +147,8 @@ def _describe_regions(cluster: ClusterHandle, name: str, plan: RegionPlan) -> It
     for record in plan.deferred:
         yield (
             f"Region {record.id} is kept, but must wait until the others have spread over more"
-            f" nodes. Then run `kvorum region recover {record.id} {name}`, which loses nothing more."
+            f" nodes. Then run `kvorum region recover {record.id} {name}`, which loses"
+            " nothing more."
         )
     names = {node.node_id: node.name for node in cluster.config.nodes}
     for record in plan.lost:

@@ -55,7 +55,7 @@ _PROMOTION_RISK = (
 )
 _REMOVAL_RISK = (
     "without {name}, only {limit} of {others} voters are healthy, which is not a quorum: start"
-    " the other voters first, or use --force to remove it once they are back"
+    " the other voters first, or use --force to accept downtime until they are back"
 )
 _MOVE_RISK = (
     "while {name} restarts, only {limit} of {total} voters are healthy, which is not a quorum:"

@@ -67,8 +67,8 @@ def check_recovery_finished(data: Path) -> None:
     """Raise `ConfigError` if the directory is the result of a failed or interrupted recovery."""
     if os.path.lexists(data / RECOVERY_MARKER):
         raise ConfigError(
-            f"the recovery into {data} did not finish, so it holds no usable data: run `kvorum"
-            " recover` again on the old data directory"
+            f"the recovery into {data} did not finish, so it holds no usable data: repeat `kvorum"
+            " recover` on the old data directory"
         )
 
 

@@ -44,7 +44,7 @@ def test_a_silent_node_may_have_a_frozen_file_system(busy_ports):
 
 
 def test_files_of_another_user_are_not_called_damaged(tmp_path, monkeypatch):
-    def deny(*_, **__):
+    def deny(*_: object, **__: object):
         raise PermissionError(errno.EACCES, "Permission denied")
 
     with monkeypatch.context() as patches:

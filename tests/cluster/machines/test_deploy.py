@@ -237,7 +237,6 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
 
 
-@pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("site", ["ipv4"], indirect=True)
 @pytest.mark.parametrize("section", ["Restore a backup", "Recover from a lost quorum"])
 def test_a_runbook_stops_at_the_first_error_and_can_start_over_after_each_step(site, section):
@@ -246,7 +245,7 @@ def test_a_runbook_stops_at_the_first_error_and_can_start_over_after_each_step(s
         site.run(blocks(setup).replace("10.0.0.3", "10.0.0.4"))
     site.run("clerk space create orders --sharded; kvorum region split orders c")
     site.python(INCREMENT, "10.0.0.1")
-    read_all = "clerk --timeout 60 export 2>/dev/null; clerk --timeout 60 export --space orders 2>/dev/null"
+    read_all = "clerk export 2>/dev/null; clerk export --space orders 2>/dev/null"
     keys = site.run(read_all)
     assert len(keys.splitlines()) == 9
     site.run("ssh 10.0.0.1 systemctl start kvorum-backup")

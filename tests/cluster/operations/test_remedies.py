@@ -48,7 +48,7 @@ def test_a_lost_key_is_not_replaced_but_the_data_can_be_recovered(site):
 
     site.up(1, data_directory="data-recovered")
     with site.clerk() as clerk:
-        assert clerk.get("a") == "kept"
+        assert clerk.get("a") == b"kept"
 
 
 @pytest.mark.slow
@@ -75,7 +75,7 @@ def test_a_cluster_keeps_its_leases_when_every_address_changes(site):
     site.up(3, moved_from=previous)
     until(lambda: addresses(site) == [site.endpoint(node) for node in (1, 2, 5)])
     with site.clerk() as clerk:
-        assert clerk.get("a") == "leased"
+        assert clerk.get("a") == b"leased"
         clerk.revoke(lease)
         assert clerk.get("a") is None
 

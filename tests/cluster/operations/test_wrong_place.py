@@ -23,7 +23,7 @@ EXIT_CODES = {
     "recover node1 --yes --data {mixed} --nodes 1 --base-port {port}": (2, 2, 2),
     "member rebuild node1 --force --data {mixed}": (2, 2, 2),
     "key create --data {place}": (2, 2, 2),
-    "key install stopped/cluster.key --data {place}": (2, 2, 1),
+    "key install stopped/cluster.key --data {place}": (2, 2, 2),
     "init --hosts 10.0.0.1 --output {place}": (2, 2, 2),
     "init --remove node1 --output {place}": (2, 2, 2),
 }
