@@ -12,9 +12,8 @@ nodes:  # the initial members; never change or reuse an id; other nodes must rea
   - {name: node2, id: 2, host: 127.0.0.1, client_port: 7102, peer_port: 7202}
   - {name: node3, id: 3, host: 127.0.0.1, client_port: 7103, peer_port: 7203}
 
-# The previous client address of each node that moved while the cluster was down, for example
-# {node4: "10.0.0.4:7101"}; see "Every host has a new address" in the troubleshooting guide.
-moved_from: {}
+# Only after most hosts got new addresses at once; see docs/guides/operations/troubleshooting.md.
+moved_from: {}  # the previous client address per node name, e.g. {node4: "10.0.0.4:7101"}
 
 raft:  # elections and leadership; § refers to the Raft paper
   election_timeout_ms_min: 150  # lengthened automatically while the cluster is slow (§5.6)

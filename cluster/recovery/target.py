@@ -47,7 +47,8 @@ def recovery_target(data: Path, name: str) -> Iterator[None]:
                 raise _not_ours(path)
         key = keys.new_key()
         marker.truncate(0)
-        print(key.cluster, name, file=marker, flush=True)
+        marker.write(f"{key.cluster} {name}\n")
+        marker.flush()
         sync(marker.fileno())
         sync_directory(data)
         try:

@@ -193,7 +193,7 @@ def test_a_further_node_inherits_the_zone_and_outlives_its_neighbor(capsys):
     config = load(OUTPUT / "config.yaml")
     assert [(node.zone, config.etcd_port(node)) for node in config.nodes] == [("x", 2380)]
     assert units("a") == ["kvorum.service"]
-    assert "Erase /var/lib/kvorum/node1 on a." in capsys.readouterr().out
+    assert "Erase /var/lib/kvorum/node1 on a," in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

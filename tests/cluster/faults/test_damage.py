@@ -205,7 +205,7 @@ def test_the_only_node_keeps_its_damaged_data_and_refuses_to_start(make_cluster)
 
     cluster.start()
     assert cluster.nodes[1].wait() == REFUSED_CODE
-    assert cluster.has_logged(1, "no other node has a copy: restore a backup")
+    assert cluster.has_logged(1, "no other node has a copy: check")
 
     file.write_bytes(intact)
     cluster.start()

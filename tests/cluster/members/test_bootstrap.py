@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from kvorum.kv.server.admin import JOINING_NO_LEADER
-from kvorum.net.keys import FILE, make_key
+from kvorum.net.keys import DIFFERENT_KEY_ADVICE, FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS
 from tests.waiting import stays, until
@@ -161,12 +161,8 @@ def test_nodes_with_different_keys_do_not_bootstrap(make_cluster, tmp_path):
     cluster.data_directories[3].mkdir()
     make_key(cluster.data_directories[3])
     cluster.start()
-    wait_for_reason(
-        cluster, 1, "node3 has a different cluster.key: copy the same file to every host"
-    )
-    wait_for_reason(
-        cluster, 3, "node1 has a different cluster.key: copy the same file to every host"
-    )
+    wait_for_reason(cluster, 1, f"node3 has a different cluster.key: {DIFFERENT_KEY_ADVICE}")
+    wait_for_reason(cluster, 3, f"node1 has a different cluster.key: {DIFFERENT_KEY_ADVICE}")
 
     cluster.stop(3)
     lose_disk(cluster, 3)
@@ -214,7 +210,7 @@ def test_data_of_another_cluster_is_refused(make_cluster):
 @pytest.mark.parametrize(
     ("encryption", "message"),
     [
-        ("auto", "has a different cluster.key: copy the same file to every host"),
+        ("auto", f"has a different cluster.key: {DIFFERENT_KEY_ADVICE}"),
         ("always", "rejects the handshake: it may have a different cluster.key"),
     ],
 )

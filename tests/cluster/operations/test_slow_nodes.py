@@ -193,7 +193,7 @@ def test_nodes_that_accept_connections_prompt_no_advice_to_recover(site):
     started = time.monotonic()
     endpoint = f"--endpoints=127.0.0.1:{site.base_port + 3}"
     _, text = site.output("kvorum", "status", "--timeout=100", endpoint)
-    assert "only if they are permanently lost" in text and "not answering" not in text
+    assert "Only if they are permanently lost" in text and "not answering" not in text
     assert time.monotonic() - started < 50
 
 
