@@ -98,7 +98,7 @@ def check_not_a_copy(cluster: ClusterHandle, endpoints: Sequence[str]) -> None:
 
     The node would elect itself, and accept writes that the other hosts never see.
     """
-    if cluster.known_members().updated:
+    if cluster.known_members().updated or len(cluster.config.nodes) > 1:
         return
     node_id = cluster.config.nodes[0].node_id
     others = identify(endpoints, configured_encryption(cluster.config)) if endpoints else []

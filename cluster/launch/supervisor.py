@@ -227,6 +227,8 @@ class Supervisor:
         """Start, restart and stop node processes as members are added, moved and removed."""
         if listed := self._status.listed:
             self._non_voters = listed.keys() - self._status.voters
+        if self._config.moved_from and not self._status.leader:
+            return  # once a mistyped address is saved, only `member move` can correct it
         known = self._monitor.known
         if known != self._known_members:
             save = partial(write_members_file, self._config.data_directory, known)
