@@ -278,6 +278,7 @@ OTHER_VALUES = {
     "security.public_key": "ab" * 32,
     "regions.region_bytes_max": "268435456",
     "web.access": "none",
+    "moved_from": "{node2: '[fd00::2]:7101'}",
     "etcd.node_ports": "{node2: 2479}",
     "etcd.cert": "/etc/server.pem",
     "etcd.key": "/etc/server.key",

@@ -45,6 +45,7 @@ def _check_config_matches(cluster: ClusterHandle) -> None:
     # Standard input cannot be read again.
     if file == Path("-") or (record and record.config == str(file)):
         return
+    cluster.check_data_belongs_to_nodes()
     configured = cluster.selector._replace(data=None).load(os.environ).data_directory
     if read_cluster_id(configured) not in {"", cluster.cluster_id}:
         raise ConfigError(

@@ -265,7 +265,7 @@ class ClusterHandle(NamedTuple):
             ConfigError: The key file is corrupt or missing, or the data belongs to other nodes.
         """
         data = self.data
-        self._check_data_belongs_to_nodes()
+        self.check_data_belongs_to_nodes()
         if not (data / KEY_FILE).exists():
             self.check_has_no_data()
             if not all(map(self.runs, self.config.nodes)):
@@ -287,7 +287,8 @@ class ClusterHandle(NamedTuple):
                     f"{self.data} has data of {directory.name} but no {KEY_FILE}: {LOST_KEY_ADVICE}"
                 )
 
-    def _check_data_belongs_to_nodes(self) -> None:
+    def check_data_belongs_to_nodes(self) -> None:
+        """Raise `ConfigError` if the directory has data, but only of nodes that are unknown."""
         # Added nodes are recorded only in members.json. If that file is lost, the configured nodes
         # would start empty, and wait forever next to the existing data.
         configured = {node.name for node in self.config.nodes}

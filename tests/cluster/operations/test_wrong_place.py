@@ -100,7 +100,9 @@ def test_wipe_deletes_a_stopped_node_that_no_config_lists_while_others_run(site,
     shutil.copy(site.directory / "stopped/cluster.key", tmp_path)
     (tmp_path / "unlisted/notes.txt").touch()
 
-    site.run("wipe", "--yes", "--data", str(tmp_path))
+    wipe = ("wipe", "--yes", "--data", str(tmp_path))
+    assert "not of any configured node" in site.run(*wipe, "--config", "config.yaml", code=2)
+    site.run(*wipe)
 
     assert list(contents(tmp_path)) == [tmp_path / "unlisted/notes.txt"]
 
