@@ -256,9 +256,9 @@ def test_a_runbook_stops_at_the_first_error_and_can_start_over_after_each_step(s
     for step in count(1):
         output = site.run(INTERRUPT.format(step=step, runbook=runbook))
         if not output.endswith(f"exit 99 after {step}\n"):
+            assert step > 1 and output.endswith(f"exit 0 after {step - 1}\n"), output
             break
 
-    assert step > 1 and output.endswith(f"exit 0 after {step - 1}\n"), output
     assert site.run(read_all) == keys
     until(lambda: voters(site) == [1, 2, 3], 60)
 

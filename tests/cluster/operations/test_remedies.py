@@ -77,7 +77,7 @@ def test_a_cluster_keeps_its_leases_when_every_address_changes(site):
     with site.clerk() as clerk:
         assert clerk.get("a") == b"leased"
         clerk.revoke(lease)
-        assert clerk.get("a") is None
+        assert clerk.count() == 0
 
 
 def test_a_renamed_node_does_not_start_empty(site):
