@@ -33,7 +33,7 @@ from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.host import Limits
 from ..kv.region.replica import RegionSetup, load_machine
-from ..kv.server.admin import NodeInfo
+from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
@@ -57,7 +57,7 @@ from ..storage.damage import crash_reports
 from ..storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
 from ..storage.directory import NodeDirectory, lock_node, open_environments, set_aside
 from ..storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
-from ..storage.identity import Identity, MemberFile
+from ..storage.identity import Identity, MemberFile, check_not_renamed
 from ..storage.lmdb_env import RESERVE, free_bytes
 from ..storage.log import EMPTY_LOG, LogStore
 from ..storage.log_writer import LogWriter
@@ -131,6 +131,7 @@ def run(
             config, name, data, log, partitioned or Event(), notifier, gateway_counters
         )
         identity = Identity(process.key.cluster, process.address.node_id)
+        check_not_renamed(process.path, identity)
         code = FINISHED
         while code == FINISHED:
             member = lock_node(process.path, identity, create_member_key)
@@ -456,6 +457,11 @@ class Node:
             self._server,
             names={node.node_id: node.name for node in config.nodes},
             zone=config.host.zone or address.zone,
+            moves={
+                node.node_id: Move(config.moved_from[node.name], node.client, node.peer)
+                for node in config.nodes
+                if node.name in config.moved_from
+            },
             lineage=crc32(
                 f"{self._cluster_id} {self._directory.member.state.initial_members}".encode()
             ),

@@ -24,6 +24,7 @@ from ...cluster.status.survival import down_zones, node_names, survival
 from ...config import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
+from ...messages.client import ListedMember
 from ...messages.meta import ClosedBy
 from . import region_status
 from .trends import Trends, samples_by_node
@@ -162,7 +163,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
         if node.report and node.report.status.slowness
     ]
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
-    warnings = [*_down_zone_lines(view), *_problem_lines(view)]
+    warnings = [*_down_zone_lines(view), *_problem_lines(view), *_empty_node_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
     if closed := closed_problem(view.closed_by):
         warnings.append(Text(f"{closed.detail}. {closed.fix}", "red"))
@@ -175,6 +176,20 @@ def _down_zone_lines(view: ClusterStatus) -> Iterator[Text]:
     for zone in down_zones(view):
         nodes = [node for node, each in view.zones.items() if each == zone]
         yield Text(f"zone {zone} is down: no response from {node_names(view, nodes)}", "red")
+
+
+def _empty_node_lines(view: ClusterStatus) -> Iterator[Text]:
+    """Yield advice if nodes wait for a leader that cannot be elected without their data."""
+    if view.leader:
+        return
+    if view.waiting & view.voters:
+        yield Text(view.no_leader_advice, "red")
+    elif not view.listed and any(status.reason for status in view.statuses.values()):
+        yield Text(
+            "if this cluster has had data, check --data and that the volumes are mounted: a"
+            " bootstrap would create an empty cluster",
+            "yellow",
+        )
 
 
 def _survival_line(view: ClusterStatus) -> Iterator[Text]:
@@ -221,7 +236,17 @@ def config_differences(view: ClusterStatus) -> Iterator[str]:
             where = f" at {member.client}" if member.client else ""
             yield f"{name}{where} is a member but is not configured: add it to the config file"
         elif member.client not in {"", configured[member.node].client}:
-            yield f"{member.name} has moved to {member.client}: update the config file"
+            yield _describe_move(view, member)
+
+
+def _describe_move(view: ClusterStatus, member: ListedMember) -> str:
+    if view.leader or member.node in view.statuses:
+        return f"{member.name} has moved to {member.client}: update the config file"
+    return (
+        f"the cluster expects {member.name} at {member.client}, so the config may be outdated. If"
+        f' the config is right, add `{member.name}: "{member.client}"` to its moved_from setting'
+        " on every host, and restart the nodes"
+    )
 
 
 def lags(view: ClusterStatus) -> Iterator[str]:

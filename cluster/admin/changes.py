@@ -28,6 +28,7 @@ from ...config import (
     checked_node,
     is_loopback,
     join_endpoint,
+    member_address,
     parse_zone,
     split_endpoint,
 )
@@ -36,6 +37,7 @@ from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
 from ..local.data_directory import has_running_node, has_supervisor
+from ..local.deletion import check_cluster, is_node_directory
 from ..local.handle import ClusterHandle, OperationError
 from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
@@ -49,10 +51,11 @@ RETRY_S = 0.5
 _PROMOTION_RISK = (
     "only {limit} of {total} voters are healthy, so the cluster would lose its quorum if {name}"
     " became a voter and then failed: start or remove the other voters first, or use --force"
+    " to accept that risk"
 )
 _REMOVAL_RISK = (
     "without {name}, only {limit} of {others} voters are healthy, which is not a quorum: start"
-    " the other voters first, or use --force to remove it once they are back"
+    " the other voters first, or use --force to accept downtime until they are back"
 )
 _MOVE_RISK = (
     "while {name} restarts, only {limit} of {total} voters are healthy, which is not a quorum:"
@@ -60,7 +63,8 @@ _MOVE_RISK = (
 )
 _REBUILD_RISK = (
     "too few voters are healthy to continue without {name}, and the quorum is lost permanently"
-    " unless the others return with their data: start them first, or use --force"
+    " unless the others return with their data: start them first, or use --force to risk losing"
+    " the writes that only {name} has"
 )
 _NOT_UPGRADED = (
     "cannot give {name} a zone until every member runs a version that supports zones: upgrade and"
@@ -71,7 +75,8 @@ _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.MEMBER_EXISTS: "another node was just added with the same ID: add {name} again",
     ErrorCode.REGION_AT_RISK: (
         "region {limit} would have no quorum without {name} (see `kvorum region list`): start the"
-        " nodes of its other replicas and wait for their repair, or use --force"
+        " nodes of its other replicas and wait for their repair, or use --force to accept its"
+        " downtime. A rebuild can then lose its latest writes"
     ),
     ErrorCode.MEMBER_BUSY: safety.CHANGE_IN_PROGRESS,
 }
@@ -179,6 +184,7 @@ class MemberChanges:
 
     def remove(self, name: str) -> ChangeResult:
         """Remove a member, given by name or ID, once its regions have moved to other nodes."""
+        self._check_config_is_current(name)
         node_id = self._node_id(name)
         node = self._snapshot.addresses.get(node_id)
         self._submit(remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
@@ -201,11 +207,20 @@ class MemberChanges:
         `new` first catches up as a learner. It is then promoted to voter, and `old` is removed. If
         `old` is down, it is removed before the promotion, so that the quorum does not grow.
         """
+        self._check_config_is_current(old)
         old_id = self._node_id(old)
         node = self._node_to_add(new, replacing=old_id)
         if old_id == node.node_id:
             raise ConfigError(f"{new} cannot replace itself: use `kvorum member rebuild {new}`")
         is_voter = self._snapshot.kind(node.node_id) == "voter"
+        # An interrupted replacement has a voter to spare, such as the fourth.
+        voters = self._snapshot.voters - self._snapshot.draining
+        if is_voter and old_id in voters and len(voters) % 2:
+            raise ConfigError(
+                f"{new} is already a voter, at {node.client}, so this would leave only"
+                f" {len(voters) - 1} voters: check `kvorum member list`. If that is intended, or a"
+                f" replacement was interrupted, run `kvorum member remove {old}`"
+            )
         if not is_voter and not (result := self._make_learner(node)).done:
             return result
         steps = [partial(self._make_voter, node), partial(self.remove, old)]
@@ -227,11 +242,15 @@ class MemberChanges:
         has_data = cluster.config.host.listen_address and (directory.exists() or old_data.exists())
         if not (has_data or cluster.runs(node)):
             raise ConfigError(f"the data of {name} is on {node.host}: run this command there")
+        check_cluster([directory], cluster.cluster_id)
+        if directory.exists() and not is_node_directory(directory):
+            raise ConfigError(f"{directory} holds other files: check --data, or move them away")
         if kind == "voter" and len(self._snapshot.voters) <= 2:
             raise ConfigError(
                 f"wiping {name} would lose the quorum permanently: grow the cluster to three"
-                f" voters first. If {name} cannot start, run `kvorum recover` on another node or"
-                " restore a backup"
+                f" voters first. If {name} cannot start, check its log and its volume. As a last"
+                " resort, run `kvorum recover` on another node or restore a backup, which loses the"
+                " writes that are not in that copy"
             )
         self._check_regions(safety.region_rebuild_risk, node)
         with self._outage(node) as expires_at:
@@ -260,6 +279,11 @@ class MemberChanges:
         """
         before = self._member(name)
         node = _with_address(before, address)
+        if node.client == self._cluster.config.moved_from.get(name):
+            raise ConfigError(
+                f"moved_from in the config says that {name} has left {node.client}: to move it"
+                " back, first delete that entry on every host, and restart the nodes"
+            )
         self._check_address(node)
         self._check_ports_free(node, before)
         self._check_regions(safety.region_stop_risk, node)
@@ -506,7 +530,23 @@ class MemberChanges:
             )
         return zone
 
+    def _check_config_is_current(self, name: str) -> None:
+        """Raise `ConfigError` if the config and the cluster mean different nodes by this name."""
+        node = next((each for each in self._cluster.config.nodes if each.name == name), None)
+        if node is None:
+            return
+        for member in filter(None, map(member_address, self._snapshot.listed.values())):
+            is_related = member.name == name or member.node_id == node.node_id
+            if is_related and member != node._replace(zone=""):
+                raise ConfigError(
+                    f"the config has {name} (ID {node.node_id}) at {node.client}, but {member.name}"
+                    f" (ID {member.node_id}) is already a member at {member.client}. The config may"
+                    " be an outdated copy: make it agree with `kvorum member list`, and give a new"
+                    " node an unused name and ID. To change an address, use `kvorum member move`"
+                )
+
     def _node_to_add(self, name: str, replacing: int = 0) -> NodeAddress:
+        self._check_config_is_current(name)
         directory, node = self._cluster.data / name, self._find(name)
         if node is None:
             node = self._allocate_node(name)
@@ -517,7 +557,10 @@ class MemberChanges:
         self._check_address(node, replacing)
         was_removed = self._snapshot.kind(node.node_id) == "removed"
         if was_removed and is_local(node.host) and directory.exists() and not self._is_empty(name):
-            raise ConfigError(f"{name} was removed, but its old data remains: delete {directory}")
+            raise ConfigError(
+                f"{name} was removed, but its old data remains: stop it, and move {directory} out"
+                " of the data directory"
+            )
         return node
 
     def _is_empty(self, name: str) -> bool:
@@ -580,7 +623,10 @@ class MemberChanges:
 
     def _move_aside(self, name: str, destination: Path, expires_at: float) -> None:
         if destination.exists():
-            raise ConfigError(f"{destination} is left over from an earlier rebuild: delete it")
+            raise ConfigError(
+                f"{destination} is left over from an earlier rebuild: move it away, or delete it"
+                " if you no longer need that data"
+            )
         self._stop(name)
         if time.monotonic() >= expires_at:
             raise ConfigError(
@@ -593,7 +639,7 @@ class MemberChanges:
     def _stop(self, name: str) -> None:
         if has_supervisor(self._cluster.data):
             apply_action(self._cluster, "stop", name)
-        elif has_running_node(self._cluster.data, name):
+        if has_running_node(self._cluster.data, name):
             raise ConfigError(f"{name} is running without a supervisor: stop it first")
 
 

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 import yaml
 
-from kvorum.kv.server.admin import JOINING
-from kvorum.net.keys import FILE, make_key
+from kvorum.kv.server.admin import JOINING_NO_LEADER
+from kvorum.net.keys import DIFFERENT_KEY_ADVICE, FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS
 from tests.waiting import stays, until
@@ -54,7 +54,7 @@ def test_an_acknowledged_write_survives_a_lost_disk(make_cluster):
     cluster.stop(1)
 
     cluster.start(3, 2)
-    until(lambda: reason(cluster, 2) == JOINING, what=JOINING)
+    until(lambda: reason(cluster, 2) == JOINING_NO_LEADER, what=JOINING_NO_LEADER)
     stays(lambda: not cluster.has_leader([2, 3]), OBSERVE_S, "there is no leader")
 
     cluster.start(1)
@@ -161,12 +161,8 @@ def test_nodes_with_different_keys_do_not_bootstrap(make_cluster, tmp_path):
     cluster.data_directories[3].mkdir()
     make_key(cluster.data_directories[3])
     cluster.start()
-    wait_for_reason(
-        cluster, 1, "node3 has a different cluster.key: copy the same file to every host"
-    )
-    wait_for_reason(
-        cluster, 3, "node1 has a different cluster.key: copy the same file to every host"
-    )
+    wait_for_reason(cluster, 1, f"node3 has a different cluster.key: {DIFFERENT_KEY_ADVICE}")
+    wait_for_reason(cluster, 3, f"node1 has a different cluster.key: {DIFFERENT_KEY_ADVICE}")
 
     cluster.stop(3)
     lose_disk(cluster, 3)
@@ -214,7 +210,7 @@ def test_data_of_another_cluster_is_refused(make_cluster):
 @pytest.mark.parametrize(
     ("encryption", "message"),
     [
-        ("auto", "has a different cluster.key: copy the same file to every host"),
+        ("auto", f"has a different cluster.key: {DIFFERENT_KEY_ADVICE}"),
         ("always", "rejects the handshake: it may have a different cluster.key"),
     ],
 )
