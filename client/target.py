@@ -14,6 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from ..actors.clerk.connections import Target, check_public_key
 from ..config import (
+    EMBEDDED_CONFIG,
     LAUNCHER_RECORD,
     Config,
     ConfigError,
@@ -160,13 +161,26 @@ def _parse(source: str | Path | Iterable[str]) -> Target:
     if isinstance(source, str) and "://" in source:
         return _parse_url(source)
     if isinstance(source, Path) or (isinstance(source, str) and _is_path(source)):
+        _check_not_data_directory(Path(source))
         return load_target(Path(source))
     return Target(parse_endpoints(source))
+
+
+def _check_not_data_directory(path: Path) -> None:
+    names_config = path.suffix in (".yaml", ".yml") or path == Path("-")
+    may_be_new = not (names_config or os.path.lexists(path))
+    if os.path.isdir(path) or may_be_new:  # noqa: PTH112 - it raises no PermissionError
+        raise ConfigError(
+            f"cannot read {path} as a config file: pass a URL, host:port or a config file. For an"
+            " embedded node in that directory, use kvorum.open(...), or --data with a command"
+        )
 
 
 def _is_path(text: str) -> bool:
     if "@" in text and ":" in text:
         return False
+    if text in (".", "..") or os.path.lexists(Path(text, EMBEDDED_CONFIG)):
+        return True
     return "/" in text or text.endswith((".yaml", ".yml")) or os.path.isfile(text)  # noqa: PTH113
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -12,13 +13,17 @@ from ...client.base import default_links
 from ...client.codecs import resolve_codec
 from ...client.opening import Opening
 from ...client.options import OpenOptions
-from ...client.target import TIMEOUT_S
+from ...client.target import TIMEOUT_S, parse_endpoints
+from ...config import is_ip_address
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
 from ...platforms import check_platform
 
 TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 """The variable by which the pytest fixtures redirect `open`, also in subprocesses."""
+
+_URL_OR_LOGIN = re.compile(r"[A-Za-z][\w+.-]*:/|file:|[^/:]+:.*@")
+"""A URL may have only one slash, because `Path` removes the second."""
 
 C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
 
@@ -84,7 +89,7 @@ def open(
         ClusterUnreachable: An empty directory found no cluster to join within ten seconds.
         OpenError: The node did not start for another reason. This is the base class of the above.
         UnsupportedPlatform: This is Windows.
-        ValueError: An argument is invalid.
+        ValueError: An argument is invalid, for example a URL or an address as the path.
     """
     return _open(Clerk, path, address, join, key, codec, timeout)
 
@@ -142,8 +147,7 @@ def _open(
     timeout: Duration | None,
 ) -> C:
     check_platform()
-    if not os.fspath(path):
-        raise ValueError("the path is empty: pass the node's data directory")
+    _check_path(path, clerk_type.__name__)
     test_cluster = os.environ.get(TEST_ENDPOINTS, "").split()
     clerk = clerk_type(Target(test_cluster), codec=resolve_codec(codec), timeout=timeout)
     link = clerk._link  # noqa: SLF001 - not for applications
@@ -152,6 +156,34 @@ def _open(
         link.attach(partial(_attach, Path(path).expanduser().absolute(), address, hosts, key))
     default_links.add(link)
     return clerk
+
+
+def _check_path(path: str | os.PathLike[str] | list[str], clerk_name: str) -> None:
+    """Refuse what is not meant as a directory. No message quotes it, as it may have a password."""
+    advice = (
+        "open takes a data directory, not a URL or addresses: to connect to a cluster, pass them to"
+        f" kvorum.{clerk_name}(...). If a directory has such a name, pass its absolute path"
+    )
+    if isinstance(path, list | tuple | set):
+        raise ValueError(advice)  # noqa: TRY004 - the same mistake as in a string
+    text = os.fsdecode(path)
+    if not text:
+        raise ValueError("the path is empty: pass the node's data directory")
+    if text == ":memory:":
+        raise ValueError(
+            'Kvorum has no ":memory:" mode: pass a temporary directory, or use kvorum.Cluster(1),'
+            " which deletes its data when it stops"
+        )
+    if _URL_OR_LOGIN.match(text.strip()) or _names_hosts(text):
+        raise ValueError(advice)
+
+
+def _names_hosts(text: str) -> bool:
+    try:
+        parse_endpoints(text.rstrip(","))
+    except ValueError:
+        return False
+    return "," in text or ":" in text or is_ip_address(text)  # a single word is a directory
 
 
 def _attach(

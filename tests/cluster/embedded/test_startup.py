@@ -77,3 +77,38 @@ def test_the_old_key_opens_a_directory_until_it_is_retired(data):
 def test_a_worker_that_dropped_its_privileges_sees_the_lock_as_gone(data):
     unreadable = Mock(stat=Mock(side_effect=PermissionError))
     assert not is_same_file(unreadable, data.stat())
+
+
+@pytest.mark.parametrize(
+    "argument",
+    [
+        "kvorum://app:secret@h1",
+        Path("kvorum://app:secret@h1"),
+        "app:secret@h1",
+        "h1:7101",
+        "h1, h2",
+        "[::1]:7101",
+        "10.0.0.1",
+        ["h1:7101"],
+        ":memory:",
+    ],
+)
+def test_what_is_not_a_directory_is_refused(argument, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match=r"kvorum\.(Clerk|Cluster)") as raised:
+        kvorum.open(argument)
+    assert "secret" not in str(raised.value) and not any(tmp_path.iterdir())
+
+
+def test_a_directory_may_be_named_like_an_address(data, monkeypatch, start):
+    monkeypatch.chdir(data.parent)
+    data.rename("h1:7101")
+    kvorum.open("./h1:7101").close()
+    start.assert_called()
+
+
+@pytest.mark.parametrize("argument", ["data", "./data", Path("data"), "./new"])
+def test_a_clerk_for_a_directory_points_to_open(data, monkeypatch, argument):
+    monkeypatch.chdir(data.parent)
+    with pytest.raises(kvorum.ConfigError, match=r"kvorum\.open"):
+        kvorum.Clerk(argument)
