@@ -66,8 +66,9 @@ def open(
         ...     db.put("greeting", "hello")
 
     All processes that open a directory share its node. It is restarted if it crashes, and stops
-    five seconds after the last clerk was closed or its process has ended. On a host that is already
-    a member of a cluster, this call does not wait for the other hosts.
+    five seconds after the last clerk was closed or its process has ended. A node without an address
+    also stops when the last of these processes exits normally, which waits for that. On a host that
+    is already a member of a cluster, this call does not wait for the other hosts.
 
     Args:
         path: The data directory. It is created if necessary.

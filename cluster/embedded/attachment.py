@@ -3,9 +3,11 @@
 import fcntl
 import logging
 import os
+import threading
 import time
 from pathlib import Path
 
+from ...actors.clerk.forks import PerProcess
 from ...actors.clerk.threads import start_thread
 from ...client import Target
 from ...client.target import operator_target
@@ -15,13 +17,45 @@ from ...net.local import local_sockets
 from ...platforms import reap_daemons
 from ..local.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
 from ..local.handle import OperationError
-from . import directory, startup
+from . import directory, leaving, startup
 from .errors import OpenError
 
 logger = logging.getLogger("kvorum")
 
 CHECK_INTERVAL_S = 0.25
 RETRY_S_MAX = 5.0
+
+
+class _SharedLock:
+    """A descriptor of the attachment lock.
+
+    A process that becomes a daemon closes all of its descriptors, as `celery beat --detach` does.
+    The number may then belong to one of the application's files.
+    """
+
+    def __init__(self, data: Path) -> None:
+        self._data = data
+        self._descriptor = os.open(data / ATTACH_LOCK, os.O_RDWR)
+        self.stat = os.fstat(self._descriptor)
+        self._closed = threading.Lock()  # never waited for, because a finalizer may call `close`
+
+    @property
+    def is_open(self) -> bool:
+        try:
+            return os.path.samestat(os.fstat(self._descriptor), self.stat)
+        except OSError:
+            return False
+
+    def acquire(self) -> None:
+        """Take the lock, once a node that is stopping has exited."""
+        startup.wait_for_lock(self._data, self._descriptor, fcntl.LOCK_SH)
+        os.utime(self._descriptor)  # or the supervisor could miss a short attachment
+
+    def close(self) -> None:
+        """Close the descriptor. Unlocking it would also detach the processes that share it."""
+        is_first_call = self._closed.acquire(blocking=False)
+        if is_first_call and self.is_open:
+            os.close(self._descriptor)
 
 
 class Attachment:
@@ -37,12 +71,13 @@ class Attachment:
     def __init__(self, data: Path) -> None:
         self._data = data
         directory.ensure_file(data, data / ATTACH_LOCK)
-        descriptor = os.open(data / ATTACH_LOCK, os.O_RDWR)
-        self._lock = os.fdopen(descriptor, "rb", buffering=0)
-        self._lock_stat = os.fstat(descriptor)
+        self._is_closed = False
+        self._lock = _SharedLock(data)
+        self._lock_stat = self._lock.stat
         try:
-            startup.wait_for_lock(data, descriptor, fcntl.LOCK_SH)  # waits out a stopping node
-            os.utime(descriptor)  # or the supervisor could miss a short attachment
+            _opened[data] = self._lock_stat
+            _exit_handler.get()
+            self._lock.acquire()
             startup.ensure_running(data)
             self._configured_at = self._modified_at()
             config = startup.load(data).config
@@ -59,7 +94,8 @@ class Attachment:
         _attachments.add(self)
 
     def close(self) -> None:
-        self._lock.close()  # unlocking would also detach the processes that share it
+        self._is_closed = True
+        self._lock.close()
 
     def watch(self) -> None:
         """Start the thread that replaces the supervisor if it dies or loses its installation."""
@@ -68,9 +104,11 @@ class Attachment:
     def _watch(self) -> None:
         delay_s = CHECK_INTERVAL_S
         time.sleep(delay_s)
-        while not self._lock.closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
+        while not self._is_closed and is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             try:
                 reap_daemons()
+                if not self._lock.is_open:
+                    self._lock_again()
                 self._restart_if_needed()
                 self._update_sockets()
                 delay_s = CHECK_INTERVAL_S
@@ -82,6 +120,18 @@ class Attachment:
         if not is_same_file(self._data / ATTACH_LOCK, self._lock_stat):
             self._local.clear()  # whatever is at that path now is not this node
 
+    def _lock_again(self) -> None:
+        with startup.startup_lock(self._data):
+            lock = _SharedLock(self._data)
+            try:
+                lock.acquire()
+            except BaseException:
+                lock.close()
+                raise
+            self._lock = lock
+            if self._is_closed:  # by another thread, which may have seen only the old lock
+                lock.close()
+
     def _restart_if_needed(self) -> None:
         if self._needs_supervisor():
             with startup.startup_lock(self._data):
@@ -89,7 +139,7 @@ class Attachment:
                     startup.ensure_running(self._data)
 
     def _needs_supervisor(self) -> bool:
-        if (self._data / DOWN_MARKER).exists():
+        if self._is_closed or (self._data / DOWN_MARKER).exists():
             return False
         return not has_supervisor(self._data) or startup.should_take_over(self._data)
 
@@ -110,6 +160,23 @@ class Attachment:
 
 
 _attachments = set[Attachment]()
+
+_opened: dict[Path, os.stat_result] = {}
+"""The directories that this process has ever attached to, with the status of their locks."""
+
+
+def _leave_all() -> None:
+    for attachment in _attachments.copy():
+        attachment.close()
+    for data, lock_stat in _opened.copy().items():
+        try:
+            if is_same_file(data / ATTACH_LOCK, lock_stat):
+                leaving.stop_if_unused(data)
+        except (OpenError, OperationError, ConfigError, OSError) as error:
+            logger.warning("cannot stop the node in %s: %s", data, error)
+
+
+_exit_handler = PerProcess(lambda: leaving.after_exit_handlers(_leave_all))
 
 
 def _after_fork() -> None:

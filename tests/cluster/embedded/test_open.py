@@ -332,3 +332,65 @@ def test_an_old_image_is_avoided_and_stays_stopped_once_a_member_reaches_it(data
     (data / "node1" / "outdated").unlink()
     with start(0), start(1):
         until(lambda: not has_supervisor(data), what="the image of a removed node to stop")
+
+
+def run_application(data: Path, program: str) -> str:
+    command = [sys.executable, "-c", program, str(data)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout.strip()
+
+
+@pytest.mark.slow
+def test_the_directory_is_at_rest_once_the_last_process_has_exited(data, tmp_path):
+    program = """if True:
+        import atexit, sys
+        atexit.register(lambda: print(db.increment("exits")))
+        import kvorum
+        kvorum.open(sys.argv[1]).close()
+        db = kvorum.open(sys.argv[1], timeout=60)
+    """
+    assert run_application(data, program) == "1"
+    assert not has_supervisor(data) and not has_running_node(data, "node1")
+    assert (data / "launcher.log").read_text().count("kvorum is up") == 1
+    copy = shutil.copytree(data, tmp_path / "copy")
+
+    with kvorum.open(copy):
+        assert run_application(copy, program) == "2"
+        assert (copy / "launcher.log").read_text().count("kvorum is up") == 2
+        assert has_supervisor(copy)
+
+
+@pytest.mark.exhaustive
+def test_an_exit_stops_neither_kvorum_up_nor_a_node_with_an_address(data):
+    program = "import kvorum, sys; kvorum.open(sys.argv[1], address={!r}).close()"
+    run_application(data, program.format(None))
+    assert not has_supervisor(data)
+    run(data, "kvorum", "up", "--detach")
+    run_application(data, program.format(None))
+    assert shut_down(startup.load(data))
+    run_application(data, program.format(f"127.0.0.1:{reserve_base_port() + 1}"))
+    until(lambda: "no process is attached" in (data / "launcher.log").read_text())
+
+
+@pytest.mark.exhaustive
+def test_a_daemon_that_has_closed_its_descriptors_attaches_again(data):
+    program = """if True:
+        import kvorum, os, pathlib, sys
+        from kvorum.cluster.local.data_directory import is_attached, wait_until
+        data = pathlib.Path(sys.argv[1])
+        db = kvorum.open(data, timeout=60)
+        parent = os.getpid()
+        sys.modules["warnings"].simplefilter("ignore")
+        if os.fork():
+            os._exit(0)
+        os.closerange(3, 1024)
+        files = [os.open(os.devnull, os.O_RDONLY) for _ in range(20)]
+        assert wait_until(lambda: os.getppid() != parent and is_attached(data), 60)
+        print(db.increment("n"))
+        db.close()
+        assert wait_until(lambda: not is_attached(data), 60)
+        for file in files:
+            os.close(file)
+    """
+    assert run_application(data, program) == "1"

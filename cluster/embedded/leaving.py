@@ -1,0 +1,51 @@
+"""Stops a private node when its last process exits, so that its directory can then be copied."""
+
+import atexit
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+from ...host.processes import POLL_INTERVAL_S, wait_until
+from ..local.data_directory import has_supervisor, is_attached, read_record
+from . import startup
+
+
+def after_exit_handlers(function: Callable[[], None]) -> None:
+    """Call a function at exit, after every `atexit` handler, whenever that was registered."""
+    atexit.register(_LastHandler(function))
+
+
+class _LastHandler:
+    """Does its work when `atexit` discards it, which happens once all handlers have run."""
+
+    def __init__(self, function: Callable[[], None]) -> None:
+        self._function = function
+        # `atexit` discards a handler that was registered during the exit without calling it.
+        self._is_exiting = not threading.main_thread().is_alive()
+
+    def __call__(self) -> None:
+        self._is_exiting = True
+
+    def __del__(self) -> None:
+        if self._is_exiting:  # `multiprocessing` also discards the handlers, in a new child
+            self._function()
+
+
+def stop_if_unused(data: Path) -> None:
+    """Stop a node that only attached processes can reach, if there are none, and wait for that."""
+    if not _is_unused(data):  # without the lock, so that exiting workers do not queue for it
+        return
+    with startup.startup_lock(data):
+        if not _is_unused(data):
+            return
+        cluster = startup.load(data)
+        has_address = any(node.client_port for node in cluster.config.nodes)
+        record = read_record(data)
+        is_daemon = record is None or record.is_daemon  # on a full disk, a daemon has no record
+        if is_daemon and not has_address:
+            cluster.stop_supervisor()
+
+
+def _is_unused(data: Path) -> bool:
+    # Another process that is only testing the lock looks attached for a moment.
+    return has_supervisor(data) and wait_until(lambda: not is_attached(data), POLL_INTERVAL_S)
