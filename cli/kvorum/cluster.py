@@ -80,8 +80,13 @@ def up(
     """
     seconds("--timeout", timeout)
     if embedded:
+        assert selector.data and result_fd
         detach.daemonize()
-    cluster = _prepare(selector)
+        if not data_directory.acquire_supervisor_lock(selector.data):
+            # An interrupted `kvorum.open` has started a supervisor too, which serves just as well.
+            detach.result_writer(result_fd)("")
+            return
+    cluster = _prepare(selector, has_lock=embedded)
     if result_fd:
         notify = detach.result_writer(result_fd)
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
@@ -264,7 +269,7 @@ def wipe(selector: Selector, *, yes: bool) -> None:
         raise ConfigError(f"this would delete {names} from {cluster.data}: add --yes to confirm")
 
 
-def _prepare(selector: Selector) -> ClusterHandle:
+def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
     """Load the cluster to start, and create its data directory and cluster.key if necessary.
 
     Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
@@ -272,7 +277,7 @@ def _prepare(selector: Selector) -> ClusterHandle:
     """
     cluster = select_to_start(selector)
     check_process_limits()
-    if data_directory.has_supervisor(cluster.data):
+    if not has_lock and data_directory.has_supervisor(cluster.data):
         record = data_directory.read_record(cluster.data)
         if not (record and record.is_daemon) or data_directory.is_attached(cluster.data):
             raise ConfigError(
@@ -341,7 +346,7 @@ def _supervise(
     *,
     embedded: bool = False,
 ) -> None:
-    if not data_directory.acquire_supervisor_lock(cluster.data):
+    if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
     for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
         (cluster.data / marker).unlink(missing_ok=True)

@@ -78,8 +78,11 @@ def ensure_running(data: Path) -> None:
     """Start the directory's node if necessary. The caller must hold `startup_lock`."""
     reap_daemons()
     cluster = load(data)
-    if not _is_supervised(cluster) or (should_take_over(data) and cluster.local_nodes):
+    if not _wait_for_supervisor(cluster) or (should_take_over(data) and cluster.local_nodes):
         restart(cluster)
+        _wait_for_supervisor(
+            cluster
+        )  # ours may have left the directory to one that is still starting
 
 
 def is_installed() -> bool:
@@ -108,8 +111,13 @@ def restart(cluster: ClusterHandle) -> None:
         raise OpenError(f"the node in {data} did not start: {failure}")
 
 
-def _is_supervised(cluster: ClusterHandle) -> bool:
+def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
+    """Return whether a supervisor runs, once it has finished starting or stopping.
+
+    Whoever began that normally waits with `startup_lock`, but may have been interrupted.
+    """
     deadline = time.monotonic() + RELEASE_S
+    settled_by = time.monotonic() + START_TIMEOUT_S
     while has_supervisor(cluster.data):
         _check_can_reach_supervisor(cluster.data)
         try:
@@ -124,7 +132,10 @@ def _is_supervised(cluster: ClusterHandle) -> bool:
         else:
             if report and report["state"] == ChildState.REFUSED.value:
                 raise OpenError(f"the node in {cluster.data} did not start: {report['reason']}")
-            return True
+            is_changing = report and report.get("is_starting_or_stopping")
+            if not is_changing or time.monotonic() >= settled_by:
+                return True
+            time.sleep(POLL_INTERVAL_S)
     return False
 
 

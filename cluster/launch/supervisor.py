@@ -201,6 +201,9 @@ class Supervisor:
                 return {"error": f"cannot {action} {name}: it is {child.state.value}"}
             self._emit(ACTIONS[action](child, time.monotonic()))
         reports = self._processes()
+        for report in reports.values():
+            is_starting = not self._has_started and report["state"] == ChildState.RUNNING.value
+            report["is_starting_or_stopping"] = is_starting or self._stops_requested > 0
         for node in self._monitor.status(reports).nodes:
             if node.state and node.report:
                 reports[node.name] |= {

@@ -20,6 +20,7 @@ import kvorum
 from kvorum.client.target import operator_target
 from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import joining, startup
+from kvorum.cluster.launch.detach import start_daemon
 from kvorum.cluster.local.data_directory import (
     ATTACH_LOCK,
     LOCK,
@@ -394,3 +395,18 @@ def test_a_daemon_that_has_closed_its_descriptors_attaches_again(data):
             os.close(file)
     """
     assert run_application(data, program) == "1"
+
+
+@pytest.mark.exhaustive
+def test_open_uses_the_supervisor_that_an_interrupted_open_has_started(data, monkeypatch):
+    with ThreadPoolExecutor() as pool:
+
+        def start_second(*arguments: Any) -> str:  # noqa: ANN401
+            pool.submit(start_daemon, *arguments)
+            until(lambda: has_supervisor(data))
+            return start_daemon(*arguments)
+
+        monkeypatch.setattr(startup, "start_daemon", start_second)
+        with kvorum.open(data, timeout=60) as db:
+            assert (data / "launcher.log").read_text().count("kvorum is up") == 1
+            assert db.increment("n") == 1
