@@ -55,12 +55,15 @@ def continue_in_venv() -> None:
 
 def main() -> int:
     """Run the `kvorum` command and return its exit code."""
-    from kvorum.cli import exit_if_unsupported, interrupt  # noqa: PLC0415 - needs import_checkout()
+    # These imports need import_checkout().
+    from kvorum.cli import exit_if_unsupported, imports, interrupt  # noqa: PLC0415
 
     interrupt.exit_on_interrupt()  # no traceback for a Ctrl-C during the slow imports
     exit_if_unsupported("kvorum")
+    imports.own_process()
     try:
-        from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
+        with imports.importing():
+            from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
 
         return run()  # inside the try, because commands import their dependencies on demand
     except ModuleNotFoundError as missing:

@@ -18,6 +18,7 @@ import click
 from ..config import ConfigError
 from .completion import complete, completion_script, completion_variable
 from .global_options import global_options_end
+from .imports import importing
 from .interrupt import exit_on_interrupt
 from .output import JSON_FLAG, ExitCode, print_json, report
 
@@ -96,7 +97,7 @@ class Group(click.Group):
 
         Args:
             *args: See `click.Group`.
-            lazy_commands: Maps each command's name to the module that defines it under that name.
+            lazy_commands: Maps each command's name to its definition, as `module.function`.
             aliases: Maps alternative names, which the help omits, to command names.
             suggestions: Maps nonexistent commands that users may try to suggested command lines.
             **kwargs: See `click.Group`.
@@ -107,13 +108,15 @@ class Group(click.Group):
         self._suggestions = suggestions or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
-        return [*self._lazy_commands, *self.commands]
+        return list(dict.fromkeys([*self._lazy_commands, *self.commands]))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if module := self._lazy_commands.get(cmd_name):
-            command: click.Command = vars(import_module(module))[cmd_name]
-            return command
-        return super().get_command(ctx, self._aliases.get(cmd_name, cmd_name))
+        name = self._aliases.get(cmd_name, cmd_name)
+        if name in self._lazy_commands and name not in self.commands:
+            module, _, attribute = self._lazy_commands[name].rpartition(".")
+            with importing():
+                self.commands[name] = getattr(import_module(module), attribute)
+        return super().get_command(ctx, name)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, allowing global options to come before the subcommand's name.

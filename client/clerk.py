@@ -35,8 +35,7 @@ from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from . import hints
-from .admin.admin import AsyncAdmin
+from . import hints, on_demand
 from .base import BaseClerk, BasePipeline, default_links
 from .codecs import are_equal, resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
@@ -46,12 +45,7 @@ from .lease import AsyncLease
 from .link import AsyncLink, drive, perform
 from .opening import Opening
 from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
-from .recipes.cache import AsyncCache
-from .recipes.election import AsyncElection
-from .recipes.lock import AsyncLock, AsyncSemaphore
-from .recipes.queue.keys import Backoff, default_backoff
-from .recipes.queue.queue import AsyncQueue
-from .recipes.scheduler.scheduler import AsyncScheduler
+from .recipes.queue.backoff import Backoff, default_backoff
 from .spaces import create_space, drop_space
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import AsyncTransaction
@@ -959,7 +953,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     def lock(
         self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> AsyncLock:
+    ) -> "on_demand.AsyncLock":
         """Return a distributed lock, which an `async with` block acquires and releases.
 
         Example:
@@ -974,11 +968,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return AsyncLock(self, name, ttl=ttl, timeout=timeout)
+        return on_demand.AsyncLock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
         self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> AsyncSemaphore:
+    ) -> "on_demand.AsyncSemaphore":
         """Return a lock that up to `limit` clients can hold at once.
 
         The other arguments are those of `lock`.
@@ -990,7 +984,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return on_demand.AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
 
     def election(
         self,
@@ -999,7 +993,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration = 10.0,
         timeout: Duration | None = None,
-    ) -> AsyncElection[V]:
+    ) -> "on_demand.AsyncElection[V]":
         """Return a candidate for a leader election, for use in an `async with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1014,7 +1008,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
+        return on_demand.AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
 
     def queue(
         self,
@@ -1024,7 +1018,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_attempts: int | None = 10,
         backoff: Backoff = default_backoff,
         time_limit: Duration | None = None,
-    ) -> AsyncQueue[V]:
+    ) -> "on_demand.AsyncQueue[V]":
         """Return a durable job queue. The options matter only in the processes that take jobs.
 
         Example:
@@ -1045,11 +1039,13 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: An option is out of range, or the name contains `//` or ends with `/`.
         """
-        return AsyncQueue(
+        return on_demand.AsyncQueue(
             self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
         )
 
-    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> AsyncScheduler:
+    def scheduler(
+        self, name: Text = "scheduler", *, ttl: Duration = 10.0
+    ) -> "on_demand.AsyncScheduler":
         """Return a scheduler, which runs each firing of a job in one of the processes that have it.
 
         Example:
@@ -1066,16 +1062,16 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return AsyncScheduler(self, name, ttl=ttl)
+        return on_demand.AsyncScheduler(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> AsyncCache[V]:
+    def cache(self, prefix: Text = "") -> "on_demand.AsyncCache[V]":
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> async with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        return AsyncCache(self, prefix)
+        return on_demand.AsyncCache(self, prefix)
 
     # Spaces
 
@@ -1241,9 +1237,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Properties and lifecycle
 
     @property
-    def admin(self) -> AsyncAdmin:
+    def admin(self) -> "on_demand.AsyncAdmin":
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return AsyncAdmin(self._link, self._chosen_space)
+        return on_demand.AsyncAdmin(self._link, self._chosen_space)
 
     # async-only: begin
 

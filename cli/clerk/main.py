@@ -13,38 +13,50 @@ import click
 
 from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
-from . import (
-    admin,
-    endpoint,
-    leases,
-    locks,
-    metrics,
-    queue,
-    reads,
-    repl,
-    schedule,
-    transfer,
-    txn,
-    watch,
-    writes,
-)
+from ..imports import own_process
 
 interrupt.raise_on_interrupt()
+
+# Each command is imported on demand.
+COMMANDS = {
+    "get": "reads.get",
+    "put": "writes.put",
+    "del": "writes.delete",
+    "watch": "watch.watch",
+    "txn": "txn.txn",
+    "scan": "reads.scan",
+    "count": "reads.count",
+    "delete-range": "writes.delete_range",
+    "create": "writes.create",
+    "cas": "writes.compare_and_set",
+    "append": "writes.append",
+    "incr": "writes.increment",
+    "ttl": "reads.ttl",
+    "expire": "writes.expire",
+    "persist": "writes.persist",
+    "lease": "leases.lease",
+    "attach": "leases.attach",
+    "lock": "locks.lock",
+    "elect": "locks.elect",
+    "queue": "queue.queue",
+    "schedule": "schedule.schedule",
+    "metrics": "metrics.metrics",
+    "export": "transfer.export_keys",
+    "import": "transfer.import_keys",
+    "repl": "repl.repl",
+    "space": "admin.space",
+    "status": "admin.status",
+    "endpoint": "endpoint.endpoint",
+    "compact": "admin.compact",
+    "move-leader": "admin.move_leader",
+}
 
 
 @click.group(
     "clerk",
     cls=Group,
-    commands=[
-        *(reads.get, writes.put, writes.delete, watch.watch, txn.txn),
-        *(reads.scan, reads.count, writes.delete_range),
-        *(writes.create, writes.compare_and_set, writes.append, writes.increment),
-        *(reads.ttl, writes.expire, writes.persist, leases.lease, leases.attach),
-        *(locks.lock, locks.elect, queue.queue, schedule.schedule, metrics.metrics),
-        *(transfer.export_keys, transfer.import_keys, repl.repl),
-        *(admin.space, admin.status, endpoint.endpoint, admin.compact),
-        *(admin.move_leader, completion_command("clerk")),
-    ],
+    lazy_commands={name: f"{__package__}.{function}" for name, function in COMMANDS.items()},
+    commands=[completion_command("clerk")],
     aliases={
         "delete": "del",
         "increment": "incr",
@@ -70,6 +82,8 @@ def root() -> None:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line and return its exit code."""
+    if argv is None:
+        own_process()
     if isinstance(sys.stdin, TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")  # keys need not be valid UTF-8
     return run(root, argv)

@@ -32,7 +32,7 @@ NAMES: dict[str, Any] = {
 }
 
 
-@click.group(cls=Group, lazy_commands={"serve": f"{__package__}.serve"})
+@click.group(cls=Group, lazy_commands={"serve": f"{__package__}.serve.serve"})
 def etcd() -> None:
     """Serve the etcd API, or migrate from and to etcd."""
 

@@ -44,7 +44,7 @@ MODULES = {
 @click.group(
     "kvorum",
     cls=Group,
-    lazy_commands={name: f"{__package__}.{module}" for name, module in MODULES.items()},
+    lazy_commands={name: f"{__package__}.{module}.{name}" for name, module in MODULES.items()},
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `kvorum COMMAND --help` for options, examples and exit codes.",
 )

@@ -20,6 +20,7 @@ from ...host.systemd import Notifier
 from ...net.resolver import connect_locally
 from ...platforms import exit_with_parent, mark_as_daemon
 from ..commands import Group
+from ..imports import importing
 from ..output import ExitCode
 from .selection import (
     cluster_options,
@@ -78,7 +79,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         listen_to_parent(partitioned, log)
     else:
         warn_if_config_ignored(cluster)
-    from ...actors.node import run as run_node  # noqa: PLC0415 - loads LMDB and the whole server
+    with importing():
+        from ...actors.node import run as run_node  # noqa: PLC0415 - loads the whole server
 
     with ExitStack() as stack:
         stack.enter_context(run_sidecars(gateways, log))

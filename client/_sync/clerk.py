@@ -35,8 +35,7 @@ from ...kv.commands.scan import SortOrder
 from ...kv.commands.transaction import Compare
 from ...messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
-from .. import hints
-from ..admin._sync.admin import Admin
+from .. import hints, on_demand
 from ..base import BaseClerk, BasePipeline, default_links
 from ..codecs import are_equal, resolve_codec
 from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
@@ -44,12 +43,7 @@ from ..functions import check_has_run, check_not_generator
 from ..get_many import GetMany
 from ..lease import Lease
 from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
-from ..recipes._sync.cache import Cache
-from ..recipes._sync.election import Election
-from ..recipes._sync.lock import Lock, Semaphore
-from ..recipes.queue._sync.queue import Queue
-from ..recipes.queue.keys import Backoff, default_backoff
-from ..recipes.scheduler._sync.scheduler import Scheduler
+from ..recipes.queue.backoff import Backoff, default_backoff
 from ..spaces import create_space, drop_space
 from ..target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from ..watch import Watch
@@ -947,7 +941,9 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Recipes
 
-    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None) -> Lock:
+    def lock(
+        self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
+    ) -> "on_demand.Lock":
         """Return a distributed lock, which a `with` block acquires and releases.
 
         Example:
@@ -962,11 +958,11 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return Lock(self, name, ttl=ttl, timeout=timeout)
+        return on_demand.Lock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
         self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> Semaphore:
+    ) -> "on_demand.Semaphore":
         """Return a lock that up to `limit` clients can hold at once.
 
         The other arguments are those of `lock`.
@@ -978,7 +974,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return on_demand.Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
 
     def election(
         self,
@@ -987,7 +983,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration = 10.0,
         timeout: Duration | None = None,
-    ) -> Election[V]:
+    ) -> "on_demand.Election[V]":
         """Return a candidate for a leader election, for use in a `with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1002,7 +998,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return Election(self, name, value, ttl=ttl, timeout=timeout)
+        return on_demand.Election(self, name, value, ttl=ttl, timeout=timeout)
 
     def queue(
         self,
@@ -1012,7 +1008,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_attempts: int | None = 10,
         backoff: Backoff = default_backoff,
         time_limit: Duration | None = None,
-    ) -> Queue[V]:
+    ) -> "on_demand.Queue[V]":
         """Return a durable job queue. The options matter only in the processes that take jobs.
 
         Example:
@@ -1033,11 +1029,11 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: An option is out of range, or the name contains `//` or ends with `/`.
         """
-        return Queue(
+        return on_demand.Queue(
             self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
         )
 
-    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> Scheduler:
+    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> "on_demand.Scheduler":
         """Return a scheduler, which runs each firing of a job in one of the processes that have it.
 
         Example:
@@ -1054,16 +1050,16 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return Scheduler(self, name, ttl=ttl)
+        return on_demand.Scheduler(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> Cache[V]:
+    def cache(self, prefix: Text = "") -> "on_demand.Cache[V]":
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        return Cache(self, prefix)
+        return on_demand.Cache(self, prefix)
 
     # Spaces
 
@@ -1229,9 +1225,9 @@ class Clerk(BaseClerk[Transport, V]):
     # Properties and lifecycle
 
     @property
-    def admin(self) -> Admin:
+    def admin(self) -> "on_demand.Admin":
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return Admin(self._link, self._chosen_space)
+        return on_demand.Admin(self._link, self._chosen_space)
 
     def __enter__(self) -> Self:
         return self

@@ -7,6 +7,6 @@ Read keys.py first. It lays out the keys that store a job.
 - claimer.py claims jobs with the requests that claims.py builds, and attempt.py ends an attempt.
 - idleness.py tracks a worker's place among the idle ones, so that a new job can wake it.
 - surveys.py decides when to look for the jobs of dead workers.
-
-mixed.py has the job for a handler that blocks while its clerk is async, or the reverse.
+- backoff.py has the pauses after failures.
+- mixed.py has the job for a handler that blocks while its clerk is async, or the reverse.
 """

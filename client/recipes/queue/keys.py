@@ -24,7 +24,7 @@ Times are Unix milliseconds on the cluster's wall clock.
 import logging
 import random
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import count
 from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
@@ -47,11 +47,9 @@ from ....kv.commands.validate import LIST_LENGTH_MAX
 from ...functions import check_blocking
 from ..common import shorten
 from ..scheduler.schedules import CLOCK_ERROR_MS
+from .backoff import Backoff, default_backoff, doubled
 
 logger = logging.getLogger("kvorum")
-
-BACKOFF_S_MAX = 3_600
-"""A backoff stops doubling when it reaches this."""
 
 TIMER_MS = 500
 """How long a job waits for the worker that was woken, before all idle workers look."""
@@ -91,8 +89,6 @@ _FAILURES_MAX = 16**6 - 1
 _NO_ERROR = b" " * SHORT_ERROR_BYTES
 _JOB_KEY = re.compile(rb"(waiting-{21}|dead-{24}|taken/[0-9a-f]{22})/[0-9a-f]{67}")
 _orders = count()
-
-Backoff = Duration | Callable[[int], Duration]
 
 
 class QueueCounts(NamedTuple):
@@ -186,11 +182,6 @@ class Step(NamedTuple):
     wait_ms: int = 0  # a delay that begins when the step is sent
     error: str | None = None  # None keeps the last one
     is_dead: bool = False
-
-
-def default_backoff(failures: int) -> float:
-    """Retry at once after the first failure, and then after 1, 2, 4 and more seconds."""
-    return _doubled(1, failures - 2) if failures > 1 else 0
 
 
 def delay_ms(delay: Duration, name: str = "delay") -> int:
@@ -413,7 +404,7 @@ class Tickets:
 
     def _backoff_ms(self, failures: int) -> int:
         if not callable(self._backoff):
-            return delay_ms(_doubled(self._backoff, failures - 1))
+            return delay_ms(doubled(self._backoff, failures - 1))
         try:
             return delay_ms(self._backoff(failures), "backoff")
         except Exception as error:  # it would otherwise fail every `take` that recovers the job
@@ -425,7 +416,3 @@ class Tickets:
 
 def _rename(key: bytes, target: bytes) -> Request[Any]:
     return Request(MoveFirst(Bound(key), Bound(key + b"\0"), Key(target), 1))
-
-
-def _doubled(seconds: float, times: int) -> float:
-    return min(seconds * (1 << min(times, 32)), max(seconds, BACKOFF_S_MAX))

@@ -28,19 +28,18 @@ from ..common import check_count, check_limits, key_prefix
 from ..patience import LEAVE_S, Patience
 from ._sync.job import Job
 from .attempt import AsyncJobAttempt
+from .backoff import Backoff, default_backoff
 from .claimer import AsyncClaimer
 from .claims import Demand
 from .dispatcher import GRACE_S, WorkOptions
 from .job import AsyncJob
 from .job_ids import new_job_id
 from .keys import (
-    Backoff,
     DeadLetter,
     QueueCounts,
     Step,
     Ticket,
     Tickets,
-    default_backoff,
     delay_ms,
     encode_id,
 )

@@ -27,17 +27,16 @@ from ..._sync.base import (
 )
 from ...common import check_count, check_limits, key_prefix
 from ...patience import LEAVE_S, Patience
+from ..backoff import Backoff, default_backoff
 from ..claims import Demand
 from ..dispatcher import GRACE_S, WorkOptions
 from ..job_ids import new_job_id
 from ..keys import (
-    Backoff,
     DeadLetter,
     QueueCounts,
     Step,
     Ticket,
     Tickets,
-    default_backoff,
     delay_ms,
     encode_id,
 )

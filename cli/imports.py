@@ -1,0 +1,31 @@
+"""Keeps the garbage collector from slowing down a command's imports.
+
+Imports create many objects and hardly any garbage. Searching those objects, during the imports and
+again at exit, would take a quarter of a short command's time.
+"""
+
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+_is_own_process = False
+
+
+def own_process() -> None:
+    """Declare that this process is a command of Kvorum, and not a program that calls one."""
+    global _is_own_process  # noqa: PLW0603 - it describes the process
+    _is_own_process = True
+
+
+@contextmanager
+def importing() -> Iterator[None]:
+    """In our own process, pause the collector, and afterwards exempt all objects from it."""
+    if not (_is_own_process and gc.isenabled()):
+        yield
+        return
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
