@@ -56,8 +56,6 @@ class ClaimRequest:
         record = replace(entry.record, last_run=firings.times[-1].astimezone(UTC))
         if firings.following:
             record = record.with_job(job.__getstate__() | {"next_run_time": firings.following})
-            # The digest of a custom trigger can change as it is used.
-            record = replace(record, schedule=entry.record.schedule)
         else:
             record = record.tombstone()
         job.trigger, job.next_run_time = firings, firings.times[0]

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import wait
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from apscheduler.events import EVENT_SCHEDULER_PAUSED
 from apscheduler.job import Job
@@ -17,7 +17,6 @@ from apscheduler.jobstores.base import BaseJobStore, ConflictingIdError, JobLook
 from apscheduler.schedulers.base import BaseScheduler
 from apscheduler.triggers.date import DateTrigger
 from apscheduler.util import ref_to_obj
-from msgspec import structs
 
 from ...client import KvorumError, Transaction, op
 from ..common import Database, connector, is_impossible
@@ -32,6 +31,9 @@ CLAIM_WAIT_S = 0.1
 """How long claims may block the scheduler or its event loop. Slower ones wake it later."""
 
 SLEEP_S_MAX = 3600
+
+TRIGGER_AGE_MAX = timedelta(minutes=1)
+"""How long before `add_job` an application is assumed to have created the trigger, at most."""
 
 GENERATED_ID = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")  # uuid4().hex
 
@@ -58,6 +60,7 @@ class KvorumJobStore(BaseJobStore):
         self._finished: set[str] = set()  # the jobs whose last firing is being submitted
         self._conflicting: Job | None = None  # `replace_existing` passes it to update_job next
         self._declarations = Counter[str]()
+        self._created_at = datetime.now(UTC)
 
     def start(self, scheduler: BaseScheduler, alias: str) -> None:
         self.shutdown()  # the scheduler does not do that when its start fails
@@ -112,15 +115,17 @@ class KvorumJobStore(BaseJobStore):
 
     def add_job(self, job: Job) -> None:
         state = job.__getstate__()
+        schedule = self._declared_schedule(job)
 
         def add(record: Record) -> Record:
             if record.job:
                 self._conflicting = job
                 raise ConflictingIdError(job.id)
-            return record.with_job(state)
+            return record.with_schedule(schedule).with_job(state)
 
-        if GENERATED_ID.fullmatch(job.id) and self._is_declaration(job):
-            job.id = self._shared_id(job)
+        may_lack_id = GENERATED_ID.fullmatch(job.id) and self._is_declaration(job)
+        if may_lack_id and (shared_id := self._shared_id(job)):
+            job.id = shared_id
             self._replace(job)
         else:
             self._change(self._key(job.id), add)
@@ -131,6 +136,8 @@ class KvorumJobStore(BaseJobStore):
                 raise JobLookupError(job.id)
             # Writing back unmodified fields would revert the changes of other processes.
             changes = job.changes() if isinstance(job, StoredJob) else job.__getstate__()
+            if "trigger" in changes:
+                record = record.with_schedule(self._schedule(job))
             return record.with_job(record.state() | changes)
 
         if job is self._conflicting:
@@ -167,9 +174,7 @@ class KvorumJobStore(BaseJobStore):
                 else:
                     continue
                 entry.postpone(now.timestamp() + RETRY_S)
-                put = op.put(
-                    entry.key, structs.replace(new, schedule=old.schedule).encode(), ttl=new.ttl
-                )
+                put = op.put(entry.key, new.encode(), ttl=new.ttl)
                 self._connect().submit(
                     op.txn([op.mod_revision(entry.key) == entry.revision], [put])
                 )
@@ -202,11 +207,13 @@ class KvorumJobStore(BaseJobStore):
             self._scheduler.wakeup()
 
     def _replace(self, job: Job) -> None:
+        schedule = self._declared_schedule(job)
+
         def replace(record: Record) -> Record:
             state = job.__getstate__()
-            if record.schedule == schedule_digest(job.trigger):
+            if record.schedule == schedule and job.next_run_time is not None:
                 state["next_run_time"] = next_run_time(record)
-            return record.with_job(state)
+            return record.with_schedule(schedule).with_job(state)
 
         def next_run_time(record: Record) -> datetime | None:
             zone = getattr(job.trigger, "timezone", self._scheduler.timezone)
@@ -214,16 +221,33 @@ class KvorumJobStore(BaseJobStore):
 
         job.next_run_time = next_run_time(self._change(self._key(job.id), replace))
 
+    def _declared_schedule(self, job: Job) -> str:
+        """Mark a job that is added as paused, so that adding it normally counts as a change."""
+        return self._schedule(job) if job.next_run_time else "paused"
+
+    def _schedule(self, job: Job) -> str:
+        # A job that is added before `start` reaches the store only then, which may be much later.
+        added_after = self._created_at if self._is_starting else datetime.now(UTC)
+        return schedule_digest(job.trigger, added_after - TRIGGER_AGE_MAX)
+
+    @property
+    def _is_starting(self) -> bool:
+        return self._scheduler is not None and not self._scheduler.running
+
     def _is_declaration(self, job: Job) -> bool:
         """Return whether the job is added by start-up code, which every process runs."""
         try:
             ref_to_obj(job.func_ref)
         except LookupError:
             return True  # `@scheduled_job` runs before the function's name is bound
-        return self._scheduler is not None and not self._scheduler.running
+        return self._is_starting
 
-    def _shared_id(self, job: Job) -> str:
-        """Return the ID that the job got in the first process that declared it."""
+    def _shared_id(self, job: Job) -> str | None:
+        """Return the ID that the job got in the first process that declared it.
+
+        The result is None if the application has evidently chosen the job's ID itself, because
+        another declaration has used it. Otherwise a chosen UUID looks like a generated one.
+        """
         name = digest(job.func_ref, job.name, job.args, job.kwargs, schedule_digest(job.trigger))
         self._declarations[name] += 1
         key, ttl = f"{self._prefix}ids/{name}/{self._declarations[name]}", None
@@ -231,6 +255,11 @@ class KvorumJobStore(BaseJobStore):
             remaining = job.trigger.run_date - datetime.now(UTC)
             ttl = max(0, remaining.total_seconds()) + TOMBSTONE_S_MAX
         db = self._connect().with_codec("text")
+        if db.exists(self._key(job.id)) and db.get(key) != job.id:
+            for item in db.scan(f"{self._prefix}ids/"):
+                if item.value == job.id:  # no other job may be given this ID
+                    db.delete(item.key)
+            return None
         db.create(key, job.id, ttl=ttl)
         return db.get(key, str(job.id))
 

@@ -1,8 +1,10 @@
 """Several schedulers in one process, each with its own job store."""
 
 import asyncio
+import random
 import sys
 from datetime import UTC, datetime, timedelta
+from typing import Any
 from unittest.mock import Mock
 from uuid import uuid4
 
@@ -10,10 +12,12 @@ import pytest
 from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
 from apscheduler.executors.pool import ProcessPoolExecutor
 from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
+from apscheduler.jobstores.memory import MemoryJobStore
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.triggers.combining import OrTrigger
 from apscheduler.triggers.cron import CronTrigger
+from apscheduler.triggers.date import DateTrigger
 from apscheduler.triggers.interval import IntervalTrigger
 
 from kvorum import Compacted, Unavailable, Watch
@@ -237,3 +241,83 @@ async def test_an_outage_is_coalesced_and_does_not_block_the_event_loop(node, db
     await asyncio.to_thread(until, lambda: events)
     scheduler.shutdown()
     assert events[0].scheduled_run_time >= end - timedelta(seconds=0.2)
+
+
+def attempt(scheduler, method, *args: object, **options: object):
+    """Call a scheduler's method, and return its error and the resulting jobs."""
+    failure = None
+    try:
+        getattr(scheduler, method)(*args, **options)
+    except (ConflictingIdError, JobLookupError) as error:
+        failure = type(error)
+    jobs = scheduler.get_jobs()
+    return failure, [(job.id, job.args, repr(job.trigger), job.next_run_time) for job in jobs]
+
+
+def test_random_changes_have_the_same_effect_as_in_apschedulers_store(start, request):
+    ours, theirs = start(paused=True), BackgroundScheduler(jobstores={"default": MemoryJobStore()})
+    theirs.start(paused=True)
+    request.addfinalizer(theirs.shutdown)
+    choose = random.Random(1).choice
+    ids = ["report", uuid4().hex, str(uuid4())]
+    for step in range(300):
+        job_id = choose(ids)
+        when = in_hours(30 + step)  # a new time, because repeating a trigger differs on purpose
+        daily = IntervalTrigger(days=1, start_date=when)
+        trigger = choose(
+            [daily, OrTrigger([daily]), DateTrigger(when), CronTrigger(hour=3, start_date=when)]
+        )
+        new = {"id": job_id, "args": [step], "replace_existing": choose([True, True, False])}
+        next_run = {"next_run_time": choose([None, in_hours(5)])}
+        calls: list[tuple[str, tuple[object, ...], dict[str, Any]]] = [
+            ("add_job", (work, trigger), new),
+            ("add_job", (work, trigger), new | next_run),
+            ("modify_job", (job_id,), next_run),
+            ("reschedule_job", (job_id,), {"trigger": trigger}),
+            (choose(["pause_job", "resume_job", "remove_job"]), (job_id,), {}),
+        ]
+        method, args, options = choose(calls)
+        assert attempt(ours, method, *args, **options) == attempt(theirs, method, *args, **options)
+
+
+def test_only_a_changed_declaration_moves_a_job(start):
+    scheduler = start(paused=True)
+
+    def declare(**options: object):
+        scheduler.add_job(work, "interval", days=1, id="job", replace_existing=True, **options)
+        return scheduler.get_job("job").next_run_time
+
+    first = declare()
+    assert declare(start_date=in_hours(0)) == first
+    assert declare(next_run_time=None) is None
+    assert declare() > first
+    morning = in_hours(9).replace(microsecond=1)
+    assert declare(start_date=morning) == morning
+    scheduler.modify_job("job", name="renamed")
+    assert declare(start_date=morning.replace(microsecond=2)) == morning
+    assert declare() > first
+
+
+def test_a_finished_jobs_id_can_be_used_for_an_earlier_date(start, events):
+    scheduler = start()
+    for hours in (-1, -2):
+        scheduler.add_job(work, "date", run_date=in_hours(hours), id="once")
+        until(lambda: events and events.pop())
+
+
+def test_chosen_uuids_stay_with_their_jobs(start):
+    first, second, third = (uuid4().hex for _ in range(3))
+
+    def deploy(hours, *, replace=True):
+        def declare(scheduler):
+            for job_id, hour in hours.items():
+                scheduler.add_job(work, "cron", hour=hour, id=job_id, replace_existing=replace)
+
+        jobs = start(paused=True, declare=declare).get_jobs()
+        assert {job.id: job.next_run_time.hour for job in jobs} == hours
+
+    deploy({first: 9, second: 17})
+    deploy({first: 17, second: 9})
+    deploy({first: 5, second: 6, third: 9})
+    with pytest.raises(ConflictingIdError):
+        deploy({first: 7}, replace=False)
