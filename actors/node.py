@@ -14,11 +14,10 @@ from zlib import crc32
 from ..config import (
     CLIENT_REQUESTS_MAX,
     OLDER,
-    TRANSFER_TIMEOUT_MS,
     Config,
     ConfigError,
-    raft_config,
 )
+from ..config.raft import TRANSFER_TIMEOUT_MS, raft_config
 from ..host.audit import AuditLog
 from ..host.failed_entry import FailedEntry, FailedEntryFile
 from ..host.first_start import end_first_start

@@ -2,6 +2,7 @@
 
 Read `settings.py` first: it defines `Config`. `loading.py` builds one from config.yaml (`file.py`)
 and the KVORUM_* variables (`environment.py`). Other packages use the names that are listed here.
+Only `raft.py` is imported directly, so that clients do not load the Raft core.
 """
 
 from .endpoints import (
@@ -28,7 +29,6 @@ from .nodes import (
     without_address,
 )
 from .paths import CONFIG_FILE, DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS
-from .raft import LAG_MAX, TRANSFER_TIMEOUT_MS, raft_config
 from .settings import (
     CLIENT_REQUESTS_MAX,
     INTERNAL,
@@ -53,7 +53,6 @@ __all__ = [
     "DAMAGED",
     "EMBEDDED_CONFIG",
     "INTERNAL",
-    "LAG_MAX",
     "LAUNCHER_RECORD",
     "NO_ADDRESS",
     "OLDER",
@@ -64,7 +63,6 @@ __all__ = [
     "SECTION_BY_SETTING",
     "SOCKETS",
     "TESTING",
-    "TRANSFER_TIMEOUT_MS",
     "VARIABLES",
     "Config",
     "ConfigError",
@@ -86,7 +84,6 @@ __all__ = [
     "normalize_host",
     "parse_public_key",
     "parse_zone",
-    "raft_config",
     "seconds",
     "setting_variables",
     "split_endpoint",

@@ -6,10 +6,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-import yaml
 from msgspec.structs import fields, replace
 
-from .file import StrictLoader, one_line
+from .file import parse_yaml
 from .nodes import parse_nodes
 from .settings import (
     DISTINCTIVE_SETTINGS,
@@ -129,9 +128,9 @@ def _parse_variable(name: str, text: str) -> object:
         with suppress(ConfigError):
             return convert(name, value, annotation)
     try:
-        document = StrictLoader(text).get_single_data()
-    except (yaml.YAMLError, ValueError, RecursionError, ConfigError) as error:
-        raise ConfigError(f"{name} is not valid YAML: {one_line(error)}") from None
+        document = parse_yaml(text)
+    except (ValueError, RecursionError, ConfigError) as error:
+        raise ConfigError(f"{name} is not valid YAML: {error}") from None
     if setting != "nodes":
         # YAML reads text that ends in a colon, such as `::`, as a mapping.
         is_text = document is None or text.endswith(":")

@@ -2,11 +2,10 @@
 
 import re
 import sys
-from collections.abc import Collection, Hashable, Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-import yaml
 from msgspec import Struct
 from msgspec.structs import asdict, fields, replace
 
@@ -50,8 +49,8 @@ def read_file(path: Path) -> Config:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:
         raise ConfigError(f"{path} is not UTF-8 text") from None
-    except (yaml.YAMLError, ValueError) as error:  # ValueError: a malformed date or number
-        raise ConfigError(f"{path} is not valid YAML: {one_line(error)}") from None
+    except ValueError as error:
+        raise ConfigError(f"{path} is not valid YAML: {error}") from None
     except RecursionError:
         raise ConfigError(f"{path} is nested too deeply") from None
     except ConfigError as error:
@@ -59,7 +58,7 @@ def read_file(path: Path) -> Config:
 
 
 def _parse(text: str, directory: Path) -> Config:
-    document = StrictLoader(text).get_single_data() or {}  # the file may contain only comments
+    document = parse_yaml(text) or {}  # the file may contain only comments
     if not isinstance(document, dict):
         raise ConfigError("the top level must be a mapping of `key: value` lines")
     config = Config(**_parse_fields(Config, "", document))
@@ -105,22 +104,8 @@ def _unknown_setting(prefix: str, key: object, allowed: Collection[str]) -> Conf
     return ConfigError(f"unknown setting {key}: {suggest(key, allowed, nested)}")
 
 
-class StrictLoader(yaml.SafeLoader):
-    """A YAML loader that rejects duplicate keys. PyYAML would silently keep the last one."""
+def parse_yaml(text: str) -> object:
+    """Call `strict_yaml.parse`. Most clients read no settings, and PyYAML is slow to import."""
+    from .strict_yaml import parse  # noqa: PLC0415
 
-
-def _construct_mapping(loader: StrictLoader, node: yaml.MappingNode) -> dict[Hashable, Any]:
-    keys = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode)]
-    for key in keys:
-        if keys.count(key) > 1:
-            raise ConfigError(f"{key} appears twice: remove one of them")
-    return loader.construct_mapping(node, deep=True)
-
-
-StrictLoader.add_constructor(yaml.resolver.BaseResolver.DEFAULT_MAPPING_TAG, _construct_mapping)
-
-
-def one_line(error: Exception) -> str:
-    if isinstance(error, yaml.MarkedYAMLError) and error.problem_mark:
-        return f"line {error.problem_mark.line + 1}: {error.problem or error.context}"
-    return " ".join(str(error).split())
+    return parse(text)

@@ -1,6 +1,7 @@
 """The settings that a node reports with its counters, so that they can be checked remotely."""
 
-from ..config import Config, NodeAddress, is_loopback, raft_config
+from ..config import Config, NodeAddress, is_loopback
+from ..config.raft import raft_config
 from ..messages.client import VERSION, VERSION_PREFIX, CounterList
 from ..version import __version__
 

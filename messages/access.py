@@ -38,6 +38,9 @@ PASSWORD_BYTES = 32
 SECRETS_MAX = 4
 """The most login secrets per user. Having several lets a user rotate them without downtime."""
 
+INITIAL_ADMIN = b"admin"
+"""The name of a cluster's first user, and of its role."""
+
 
 class User(NamedTuple):
     """A user's credentials and roles."""

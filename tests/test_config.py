@@ -23,10 +23,10 @@ from kvorum.config import (
     find_config,
     load,
     local_nodes,
-    raft_config,
     variable_warnings,
 )
 from kvorum.config.file import _parse
+from kvorum.config.raft import raft_config
 from tests import ROOT
 
 NODE = "{name: a, id: 1, host: h, client_port: 1, peer_port: 2}"

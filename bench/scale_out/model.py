@@ -20,7 +20,8 @@ from typing import Any
 from ...actors.connections.peers import BULK_MESSAGES
 from ...actors.kvserver import TICK_MS as SERVER_TICK_MS
 from ...client import Request
-from ...config import Config, raft_config
+from ...config import Config
+from ...config.raft import raft_config
 from ...kv.clerk.outcomes import NEVER, Ok
 from ...kv.clerk.router import Router
 from ...kv.placement.peers import StoreSetup

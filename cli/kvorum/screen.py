@@ -21,7 +21,7 @@ from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import down_zones, node_names, survival
-from ...config import LAG_MAX
+from ...config.raft import LAG_MAX
 from ...host.logging import stamp
 from ...host.processes import ChildState
 from ...messages.errors import ErrorCode

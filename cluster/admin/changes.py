@@ -20,7 +20,6 @@ from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavail
 from ...client.target import TIMEOUT_S, operator_target
 from ...config import (
     DAMAGED,
-    LAG_MAX,
     PEER_PORT_OFFSET,
     ConfigError,
     NodeAddress,
@@ -31,6 +30,7 @@ from ...config import (
     parse_zone,
     split_endpoint,
 )
+from ...config.raft import LAG_MAX
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local

@@ -27,8 +27,7 @@ from ...config import (
     load,
 )
 from ...config.file import read_file
-from ...kv.state.initial import INITIAL_ADMIN
-from ...messages.access import digest_of
+from ...messages.access import INITIAL_ADMIN, digest_of
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import (
     client_port_keys,

@@ -22,7 +22,8 @@ from ...client.admin.problems import (
     INTERNAL_ERRORS,
     describe_expiry,
 )
-from ...config import Config, ConfigError, is_loopback, raft_config
+from ...config import Config, ConfigError, is_loopback
+from ...config.raft import raft_config
 from ...host.limits import DESCRIPTORS_MIN
 from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.client import VERSION_PREFIX

@@ -9,7 +9,7 @@ from contextlib import suppress
 from ...client import Clerk, KvorumError
 from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
-from ...config import LAG_MAX
+from ...config.raft import LAG_MAX
 from ...host.processes import ChildState
 from ...messages.client import ListedMember
 from ..launch.supervisor import Observer

@@ -11,9 +11,6 @@ from ..commands.put import Put
 from ..commands.spaces import CreateSpace
 from .machine import INITIAL_FEATURE_LEVEL
 
-INITIAL_ADMIN = b"admin"
-"""The name of the first user, and of its role."""
-
 SESSION = 1
 
 
@@ -26,12 +23,12 @@ def initial_auth_entry(key_digest: str) -> Entry:
     """
     digest = bytes.fromhex(key_digest)
     salt = access.digest_of(digest).hex()[: access.SALT_DIGITS]
-    user = access.User(salt, (digest,), (INITIAL_ADMIN,))
+    user = access.User(salt, (digest,), (access.INITIAL_ADMIN,))
     records = {
-        access.ROLE_PREFIX + INITIAL_ADMIN: access.encode_role(
+        access.ROLE_PREFIX + access.INITIAL_ADMIN: access.encode_role(
             (access.Permission(access.ADMIN, None),)
         ),
-        access.USER_PREFIX + INITIAL_ADMIN: access.encode_user(user),
+        access.USER_PREFIX + access.INITIAL_ADMIN: access.encode_user(user),
         access.AUTH_ENABLED: b"",
     }
     space = Name(access.USERS)

@@ -6,7 +6,8 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from ....client import AsyncClerk, KvorumError, ListedMember
-from ....config import LAG_MAX, NodeAddress
+from ....config import NodeAddress
+from ....config.raft import LAG_MAX
 from ....kv.clerk.op.requests import read_changes
 from ..calls import CallFailed, Context, StatusCode
 from ..protobuf.etcdserverpb_pb2 import (
