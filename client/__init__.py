@@ -30,7 +30,6 @@ from ..net.keys import follow_key
 from . import on_demand
 from ._sync.clerk import Clerk, Pipeline
 from ._sync.txn import Transaction
-from .clerk import AsyncClerk, AsyncPipeline
 from .errors import (
     BatchFailed,
     ClerkClosed,
@@ -63,7 +62,6 @@ from .errors import (
 )
 from .lease import AsyncLease, Lease
 from .target import load_target, operator_target, resolve_target
-from .txn import AsyncTransaction
 from .watch import AsyncWatch, Watch
 
 if TYPE_CHECKING:
@@ -72,5 +70,7 @@ if TYPE_CHECKING:
     from .admin.auth import Access, UserInfo
     from .admin.region_info import PeerInfo, RegionInfo
     from .admin.status import NodeReport, StatusPoller, leadership, poll_once
+    from .clerk import AsyncClerk, AsyncPipeline
+    from .txn import AsyncTransaction
 else:
     __getattr__ = on_demand.load

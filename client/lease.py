@@ -1,6 +1,5 @@
 """Leases that the clerk renews in the background until they are revoked."""
 
-import asyncio
 import logging
 import math
 import threading
@@ -9,10 +8,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 from weakref import WeakSet, ref
 
-from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk import lazy_asyncio as asyncio
 from ..actors.clerk.forks import Process, current_process
 from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
@@ -29,6 +28,9 @@ from ..platforms import monotonic
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 from .opening import Opening
+
+if TYPE_CHECKING:
+    from ..actors.clerk.aio import AsyncTransport
 
 logger = logging.getLogger("kvorum")
 
@@ -302,7 +304,7 @@ class _Renewer:
     Only that thread or task uses the schedule. Others post their changes to its inbox.
     """
 
-    def __init__(self, transport: Transport | AsyncTransport) -> None:
+    def __init__(self, transport: "Transport | AsyncTransport") -> None:
         self._transport = transport
         self._schedule = RenewalSchedule()
         self._inbox = deque[Callable[[], None]]()
@@ -348,7 +350,7 @@ class _Renewer:
         self,
         leases: list[RenewalState],
         requested_at: float,
-        future: Future[list[bool]] | asyncio.Future[list[bool]],
+        future: "Future[list[bool]] | asyncio.Future[list[bool]]",
     ) -> None:
         if error := future.exception():
             self._post(partial(self._schedule.on_failed, leases, error, requested_at))
@@ -511,7 +513,7 @@ class AsyncLease(BaseLease):
 class AsyncLeaseKeeper:
     """Renews an AsyncClerk's leases, using one background task per event loop that has leases."""
 
-    def __init__(self, transport: AsyncTransport) -> None:
+    def __init__(self, transport: "AsyncTransport") -> None:
         self._transport = transport
         self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _TaskRenewer] = {}
 
@@ -539,9 +541,9 @@ class AsyncLeaseKeeper:
 
 
 class _TaskRenewer(_Renewer):
-    _transport: AsyncTransport
+    _transport: "AsyncTransport"
 
-    def __init__(self, transport: AsyncTransport) -> None:
+    def __init__(self, transport: "AsyncTransport") -> None:
         super().__init__(transport)
         self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()

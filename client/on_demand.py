@@ -1,4 +1,4 @@
-"""The recipes and the admin client, which are imported on first use, as in `on_demand.Lock`.
+"""Imports the recipes, the admin client and `AsyncClerk` on first use, as in `on_demand.Lock`.
 
 Most programs need few of them. Each module here imports all the code that it will ever run, so an
 object keeps working after the package has been upgraded or deleted.
@@ -43,11 +43,14 @@ MODULES = {
     "Admin": ".admin._sync.admin",
     "AsyncAdmin": ".admin.admin",
     "AsyncCache": ".recipes.cache",
+    "AsyncClerk": ".clerk",
     "AsyncElection": ".recipes.election",
     "AsyncLock": ".recipes.lock",
+    "AsyncPipeline": ".clerk",
     "AsyncQueue": ".recipes.queue.queue",
     "AsyncScheduler": ".recipes.scheduler.scheduler",
     "AsyncSemaphore": ".recipes.lock",
+    "AsyncTransaction": ".txn",
     "Cache": ".recipes._sync.cache",
     "Election": ".recipes._sync.election",
     "Lock": ".recipes._sync.lock",

@@ -3,7 +3,6 @@
 They do the I/O for the sans-IO logic in kv/clerk/watch.py.
 """
 
-import asyncio
 import inspect
 import logging
 import math
@@ -14,9 +13,9 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, Self
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias
 
-from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk import lazy_asyncio as asyncio
 from ..actors.clerk.calls import ObservedCall
 from ..actors.clerk.forks import after_fork, current_process, is_forked_by_subprocess
 from ..actors.clerk.tasks import start_task
@@ -39,6 +38,9 @@ from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
 from .steps import AnyTransport
 
+if TYPE_CHECKING:
+    from ..actors.clerk.aio import AsyncTransport
+
 logger = logging.getLogger("kvorum")
 
 THREAD_NAME = "kvorum-watch"
@@ -50,7 +52,7 @@ The delay gives the child time to call `exec`, or to close its inherited file de
 becoming a daemon.
 """
 
-_AnyFuture = ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]
+_AnyFuture: TypeAlias = "ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]"
 
 
 class _Calls:
@@ -156,7 +158,7 @@ class _ThreadCalls(_Calls):
 
 
 class _TaskCalls(_Calls):
-    def __init__(self, transport: AsyncTransport, loop: WatchLoop, space: bytes) -> None:
+    def __init__(self, transport: "AsyncTransport", loop: WatchLoop, space: bytes) -> None:
         super().__init__(transport, loop, space)
         self.event_loop = asyncio.get_running_loop()
         self.is_due = True  # whether `advance` may have anything to do
@@ -171,7 +173,7 @@ class _TaskCalls(_Calls):
         if not (self._wakeup.done() or self.event_loop.is_closed()):
             self._wakeup.set_result(None)
 
-    def sleep(self, deadline: float) -> asyncio.Future[None]:
+    def sleep(self, deadline: float) -> "asyncio.Future[None]":
         """Return a future that completes when the watch should check again for new events."""
         if self._wakeup.done():
             self._wakeup = self.event_loop.create_future()
@@ -471,7 +473,7 @@ class AsyncWatch(BaseWatch[V]):
     """
 
     _calls: _TaskCalls
-    _transport: AsyncTransport
+    _transport: "AsyncTransport"
 
     def _start(self) -> None:
         self._connect()
