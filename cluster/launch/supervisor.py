@@ -27,8 +27,8 @@ LOG_ROTATION_INTERVAL_S = 2.0
 HEALTHY_STATUS_INTERVAL_S = 0.8
 """How often a healthy cluster without a live view is polled. Polls cost an idle node much CPU."""
 
-AWAITED_STATUS_INTERVAL_S = 0.04
-"""How often the nodes are polled while they start or stop, when a caller is waiting for them."""
+AWAITED_STATUS_INTERVAL_S = 0.012
+"""The polling interval per node while the nodes start or stop, when a caller is waiting."""
 
 STRAGGLER_WAIT_S = 1.0
 """Once the cluster is serving, how long startup waits for the other nodes to respond or exit."""
@@ -171,7 +171,7 @@ class Supervisor:
 
     def _status_interval_s(self) -> float:
         if not self._has_started or self._stops_handled:
-            return AWAITED_STATUS_INTERVAL_S
+            return AWAITED_STATUS_INTERVAL_S * len(self._config.nodes)
         is_healthy = self._leadership.leader and all(node.report for node in self._status.nodes)
         if is_healthy and not self._observer.wants_counters:
             return HEALTHY_STATUS_INTERVAL_S
