@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import click
 
-from ...client import Clerk, KvorumError
+from ...client import Clerk, KvorumError, on_demand
 from ..commands import Command, CommandError, describe_error
 from ..output import ExitCode, warn
 from .output import write_line
@@ -30,6 +30,7 @@ def repl(session: CliSession) -> None:
     """
     if session.is_nested:
         raise ValueError("repl cannot be used in a REPL or a transaction")
+    _load_all_commands()
     is_terminal = sys.stdin.isatty()
     if is_terminal:
         _enable_completion(session.clerk)
@@ -52,6 +53,15 @@ def repl(session: CliSession) -> None:
             write_line("")
     if not is_terminal:
         raise click.exceptions.Exit(first_failure)
+
+
+def _load_all_commands() -> None:
+    """Load now what the session may need, because the package may be upgraded during it."""
+    root = click.get_current_context().find_root()
+    assert isinstance(root.command, click.Group)
+    for name in root.command.list_commands(root):
+        root.command.get_command(root, name)
+    on_demand.preload(*on_demand.MODULES)
 
 
 def _run_line(session: CliSession, line: str) -> int:

@@ -7,7 +7,7 @@ cannot supply either.
 import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
+from ...client import AsyncClerk, InternalError, NotApplied, Status, Target, on_demand
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ..http import HttpRequest, HttpResponse
@@ -22,6 +22,8 @@ REGIONS_TIMEOUT_S = 0.4
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
 PROMETHEUS_TEXT = "text/plain; version=0.0.4; charset=utf-8"
+
+on_demand.preload("AsyncAdmin")
 
 
 class Monitoring:

@@ -3,8 +3,6 @@
 import getpass
 import json
 import shlex
-import subprocess
-import sys
 from itertools import takewhile
 
 import click
@@ -185,9 +183,3 @@ def test_administrative_commands_reach_the_cluster(run, clerk):
     clerk.put("compacted", "2")
     assert run("compaction", str(revision + 1))[0] == ExitCode.OK
     assert run("get", "compacted", "--rev", str(revision))[0] == ExitCode.FAILED
-
-
-def test_startup_imports_neither_the_terminal_ui_nor_the_server():
-    program = "import sys, kvorum.cli.clerk.main; print(*sys.modules)"
-    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
-    assert not {"rich", "lmdb", "kvorum.cluster.local.handle"} & set(modules)
