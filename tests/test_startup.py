@@ -52,7 +52,7 @@ def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monke
     before, after = (tmp_path / "launcher.log").read_text().split("node1 started")
     modules = imported(before)
     assert len(ours(modules)) <= 230
-    assert not modules & {"asyncio", "cronsim", "kvorum.kv.state.machine"}
+    assert not modules & {"asyncio", "cronsim", "rich", "kvorum.kv.state.machine"}
     assert "kvorum.client.admin._sync.admin" in modules  # a promotion may come months later
     assert not ours(imported(after))
     _, after = (tmp_path / "node1.log").read_text().split("node1 starting")

@@ -1,7 +1,5 @@
-"""Commands for a whole cluster: `up`, `down`, `status`, `logs` and `wipe`."""
+"""Commands for a whole cluster: `down`, `status`, `logs` and `wipe`."""
 
-import math
-import signal
 import sys
 import time
 from collections import deque
@@ -12,22 +10,13 @@ import click
 
 from ...client.admin.monitor import ClusterMonitor
 from ...cluster.admin import deployment, operations
-from ...cluster.embedded.steward import Steward
-from ...cluster.launch import detach
-from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
 from ...cluster.local import data_directory
-from ...cluster.local.child import REFUSED_CODE
 from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ...cluster.local.logs import LogTail, log_path, merge_tails
-from ...cluster.status.members import LocalMonitor
 from ...cluster.status.regions import RegionReader
-from ...config import LAUNCHER_RECORD, ConfigError, is_loopback, seconds
+from ...config import ConfigError, is_loopback
 from ...host.audit import AuditReader, audit_files
-from ...host.limits import check_process_limits, check_threads
 from ...host.logging import format_audit
-from ...host.processes import ChildState
-from ...host.systemd import Notifier
-from ...platforms import make_directory
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, print_json, report, wants_json, warn
@@ -35,82 +24,14 @@ from ..progress import spinner
 from . import screen
 from .actions import select_local
 from .connection import client_target, cluster_monitor, node_timeout_option
-from .ports import Addresses, check_ports
 from .selection import (
     cluster_options,
     node_argument,
-    select_to_start,
-    startup_options,
-    warn_if_config_ignored,
 )
 
 WATCH_INTERVAL_S = 0.5
 LOG_POLL_INTERVAL_S = 0.2
 LOG_LINES = 100
-
-
-@click.command(
-    cls=Command,
-    examples=["kvorum up", "kvorum up --detach --etcd", "kvorum up --nodes 5 --data /tmp/five"],
-    exit_codes={ExitCode.FAILED: "With --detach: the cluster did not start in time."},
-)
-@click.option(
-    "-d", "--detach", "background", is_flag=True, help="Return once the cluster accepts writes."
-)
-@click.option(
-    "--timeout",
-    default=120.0,
-    metavar="SECONDS",
-    show_default=True,
-    help="How long --detach waits.",
-)
-@click.option(detach.ARGUMENT, "result_fd", type=int, hidden=True)
-@click.option("--embedded", is_flag=True, hidden=True)
-@startup_options
-@cluster_options
-def up(
-    selector: Selector, *, background: bool, timeout: float, result_fd: int | None, embedded: bool
-) -> None:
-    """Start a cluster.
-
-    Runs the nodes whose host is this machine, and restarts any that crash. Without a config file,
-    that is three nodes on ports 7101 to 7103. In the foreground, the command shows a live view of
-    the cluster until you press Ctrl-C. A new cluster whose nodes are not all on loopback addresses
-    waits for `kvorum bootstrap`.
-    """
-    seconds("--timeout", timeout)
-    if embedded:
-        assert selector.data and result_fd
-        detach.daemonize()
-        if not data_directory.acquire_supervisor_lock(selector.data):
-            # An interrupted `kvorum.open` has started a supervisor too, which serves just as well.
-            detach.result_writer(result_fd)("")
-            return
-    cluster = _prepare(selector, has_lock=embedded)
-    if result_fd:
-        notify = detach.result_writer(result_fd)
-        waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
-        _supervise(
-            cluster, screen.EventPrinter(cluster.config.logging.format), waiter, embedded=embedded
-        )
-        return
-    warn_if_config_ignored(cluster)
-    addresses = check_ports(cluster)
-    if background:
-        # --json describes this command's own output, not the format of the log files.
-        log_format = selector.log_format
-        cluster = cluster._replace(selector=cluster.selector._replace(log_format=log_format))
-        _start_detached(cluster, addresses, timeout)
-    elif sys.stdout.isatty() and not wants_json():
-        location = f"Data and logs are in {cluster.data}"
-        lines = [*addresses.lines(with_clients=False), f"Ctrl-C stops the cluster. {location}"]
-        with screen.LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
-            _supervise(cluster, live)
-    else:
-        printer = screen.EventPrinter(cluster.config.logging.format)
-        if addresses.page:
-            printer.on_event(f"web page: {addresses.page}")
-        _supervise(cluster, printer)
 
 
 @click.command(
@@ -267,109 +188,6 @@ def wipe(selector: Selector, *, yes: bool) -> None:
     else:
         names = ", ".join(file.name for file in files)
         raise ConfigError(f"this would delete {names} from {cluster.data}: add --yes to confirm")
-
-
-def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
-    """Load the cluster to start, and create its data directory and cluster.key if necessary.
-
-    Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
-    more than this machine's limits allow.
-    """
-    cluster = select_to_start(selector)
-    check_process_limits()
-    if not has_lock and data_directory.has_supervisor(cluster.data):
-        record = data_directory.read_record(cluster.data)
-        if not (record and record.is_daemon) or data_directory.is_attached(cluster.data):
-            raise ConfigError(
-                f"a cluster is already running in {cluster.data}: see `kvorum status`"
-            )
-        # This supervisor was started by `kvorum.open`, and its application has since exited.
-        cluster.stop_supervisor()
-    make_directory(cluster.data)
-    cluster.ensure_key()
-    if not cluster.local_nodes:
-        with LocalMonitor(cluster) as monitor:
-            monitor.read()  # a node may have been added since a supervisor last ran here
-            monitor.save()
-        cluster = select_to_start(selector)
-    if not cluster.local_nodes:
-        raise ConfigError(
-            "no node of this cluster is on this machine: check `host` in the config file, or add"
-            " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead"
-        )
-    check_threads(len(cluster.local_nodes))
-    return cluster
-
-
-def _start_detached(cluster: ClusterHandle, addresses: Addresses, timeout: float) -> None:
-    command = cluster.selector.command("up", "--timeout", str(timeout))
-    with spinner("Waiting for the nodes to elect a leader"):
-        code, reason = detach.start_detached(command, log_path(cluster.data, "launcher"))
-    if code:
-        error_type = ConfigError if code == REFUSED_CODE else OperationError
-        raise error_type(f"the cluster did not start: {reason}")
-    reports = cluster.request("report")
-    for name, node in reports.items():
-        if node["state"] != ChildState.RUNNING.value:
-            warn(operations.describe_failure(name, node))
-    waiting_reasons = {node["waiting_reason"] for node in reports.values()}
-    for reason in sorted(waiting_reasons - {""}):
-        warn(reason)
-    config = cluster.config
-    if config.etcd.port:
-        _wait_for_gateways(cluster)
-    lines = [
-        f"{config.cluster} is up" if "" in waiting_reasons else f"{config.cluster} is waiting",
-        *addresses.lines(with_clients=True),
-        "Run `kvorum status` to check on it and `kvorum down` to stop it.",
-    ]
-    report(
-        "\n".join(lines),
-        endpoints=addresses.clients,
-        etcd=addresses.etcd,
-        web=addresses.page or None,
-    )
-
-
-def _wait_for_gateways(cluster: ClusterHandle) -> None:
-    with spinner("Waiting for the etcd gateways"), LocalMonitor(cluster) as monitor:
-        problems = {node.name: monitor.wait_for_gateway(node) for node in cluster.local_nodes}
-    for name, problem in problems.items():
-        if problem:
-            warn(f"{name}: {problem}; see `kvorum logs {name}`")
-
-
-def _supervise(
-    cluster: ClusterHandle,
-    observer: Observer,
-    waiter: StartupWaiter | None = None,
-    *,
-    embedded: bool = False,
-) -> None:
-    if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
-        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
-    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
-        (cluster.data / marker).unlink(missing_ok=True)
-    notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
-    waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
-
-    def stop(*_: object) -> None:
-        notifier.stopping()
-        supervisor.request_stop()
-
-    if embedded:
-        observer = Steward(cluster, observer, stop)
-    supervisor = Supervisor(cluster, observer, waiter)
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, stop)
-    try:
-        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
-    except OSError:
-        if not embedded:
-            raise
-        # An embedded node must start even on a full disk, so it runs without a record.
-        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
-    raise click.exceptions.Exit(supervisor.run())
 
 
 def _watch(monitor: ClusterMonitor, reader: RegionReader, *, is_live: bool) -> NoReturn:

@@ -17,7 +17,7 @@ if not __debug__:
 
 # Commands are imported on demand, so that a node loads neither the terminal UI nor the clients.
 MODULES = {
-    "up": "cluster",
+    "up": "up",
     "down": "cluster",
     "init": "init",
     "bootstrap": "bootstrap",

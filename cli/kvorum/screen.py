@@ -1,11 +1,9 @@
-"""Renders a cluster view as a live table, as log lines, or as JSON."""
+"""Renders a cluster view as a live table or as JSON."""
 
-import json
 import sys
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Self
 
@@ -22,7 +20,6 @@ from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import down_zones, node_names, survival
 from ...config.raft import LAG_MAX
-from ...host.logging import stamp
 from ...host.processes import ChildState
 from ...messages.errors import ErrorCode
 from . import region_status
@@ -69,27 +66,6 @@ EVENT_STYLES = {
 def console() -> Console:
     """Return a console for standard output."""
     return Console(width=None if sys.stdout.isatty() else PIPE_WIDTH)
-
-
-class EventPrinter:
-    """Prints one line per supervisor event, such as a node starting, in the nodes' log format."""
-
-    wants_counters = False
-
-    def __init__(self, log_format: str) -> None:
-        self._log_format = log_format
-
-    def on_event(self, event: str) -> None:
-        line = f"{stamp()} {event}"
-        if self._log_format == "json":
-            line = json.dumps(
-                {"time": stamp(), "level": "info", "node": "launcher", "event": event}
-            )
-        with suppress(OSError):  # a full disk must not stop the nodes
-            print(line, flush=True)
-
-    def on_view(self, view: ClusterStatus) -> None:
-        """Ignore updates of the cluster's status, since this printer shows only events."""
 
 
 class LiveScreen:

@@ -1,0 +1,187 @@
+"""`kvorum up`: runs a cluster's supervisor.
+
+Every supervisor imports this module, so the parts that draw on a terminal are imported late.
+"""
+
+import json
+import math
+import signal
+import sys
+import time
+from contextlib import suppress
+
+import click
+
+from ...client.admin.monitor import ClusterStatus
+from ...cluster.embedded.steward import Steward
+from ...cluster.launch import detach
+from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
+from ...cluster.local import data_directory
+from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.status.members import LocalMonitor
+from ...config import LAUNCHER_RECORD, ConfigError, seconds
+from ...host.limits import check_process_limits, check_threads
+from ...host.logging import stamp
+from ...host.systemd import Notifier
+from ...platforms import make_directory
+from ..commands import Command
+from ..output import ExitCode, wants_json
+from .ports import check_ports
+from .selection import (
+    cluster_options,
+    select_to_start,
+    startup_options,
+    warn_if_config_ignored,
+)
+
+
+class EventPrinter:
+    """Prints one line per supervisor event, such as a node starting, in the nodes' log format."""
+
+    wants_counters = False
+
+    def __init__(self, log_format: str) -> None:
+        self._log_format = log_format
+
+    def on_event(self, event: str) -> None:
+        line = f"{stamp()} {event}"
+        if self._log_format == "json":
+            line = json.dumps(
+                {"time": stamp(), "level": "info", "node": "launcher", "event": event}
+            )
+        with suppress(OSError):  # a full disk must not stop the nodes
+            print(line, flush=True)
+
+    def on_view(self, view: ClusterStatus) -> None:
+        """Ignore updates of the cluster's status, since this printer shows only events."""
+
+
+@click.command(
+    cls=Command,
+    examples=["kvorum up", "kvorum up --detach --etcd", "kvorum up --nodes 5 --data /tmp/five"],
+    exit_codes={ExitCode.FAILED: "With --detach: the cluster did not start in time."},
+)
+@click.option(
+    "-d", "--detach", "background", is_flag=True, help="Return once the cluster accepts writes."
+)
+@click.option(
+    "--timeout",
+    default=120.0,
+    metavar="SECONDS",
+    show_default=True,
+    help="How long --detach waits.",
+)
+@click.option(detach.ARGUMENT, "result_fd", type=int, hidden=True)
+@click.option("--embedded", is_flag=True, hidden=True)
+@startup_options
+@cluster_options
+def up(
+    selector: Selector, *, background: bool, timeout: float, result_fd: int | None, embedded: bool
+) -> None:
+    """Start a cluster.
+
+    Runs the nodes whose host is this machine, and restarts any that crash. Without a config file,
+    that is three nodes on ports 7101 to 7103. In the foreground, the command shows a live view of
+    the cluster until you press Ctrl-C. A new cluster whose nodes are not all on loopback addresses
+    waits for `kvorum bootstrap`.
+    """
+    seconds("--timeout", timeout)
+    if embedded:
+        assert selector.data and result_fd
+        detach.daemonize()
+        if not data_directory.acquire_supervisor_lock(selector.data):
+            # An interrupted `kvorum.open` has started a supervisor too, which serves just as well.
+            detach.result_writer(result_fd)("")
+            return
+    cluster = _prepare(selector, has_lock=embedded)
+    if result_fd:
+        notify = detach.result_writer(result_fd)
+        waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
+        _supervise(cluster, EventPrinter(cluster.config.logging.format), waiter, embedded=embedded)
+        return
+    warn_if_config_ignored(cluster)
+    addresses = check_ports(cluster)
+    if background:
+        from .detached import start_in_background  # noqa: PLC0415
+
+        # --json describes this command's own output, not the format of the log files.
+        log_format = selector.log_format
+        cluster = cluster._replace(selector=cluster.selector._replace(log_format=log_format))
+        start_in_background(cluster, addresses, timeout)
+    elif sys.stdout.isatty() and not wants_json():
+        from .screen import LiveScreen  # noqa: PLC0415
+
+        location = f"Data and logs are in {cluster.data}"
+        lines = [*addresses.lines(with_clients=False), f"Ctrl-C stops the cluster. {location}"]
+        with LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
+            _supervise(cluster, live)
+    else:
+        printer = EventPrinter(cluster.config.logging.format)
+        if addresses.page:
+            printer.on_event(f"web page: {addresses.page}")
+        _supervise(cluster, printer)
+
+
+def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
+    """Load the cluster to start, and create its data directory and cluster.key if necessary.
+
+    Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
+    more than this machine's limits allow.
+    """
+    cluster = select_to_start(selector)
+    check_process_limits()
+    if not has_lock and data_directory.has_supervisor(cluster.data):
+        record = data_directory.read_record(cluster.data)
+        if not (record and record.is_daemon) or data_directory.is_attached(cluster.data):
+            raise ConfigError(
+                f"a cluster is already running in {cluster.data}: see `kvorum status`"
+            )
+        # This supervisor was started by `kvorum.open`, and its application has since exited.
+        cluster.stop_supervisor()
+    make_directory(cluster.data)
+    cluster.ensure_key()
+    if not cluster.local_nodes:
+        with LocalMonitor(cluster) as monitor:
+            monitor.read()  # a node may have been added since a supervisor last ran here
+            monitor.save()
+        cluster = select_to_start(selector)
+    if not cluster.local_nodes:
+        raise ConfigError(
+            "no node of this cluster is on this machine: check `host` in the config file, or add"
+            " one with `kvorum member add`. Behind NAT, use `kvorum node run NODE` instead"
+        )
+    check_threads(len(cluster.local_nodes))
+    return cluster
+
+
+def _supervise(
+    cluster: ClusterHandle,
+    observer: Observer,
+    waiter: StartupWaiter | None = None,
+    *,
+    embedded: bool = False,
+) -> None:
+    if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
+        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
+        (cluster.data / marker).unlink(missing_ok=True)
+    notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
+    waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
+
+    def stop(*_: object) -> None:
+        notifier.stopping()
+        supervisor.request_stop()
+
+    if embedded:
+        observer = Steward(cluster, observer, stop)
+    supervisor = Supervisor(cluster, observer, waiter)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, stop)
+    try:
+        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
+    except OSError:
+        if not embedded:
+            raise
+        # An embedded node must start even on a full disk, so it runs without a record.
+        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
+    raise click.exceptions.Exit(supervisor.run())
