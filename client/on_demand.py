@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from .admin._sync.admin import Admin
     from .admin.admin import AsyncAdmin
-    from .clerk import AsyncClerk
     from .recipes._sync.cache import Cache
     from .recipes._sync.election import Election
     from .recipes._sync.lock import Lock, Semaphore
@@ -26,7 +25,6 @@ __all__ = [
     "Admin",
     "AsyncAdmin",
     "AsyncCache",
-    "AsyncClerk",
     "AsyncElection",
     "AsyncLock",
     "AsyncQueue",

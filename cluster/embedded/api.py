@@ -7,8 +7,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, overload
 
+from ... import client
 from ...actors.clerk import lazy_asyncio as asyncio
-from ...client import Clerk, Target, on_demand
+from ...client import Clerk, Target
 from ...client.base import default_links
 from ...client.codecs import resolve_codec
 from ...client.opening import Opening
@@ -25,7 +26,7 @@ TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 _URL_OR_LOGIN = re.compile(r"[A-Za-z][\w+.-]*:/|file:|[^/:]+:.*@")
 """A URL may have only one slash, because `Path` removes the second."""
 
-C = TypeVar("C", Clerk[Any], "on_demand.AsyncClerk[Any]")
+C = TypeVar("C", Clerk[Any], "client.AsyncClerk[Any]")
 
 
 @overload
@@ -101,22 +102,22 @@ def open_async(
     *,
     codec: Literal["bytes"] = "bytes",
     **options: Unpack[OpenOptions],
-) -> "Opening[on_demand.AsyncClerk[bytes]]": ...
+) -> "Opening[client.AsyncClerk[bytes]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Literal["text"], **options: Unpack[OpenOptions]
-) -> "Opening[on_demand.AsyncClerk[str]]": ...
+) -> "Opening[client.AsyncClerk[str]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
     *,
     codec: Literal["json", "msgpack"],
     **options: Unpack[OpenOptions],
-) -> "Opening[on_demand.AsyncClerk[Any]]": ...
+) -> "Opening[client.AsyncClerk[Any]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
-) -> "Opening[on_demand.AsyncClerk[V]]": ...
+) -> "Opening[client.AsyncClerk[V]]": ...
 def open_async(
     path: str | os.PathLike[str],
     *,
@@ -125,7 +126,7 @@ def open_async(
     key: str | None = None,
     codec: str | Codec[Any] = "bytes",
     timeout: Duration | None = TIMEOUT_S,
-) -> "Opening[on_demand.AsyncClerk[Any]]":
+) -> "Opening[client.AsyncClerk[Any]]":
     """Like `open`, but return an `AsyncClerk` without blocking the event loop.
 
     Example:
@@ -135,7 +136,7 @@ def open_async(
     """
     # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that clerk,
     # so it is garbage-collected, which detaches it from the node.
-    clerk_type = on_demand.AsyncClerk
+    clerk_type = client.AsyncClerk
     return Opening(asyncio.to_thread(_open, clerk_type, path, address, join, key, codec, timeout))
 
 
