@@ -8,6 +8,8 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from .interrupt import exit_on_interrupt, raise_on_interrupt
+
 _is_own_process = False
 
 
@@ -19,13 +21,18 @@ def own_process() -> None:
 
 @contextmanager
 def importing() -> Iterator[None]:
-    """In our own process, pause the collector, and afterwards exempt all objects from it."""
+    """In our own process, pause the collector, and afterwards exempt all objects from it.
+
+    Ctrl-C exits at once meanwhile, because a library may turn it into an ImportError.
+    """
     if not (_is_own_process and gc.isenabled()):
         yield
         return
     gc.disable()
+    exit_on_interrupt()
     try:
         yield
     finally:
         gc.freeze()
         gc.enable()
+        raise_on_interrupt()

@@ -112,7 +112,7 @@ main()
 """
 
 
-@pytest.mark.parametrize("loading", ["yaml", "zmq"])
+@pytest.mark.parametrize("loading", ["msgspec", "zmq"])
 @pytest.mark.parametrize("command", ["launcher", "cli.clerk.main"])
 def test_ctrl_c_during_imports_prints_no_traceback(command, loading):
     program = INTERRUPTED.replace("COMMAND", command)
