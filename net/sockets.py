@@ -75,6 +75,9 @@ _TCP_OPTIONS: dict[zmq.SocketOption, int] = _OPTIONS | {
     zmq.HEARTBEAT_IVL: 0,  # ZMTP heartbeats say nothing about Raft, and can abort the receiver
 }
 
+LOCAL_RECONNECT_MS = 10
+"""How soon a client tries a Unix socket again. A first `kvorum.open` waits for that twice."""
+
 CLIENT_HANDSHAKE_MS = 5000
 """A client's handshake may take as long as a request, or it could never reach a slow node."""
 

@@ -52,6 +52,7 @@ from ...net.local import short_name
 from ...net.resolver import REFRESH_S, is_omitted, resolve
 from ...net.sockets import (
     CLIENT_HANDSHAKE_MS,
+    LOCAL_RECONNECT_MS,
     Context,
     connect,
     context_for_many_sockets,
@@ -193,6 +194,8 @@ class Connection:
             )
             stack.callback(self.socket.close)
             self.socket.setsockopt(zmq.HANDSHAKE_IVL, CLIENT_HANDSHAKE_MS)
+            if local:
+                self.socket.setsockopt(zmq.RECONNECT_IVL, LOCAL_RECONNECT_MS)
             self._acceptance = None
             if tracks_acceptance:
                 self._acceptance = stack.enter_context(closing(AcceptanceMonitor(self.socket)))
