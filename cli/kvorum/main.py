@@ -17,7 +17,7 @@ if not __debug__:
 
 # Commands are imported on demand, so that a node loads neither the terminal UI nor the clients.
 MODULES = {
-    "up": "cluster",
+    "up": "up",
     "down": "cluster",
     "init": "init",
     "bootstrap": "bootstrap",
@@ -44,7 +44,7 @@ MODULES = {
 @click.group(
     "kvorum",
     cls=Group,
-    lazy_commands={name: f"{__package__}.{module}" for name, module in MODULES.items()},
+    lazy_commands={name: f"{__package__}.{module}.{name}" for name, module in MODULES.items()},
     context_settings=CONTEXT_SETTINGS,
     epilog="Run `kvorum COMMAND --help` for options, examples and exit codes.",
 )

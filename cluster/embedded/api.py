@@ -1,18 +1,21 @@
 """`kvorum.open` and `kvorum.open_async`."""
 
-import asyncio
 import os
+import re
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, overload
 
-from ...client import AsyncClerk, Clerk, Target
+from ... import client
+from ...actors.clerk import lazy_asyncio as asyncio
+from ...client import Clerk, Target
 from ...client.base import default_links
 from ...client.codecs import resolve_codec
 from ...client.opening import Opening
 from ...client.options import OpenOptions
-from ...client.target import TIMEOUT_S
+from ...client.target import TIMEOUT_S, parse_endpoints
+from ...config import is_ip_address
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
 from ...platforms import check_platform
@@ -20,7 +23,10 @@ from ...platforms import check_platform
 TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 """The variable by which the pytest fixtures redirect `open`, also in subprocesses."""
 
-C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
+_URL_OR_LOGIN = re.compile(r"[A-Za-z][\w+.-]*:/|file:|[^/:]+:.*@")
+"""A URL may have only one slash, because `Path` removes the second."""
+
+C = TypeVar("C", Clerk[Any], "client.AsyncClerk[Any]")
 
 
 @overload
@@ -61,8 +67,9 @@ def open(
         ...     db.put("greeting", "hello")
 
     All processes that open a directory share its node. It is restarted if it crashes, and stops
-    five seconds after the last clerk was closed or its process has ended. On a host that is already
-    a member of a cluster, this call does not wait for the other hosts.
+    five seconds after the last clerk was closed or its process has ended. A node without an address
+    also stops when the last of these processes exits normally, which waits for that. On a host that
+    is already a member of a cluster, this call does not wait for the other hosts.
 
     Args:
         path: The data directory. It is created if necessary.
@@ -84,7 +91,7 @@ def open(
         ClusterUnreachable: An empty directory found no cluster to join within ten seconds.
         OpenError: The node did not start for another reason. This is the base class of the above.
         UnsupportedPlatform: This is Windows.
-        ValueError: An argument is invalid.
+        ValueError: An argument is invalid, for example a URL or an address as the path.
     """
     return _open(Clerk, path, address, join, key, codec, timeout)
 
@@ -95,22 +102,22 @@ def open_async(
     *,
     codec: Literal["bytes"] = "bytes",
     **options: Unpack[OpenOptions],
-) -> Opening[AsyncClerk[bytes]]: ...
+) -> "Opening[client.AsyncClerk[bytes]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Literal["text"], **options: Unpack[OpenOptions]
-) -> Opening[AsyncClerk[str]]: ...
+) -> "Opening[client.AsyncClerk[str]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
     *,
     codec: Literal["json", "msgpack"],
     **options: Unpack[OpenOptions],
-) -> Opening[AsyncClerk[Any]]: ...
+) -> "Opening[client.AsyncClerk[Any]]": ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
-) -> Opening[AsyncClerk[V]]: ...
+) -> "Opening[client.AsyncClerk[V]]": ...
 def open_async(
     path: str | os.PathLike[str],
     *,
@@ -119,7 +126,7 @@ def open_async(
     key: str | None = None,
     codec: str | Codec[Any] = "bytes",
     timeout: Duration | None = TIMEOUT_S,
-) -> Opening[AsyncClerk[Any]]:
+) -> "Opening[client.AsyncClerk[Any]]":
     """Like `open`, but return an `AsyncClerk` without blocking the event loop.
 
     Example:
@@ -129,7 +136,8 @@ def open_async(
     """
     # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that clerk,
     # so it is garbage-collected, which detaches it from the node.
-    return Opening(asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout))
+    clerk_type = client.AsyncClerk
+    return Opening(asyncio.to_thread(_open, clerk_type, path, address, join, key, codec, timeout))
 
 
 def _open(
@@ -142,8 +150,7 @@ def _open(
     timeout: Duration | None,
 ) -> C:
     check_platform()
-    if not os.fspath(path):
-        raise ValueError("the path is empty: pass the node's data directory")
+    _check_path(path, clerk_type.__name__)
     test_cluster = os.environ.get(TEST_ENDPOINTS, "").split()
     clerk = clerk_type(Target(test_cluster), codec=resolve_codec(codec), timeout=timeout)
     link = clerk._link  # noqa: SLF001 - not for applications
@@ -152,6 +159,34 @@ def _open(
         link.attach(partial(_attach, Path(path).expanduser().absolute(), address, hosts, key))
     default_links.add(link)
     return clerk
+
+
+def _check_path(path: str | os.PathLike[str] | list[str], clerk_name: str) -> None:
+    """Refuse what is not meant as a directory. No message quotes it, as it may have a password."""
+    advice = (
+        "open takes a data directory, not a URL or addresses: to connect to a cluster, pass them to"
+        f" kvorum.{clerk_name}(...). If a directory has such a name, pass its absolute path"
+    )
+    if isinstance(path, list | tuple | set):
+        raise ValueError(advice)  # noqa: TRY004 - the same mistake as in a string
+    text = os.fsdecode(path)
+    if not text:
+        raise ValueError("the path is empty: pass the node's data directory")
+    if text == ":memory:":
+        raise ValueError(
+            'Kvorum has no ":memory:" mode: pass a temporary directory, or use kvorum.Cluster(1),'
+            " which deletes its data when it stops"
+        )
+    if _URL_OR_LOGIN.match(text.strip()) or _names_hosts(text):
+        raise ValueError(advice)
+
+
+def _names_hosts(text: str) -> bool:
+    try:
+        parse_endpoints(text.rstrip(","))
+    except ValueError:
+        return False
+    return "," in text or ":" in text or is_ip_address(text)  # a single word is a directory
 
 
 def _attach(
