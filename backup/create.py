@@ -20,10 +20,13 @@ from ..client import (
 from ..client.bulk import STALL_S, BulkClerk, OnWait
 from ..kv.clerk.op.admin import list_regions, record_backup
 from ..kv.clerk.op.pagination import Paginator
+from ..kv.commands.backups import RegionCut
+from ..kv.commands.regions import CatalogPage
+from ..kv.commands.spaces import ListedSpace, ListSpaces
 from ..messages.access import USERS
 from ..messages.client import LINEARIZABLE, Status
 from ..messages.codec import INTEGER_MAX
-from .cut import RegionCut, cut_of, retain_unsharded, retaining
+from .cut import cut_of, retain_unsharded, retaining
 from .file import (
     DEFAULT_SPACE,
     BackupBlock,
@@ -54,7 +57,7 @@ timeout therefore doubles for as long as every region responds.
 STATUS_TIMEOUTS_S = 1, 2, 4, 8, 16, 32
 """The timeouts of the attempts to find nodes to read from. Those that answer first are chosen."""
 
-LIST_SPACES: Request[Any] = op.spaces()._replace(parse=None)
+LIST_SPACES: Request[tuple[ListedSpace, ...]] = Request(ListSpaces(), consistency=LINEARIZABLE)
 """Lists the spaces with their names as bytes, which need not be valid UTF-8."""
 
 _NO_CUT_MESSAGE = (
@@ -98,19 +101,19 @@ class Backup:
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         revision, spaces = self._take_cut(clerk, without)
-        if unknown := set(without).difference(name for name, *_ in spaces):
+        if unknown := set(without).difference(space.name for space in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
         self._sharded = {
-            name: ShardingSummary(*sharding)
-            for name, _, _, _, *sharding in spaces
-            if name in self._unread
+            space.name: ShardingSummary(space.separator, space.replicas, space.splittable)
+            for space in spaces
+            if space.separator is not None and space.name in self._unread
         }
         self._spaces = [DEFAULT_SPACE]
         self._spaces += [
-            SpaceSummary(name, history, value_bytes_max)
-            for name, _, history, value_bytes_max, *sharding in spaces
-            if (name in self._sharded if sharding else name not in without)
+            SpaceSummary(space.name, space.history, space.value_bytes_max)
+            for space in spaces
+            if (space.name in self._sharded if space.is_sharded else space.name not in without)
         ]
         self._users_revision = 0  # the users space has its own revisions
         self.lacks_users = False
@@ -129,7 +132,9 @@ class Backup:
         self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 
-    def _take_cut(self, clerk: Clerk, without: Collection[bytes]) -> tuple[int, Any]:
+    def _take_cut(
+        self, clerk: Clerk, without: Collection[bytes]
+    ) -> tuple[int, tuple[ListedSpace, ...]]:
         """Note every region's revision and clock. Return the cluster's revision and its spaces."""
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         reads = [op.in_space("", read) for read in reads]
@@ -150,10 +155,12 @@ class Backup:
                 if timeout > CUT_S_MAX:
                     raise BackupError(_NO_CUT_MESSAGE) from error
                 continue
+            spaces: tuple[ListedSpace, ...]
+            catalog: CatalogPage
             page, spaces, self._clock_ms, catalog, *cuts = result.results
             excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
             sharded = [
-                name for name, _, _, _, *sharding in spaces if sharding and name not in excluded
+                each.name for each in spaces if each.is_sharded and each.name not in excluded
             ]
             if sharded == names:
                 self._unread = dict(zip(names, cuts, strict=True))

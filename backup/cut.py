@@ -4,10 +4,10 @@ import threading
 from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, NamedTuple
+from typing import Any
 
 from ..client import Clerk, KvorumError, Request, op
-from ..kv.commands.backups import Cut
+from ..kv.commands.backups import Cut, RegionCut
 from ..kv.commands.command import Bound, Name
 from ..messages.client import LINEARIZABLE
 
@@ -15,19 +15,10 @@ RETAIN_INTERVAL_S = 2.0
 """How often the regions are asked to keep their history. They do so for at least ten seconds."""
 
 
-class RegionCut(NamedTuple):
-    """A region's key range, and its revision and clock in the backup."""
-
-    start: bytes
-    end: bytes
-    revision: int
-    clock_ms: int
-
-
 def cut_of(space: bytes) -> Request[deque[RegionCut]]:
     """Build the request, for use in a transaction, that returns the regions of a sharded space."""
     command = Cut(Bound(b""), Bound(b""), space=Name(space))
-    return Request(command, parse=lambda raw, _: deque(map(RegionCut._make, raw)))
+    return Request(command, parse=lambda regions, _: deque(regions))
 
 
 def retain_unsharded(clerk: Clerk, revision: int) -> None:

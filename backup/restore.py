@@ -33,7 +33,8 @@ from ..client.admin.revisions import (
 from ..kv.clerk.op.admin import backup_record, close_for_restore, raise_revision, record_restore
 from ..kv.commands.command import Command
 from ..kv.commands.noop import Noop
-from ..kv.commands.transaction import Transaction
+from ..kv.commands.spaces import ListedSpace
+from ..kv.commands.transaction import BranchResult, Transaction
 from ..messages.access import AUTH_ENABLED, USERS
 from ..messages.meta import ClosedBy
 from .create import LIST_SPACES, OnProgress
@@ -229,14 +230,15 @@ class Restore:
         keys are recorded as already restored.
         """
         saved = {space.name for space in self._backup.summary.spaces}
-        for name, _, _, _, *sharding in self._clerk.call(LIST_SPACES):
-            if name in saved and bool(sharding) != (name in self._sharded):
+        for space in self._clerk.call(LIST_SPACES):
+            name = space.name
+            if name in saved and space.is_sharded != (name in self._sharded):
                 raise BackupError(
                     f"space {name.decode(errors='replace')} is sharded in the"
-                    f" {'cluster' if sharding else 'backup'} but not in the"
-                    f" {'backup' if sharding else 'cluster'}: drop it from the cluster first"
+                    f" {'cluster' if space.is_sharded else 'backup'} but not in the"
+                    f" {'backup' if space.is_sharded else 'cluster'}: drop it from the cluster first"
                 )
-            must_match = sharding and not self._force
+            must_match = space.is_sharded and not self._force
             if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):
                 raise BackupError(self._not_empty)
 
@@ -299,7 +301,7 @@ class Restore:
             return self.block_count if self.is_finished else 0
         # A new cluster may have users, since authentication is enabled before the restore.
         is_empty = not page.items and all(
-            name == USERS for name, *_ in self._clerk.call(LIST_SPACES)
+            space.name == USERS for space in self._clerk.call(LIST_SPACES)
         )
         if self.is_finished and self._matches_backup():
             return self.block_count
@@ -328,7 +330,7 @@ class Restore:
         skipped = {USERS, *self._sharded}
         spaces = [space for space in summary.spaces if space.name not in skipped]
         if (
-            sum(name not in skipped for name, *_ in self._clerk.call(LIST_SPACES))
+            sum(space.name not in skipped for space in self._clerk.call(LIST_SPACES))
             != len(spaces) - 1
         ):
             return False
@@ -375,9 +377,8 @@ def _write_block(block: BackupBlock, leases: RestoredLeases, *, force: bool) -> 
         if not force:
             when = (op.in_space(space, op.missing(items[0].key)),)
 
-    def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> int:
-        _, results = raw
-        revision: int = read_revision.returns(results[-1])
+    def parse(branch: BranchResult, _codec: object) -> int:
+        revision: int = read_revision.returns(branch.results[-1])
         return revision
 
     read = read_revision.command
@@ -390,12 +391,12 @@ def _read_create_revision(block: BackupBlock) -> Request[int]:
     The result is the create revision of the keyspace that the block defines, or of the block's
     first key. The result is 0 if that keyspace or key does not exist.
     """
+
+    def find_space(spaces: tuple[ListedSpace, ...], _codec: object) -> int:
+        return next((each.create_revision for each in spaces if each.name == block.space), 0)
+
     if block.options:
-        return LIST_SPACES._replace(
-            parse=lambda rows, _: next(
-                (created for name, created, *_ in rows if name == block.space), 0
-            )
-        )
+        return Request(LIST_SPACES.command, None, LIST_SPACES.consistency, find_space)
     key = block.items[0].key
     page = op.in_space(block.space, op.page(key, key + b"\0", keys_only=True))
 

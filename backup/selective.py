@@ -96,7 +96,7 @@ class SelectiveRestore:
                 " `kvorum backup inspect FILE` lists its spaces"
             )
         self._space = saved[name]
-        existing = {b"", *(each for each, *_ in clerk.call(LIST_SPACES))}
+        existing = {b"", *(each.name for each in clerk.call(LIST_SPACES))}
         self.is_space_missing = name not in existing
         self.found: Counter[KeyState] = Counter()
         self.examples: dict[KeyState, list[bytes]] = {state: [] for state in KeyState}

@@ -23,7 +23,7 @@ from ..client import (
 )
 from ..client.admin.revisions import LONG_CLOCK
 from ..client.bulk import NOTICE_S
-from ..kv.commands.transaction import Transaction
+from ..kv.commands.transaction import BranchResult, Transaction
 from .create import OnProgress
 from .file import BackupBlock, BackupError, BackupReader, Entry, SpaceSummary
 from .leases import RestoredLeases
@@ -175,9 +175,9 @@ def _fill_empty_range(block: BackupBlock, leases: RestoredLeases, *, force: bool
     count = op.count(start=start, end=end)
     otherwise = () if force else (count.command,)
 
-    def parse(raw: tuple[bool, tuple[object, ...]], _codec: object) -> bool:
-        was_empty, results = raw
-        return was_empty or (not force and count.returns(results[0]) == len(entries))
+    def parse(branch: BranchResult, _codec: object) -> bool:
+        was_empty = branch.succeeded
+        return was_empty or (not force and count.returns(branch.results[0]) == len(entries))
 
     command = Transaction((is_empty,), leases.put_commands(space, entries), otherwise)
     return Request(command, parse=parse)

@@ -82,7 +82,7 @@ class LockstepCluster:
         count = 0
         for count, request in enumerate(requests, 1):
             self._busy_clients.add(number := count % len(self.clients))
-            wiring.submit(self.clients[number], (count, request), request)
+            self.clients[number].submit((count, request), request, now=0, timeout_s=NEVER)
         while len(self._results) < count:
             if not self._step():
                 self._tick()

@@ -9,11 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from ..kv.clerk.op import Request
-from ..kv.clerk.outcomes import NEVER, Token
-from ..kv.clerk.reads import ReadCall
-from ..kv.clerk.router import Router
-from ..kv.commands import encode
+from ..kv.clerk.outcomes import NEVER
 from ..kv.containment import BugReporter
 from ..kv.placement.peers import StoreSetup
 from ..kv.region.host import LargeReply, Limits
@@ -122,15 +118,6 @@ class StorageNode:
         self.peers.close()
         self.state.close()
         self.state.disk.environment.close()
-
-
-def submit(router: Router, token: Token, request: Request[Any]) -> None:
-    """Hand a request to a clerk's core, without a deadline."""
-    operation = encode(request.command)
-    if request.consistency is None:
-        router.write(token, operation, NEVER)
-    else:
-        router.read(request.consistency, ReadCall(token, operation, NEVER))
 
 
 def between_threads(messages: Sequence[Any]) -> list[Any]:

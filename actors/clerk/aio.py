@@ -14,18 +14,13 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.follow_up import PartialRequest, PartialToken
 from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
 from ...kv.clerk.stream import Stream
-from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
-from ...messages.client import WAIT
 from ...messages.errors import ErrorCode
-from ...messages.peer import SYSTEM_REGION
 from ...platforms import monotonic
 from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
 from .forks import Process, abandon, after_fork, current_process
@@ -156,30 +151,15 @@ class AsyncRunner:
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
-        if request.timeout is None:
-            timeout = idle_timeout_s = self._timeout
-        else:
-            timeout, idle_timeout_s = to_seconds(request.timeout, "timeout"), 0
-        deadline = monotonic() + timeout
-        token: tuple[Any, ...] = future, request
-        if type(request) is PartialRequest:
-            token = PartialToken(token)
-        if isinstance(request, NodeRequest):
-            self.router.request(token, request, deadline)
-        elif request.consistency is None:
-            operation = encode(request.command)
-            self.router.write(token, operation, deadline, SYSTEM_REGION, idle_timeout_s)
-        else:
-            read = ReadCall(token, encode(request.command), deadline, idle_timeout_s)
-            self.router.read(request.consistency, read)
+        self.router.submit((future, request), request, monotonic(), self._timeout)
         if self not in self._batcher.scheduled:
             self._batcher.schedule(self)
         return future
 
     def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
         future: Future[T] = self.loop.create_future()
-        read = ReadCall((future, request), encode(request.command), NEVER, stream=stream)
-        self.router.read(WAIT, read)
+        read = self.router.submit((future, request), request, monotonic(), self._timeout, stream)
+        assert read is not None
         future.add_done_callback(partial(self._cancel_if_cancelled, read))
         self._batcher.schedule(self)
         return future, partial(self._resume, read)

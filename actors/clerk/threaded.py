@@ -29,10 +29,8 @@ from ...kv.clerk.outcomes import Completion, Failed, Ok, Unknown
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.router import Router
 from ...kv.clerk.stream import Stream
-from ...kv.commands import encode
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode
-from ...messages.peer import SYSTEM_REGION
 from ...platforms import monotonic
 from .calls import Call, FutureCall, ObservedCall
 from .calls import PendingCall as PendingCall  # noqa: PLC0414 - the twin of `AsyncPendingCall`
@@ -206,16 +204,12 @@ class ClerkActor:
 
     def submit(self, call: Call, stream: Stream | None = None) -> None:
         """Send a call's request. A watch passes the stream that receives its events."""
-        timeout = call.request.timeout
-        if timeout is None:
-            timeout_s = idle_timeout_s = self._timeout
-        else:
-            timeout_s = to_seconds(timeout, "timeout")
-            idle_timeout_s = 0
+        if call.request.timeout is not None:
+            to_seconds(call.request.timeout, "timeout")  # raises for a wrong type, on this thread
         if not self._is_started:
             start_thread(self._run, "kvorum-clerk")
             self._is_started = True
-        self._post(self._on_submit, call, monotonic() + timeout_s, idle_timeout_s, stream)
+        self._post(self._on_submit, call, monotonic(), stream)
 
     def resume(self, call: Call) -> None:
         """Let the server continue a watch's stream."""
@@ -312,20 +306,10 @@ class ClerkActor:
             needs_turn = connections.recheck()
             self._deliver(completed)
 
-    def _on_submit(
-        self, call: Call, deadline: float, idle_timeout_s: float, stream: Stream | None
-    ) -> None:
-        self._pending[call] = None
+    def _on_submit(self, call: Call, submitted_at: float, stream: Stream | None) -> None:
+        self._pending[call] = None  # first, so that the call ends even if the router has a bug
         router = self._connections.router
-        request = call.request
-        if isinstance(request, NodeRequest):
-            router.request(call, request, deadline)
-        elif request.consistency is None:
-            router.write(call, encode(request.command), deadline, SYSTEM_REGION, idle_timeout_s)
-        else:
-            read = ReadCall(call, encode(request.command), deadline, idle_timeout_s, stream)
-            self._pending[call] = read
-            router.read(request.consistency, read)
+        self._pending[call] = router.submit(call, call.request, submitted_at, self._timeout, stream)
 
     def _on_resume(self, call: Call) -> None:
         if read := self._pending.get(call):
@@ -367,8 +351,9 @@ class ClerkActor:
 
     def _fail_pending(self, reason: ErrorCode) -> None:
         """End the calls of a router that has failed, and so cannot tell which ones it has sent."""
-        for call, read in self._pending.items():
-            outcome = Failed(reason) if read else Unknown(reason)
+        for call in self._pending:
+            is_read = isinstance(call.request, Request) and call.request.consistency is not None
+            outcome = Failed(reason) if is_read else Unknown(reason)
             call.complete(_error(self._make_error, outcome, call.request))
         self._pending.clear()
 

@@ -345,7 +345,7 @@ class Client:
         except StopIteration:
             self.tasks -= 1
             return
-        wiring.submit(self._router, (task, request), request)
+        self._router.submit((task, request), request, now=0, timeout_s=NEVER)
 
     def _turn(self) -> None:
         world = self._world

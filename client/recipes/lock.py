@@ -177,7 +177,7 @@ class AsyncLock(BaseLock[AsyncLease]):
         link = self._clerk._link  # noqa: SLF001 - not for applications
         space = self._clerk.target.space
         router = link.transport.router
-        if space and not (router and router.shards.has_used(space)):
+        if space and not (router and router.shards.tables.has_used(space)):
             # This reveals whether the space is sharded.
             await self._clerk.call(patience.limit(op.contains(place.key)))
         terms = Terms.starting_now(self._ttl, None)

@@ -2,9 +2,12 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ...messages.errors import ErrorCode
+from ...messages.history import KeyRange
+
+T = TypeVar("T")
 
 NEVER = float("inf")
 
@@ -14,12 +17,22 @@ _CODES = {int(code): code for code in ErrorCode}
 class Ok(NamedTuple):
     """The operation was applied. `revision` is the store's revision at that moment."""
 
-    value: Any
+    value: Any  # of the type that its command declares
     revision: int
 
 
 new_ok: Callable[[tuple[Any, int]], Ok] = partial(tuple.__new__, Ok)
 """Converts (value, revision) to an `Ok`, in a third of the time that calling the class takes."""
+
+
+class Scoped(NamedTuple, Generic[T]):
+    """The value of a scan or a watch of several shard keys, which one region has served.
+
+    The result and its revision cover only `scope`, the part of the range that this region holds.
+    """
+
+    result: T
+    scope: KeyRange
 
 
 class Failed(NamedTuple):

@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Container, Sequence
 from itertools import islice
-from typing import Any
 
 from msgspec import Struct
 
@@ -11,10 +10,10 @@ from ...messages.client import RENEW, STALE, Operation, ReadRequest, ReadRespons
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, revision_of
+from ..commands import COMMANDS, OPCODE, OPCODES, SUBJECT, TRANSACTION, decode_result, revision_of
 from ..commands.leases import Renew
-from ..commands.scan import Count, Scan
-from ..commands.spec import Cost, Scope
+from ..commands.scan import CountResult, ScanResult
+from ..commands.spec import Cost, Fields, Scope
 from .outcomes import NEVER, Completion, Failed, Outcome, Token, new_ok, rejected
 from .stream import Stream
 from .waits import Wait
@@ -32,7 +31,6 @@ _RENEW = OPCODES[Renew]
 _HEAVY_OPCODES = {TRANSACTION} | {
     opcode for opcode, spec in COMMANDS.items() if spec.cost is Cost.HEAVY
 }
-_RANGE_OPCODES = OPCODES[Scan], OPCODES[Count]
 _SINGLE_KEY_OPCODES = {opcode for opcode, spec in COMMANDS.items() if spec.scope is Scope.KEY}
 
 
@@ -58,13 +56,13 @@ class SentRequest(Struct):
     calls: list[ReadCall]
     revision: int  # the highest that the client had seen when it sent the request
     wait: Wait
-    values: dict[int, Any] | None = None  # by position, if the response comes in several parts
+    values: dict[int, object] | None = None  # by position, if the response comes in several parts
 
     @property
     def is_awaited(self) -> bool:
         return any(call.token is not None for call in self.calls)
 
-    def add_part(self, response: ReadResponse) -> Sequence[Any]:
+    def add_part(self, response: ReadResponse) -> Sequence[object]:
         """Store one part of a response that the server split into several messages.
 
         Return the values of the whole response once all parts have arrived. Until then, return an
@@ -167,7 +165,7 @@ class ReadQueue:
         if request is None:
             return []  # its reads have completed or timed out
         calls = request.calls
-        values: Sequence[Any] = response.values
+        values: Sequence[object] = response.values
         if response.offset or len(values) != len(calls):
             values = request.add_part(response)
             if not values:
@@ -303,14 +301,19 @@ def _next_batch(calls: list[ReadCall]) -> list[ReadCall]:
     return calls
 
 
-def _array_outcome(operation: Operation, value: tuple[Any, ...], revision: int) -> Outcome:
-    code, fields = value[0], value[1:]
+def _array_outcome(operation: Operation, array: Fields, revision: int) -> Outcome:
+    """Decode a compound result or an error. On the wire, both start with an error code."""
+    code, fields = array[0], array[1:]
     if code:
-        return rejected(code, fields[0])
+        return rejected(code, limit=fields[0])
     # The store may have advanced during a long read. A watch that started from the response's
     # revision would miss those changes, so report the revision that was read.
-    if operation[OPCODE] in _RANGE_OPCODES and not revision_of(operation):
-        revision = fields[0]
-    elif operation[OPCODE] == TRANSACTION:
+    if operation[OPCODE] == TRANSACTION:
         revision, fields = fields[0], fields[1:]
-    return new_ok((fields, revision))
+    try:
+        result = decode_result(operation, fields)
+    except (TypeError, ValueError):
+        return Failed(ErrorCode.BAD_VERSION)
+    if isinstance(result, (ScanResult, CountResult)) and not revision_of(operation):
+        revision = result.revision
+    return new_ok((result, revision))

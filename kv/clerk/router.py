@@ -1,9 +1,18 @@
-"""Validates a client's calls, and routes each to the region (Raft group) that serves it."""
+"""Validates a client's calls, and routes each to the region (Raft group) that serves it.
+
+    submit ──> write, read ──────────────────────────> send_write, send_read ──> RegionSession
+       │            └── in a named space: ShardRouter ──┘
+       └─────> request, for one node ──────────────────────────────────────────> NodeCalls
+
+Each call has a *token*, which comes back with its outcome. A layer that has more to do with an
+outcome wraps the token on the way down: the `ShardRouter` in a `RoutedCall`, and this router in a
+`FollowedCall`. `take_completed` hands each outcome to the layer that owns its outermost token.
+"""
 
 from collections.abc import Iterable
 from functools import lru_cache
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ...messages.client import (
     LINEARIZABLE,
@@ -28,16 +37,22 @@ from ..commands import OPCODE, OPCODES, SPACE, TWO_PHASE_OPCODES, encode, is_wri
 from ..commands.pins import ListPinned
 from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
-from .follow_up import PARTIAL_OPCODES, FollowedCall, PartialToken, follow_up, is_complete
+from .follow_up import PARTIAL_OPCODES, FollowedCall, PartialCall, PartialRequest
 from .lineage import Lineage
 from .login import Authenticator, Credentials, Forwarding
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown
+from .op import Request
+from .op.values import to_seconds
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token
 from .reads import ReadCall
 from .session import Observer, Outgoing, RegionSession, SharedState
 from .sharded.routes import RoutedCall
-from .sharded.shard_router import ROUTED_TOKENS, ShardRouter, named_space
+from .sharded.shard_keys import named_space
+from .sharded.shard_router import ROUTED_TOKENS, ShardRouter
 from .sharded.two_phase_commit import Send
+from .stream import Stream
 from .subscriptions import CHECK_INTERVAL_S
+
+T = TypeVar("T")
 
 ID_BITS = 41
 """Each session has its own range of 2**ID_BITS request IDs.
@@ -50,7 +65,8 @@ NODE_CALLS_RANGE = 2**20
 
 _WRITE_REPLIES = WriteResponse, Sealed
 _CLUSTER_REPLIES = Welcome, MemberList
-_OWN_TOKENS = frozenset({FollowedCall, *ROUTED_TOKENS})
+_OWN_TOKENS = frozenset({FollowedCall, PartialCall, *ROUTED_TOKENS})
+_NOT_FOLLOWED = frozenset({FollowedCall, PartialCall})
 
 
 class SessionKey(NamedTuple):
@@ -107,7 +123,7 @@ class Router:
             Authenticator(credentials, forwarding),
             observer or Observer(),
             watch_check_s,
-            self.shards.check_route,
+            self.shards.tables.check_route,
             lambda: self._members_listed_at,
             restore_fingerprint,
         )
@@ -140,7 +156,9 @@ class Router:
             if session.has_work:
                 return True
         return bool(
-            self._node_calls.pending or self.shards.stalled or self.shards.coordinator.is_busy
+            self._node_calls.pending
+            or self.shards.tables.stalled
+            or self.shards.coordinator.is_busy
         )
 
     @property
@@ -171,6 +189,48 @@ class Router:
         """The configured endpoints, plus those learned from the cluster."""
         return self._id_ranges[0].endpoints if 0 in self._id_ranges else self._initial_endpoints
 
+    # Submitting calls
+
+    def submit(
+        self,
+        token: Token,
+        request: Request[T] | NodeRequest[T],
+        now: float,
+        timeout_s: float,
+        stream: Stream | None = None,
+    ) -> ReadCall | None:
+        """Submit a request of any kind. For a read, return what `cancel` and `resume` take.
+
+        Args:
+            token: An opaque value that is returned with the outcome.
+            request: The request. If it has a timeout, that is a strict deadline.
+            now: When the application made the request.
+            timeout_s: The clerk's timeout, which restarts whenever a server reports progress.
+            stream: For a watch, where its events go. A watch has no deadline.
+        """
+        if request.timeout is None:
+            deadline = now + timeout_s
+            idle_timeout_s = timeout_s
+        else:
+            deadline = now + to_seconds(request.timeout, "timeout")
+            idle_timeout_s = 0
+        if isinstance(request, NodeRequest):
+            self.request(token, request, deadline)
+            return None
+        operation = encode(request.command)
+        if type(request) is PartialRequest:
+            token = PartialCall(token)
+        if request.consistency is None:
+            self.write(token, operation, deadline, SYSTEM_REGION, idle_timeout_s)
+            return None
+        if stream is None:
+            call = ReadCall(token, operation, deadline, idle_timeout_s)
+            self.read(request.consistency, call)
+        else:
+            call = ReadCall(token, operation, NEVER, stream=stream)
+            self.read(WAIT, call)
+        return call
+
     def write(
         self,
         token: Token,
@@ -181,8 +241,8 @@ class Router:
     ) -> None:
         """Submit a write. Writes to the same region apply in submission order.
 
-        `token` is an opaque value that is returned with the outcome. If `idle_timeout_s` is set,
-        the deadline moves to that many seconds from now whenever the server reports progress.
+        If `idle_timeout_s` is set, the deadline moves to that many seconds from now whenever the
+        server reports progress.
         """
         if failure := _validate(self._write_validator, operation):
             self._completed.append((token, failure))
@@ -203,7 +263,7 @@ class Router:
         is_two_phase = region != SYSTEM_REGION and operation[OPCODE] in TWO_PHASE_OPCODES
         key = _cached_key(region, is_two_phase)
         session = self._active.get(key) or self._activate(key)
-        if operation[OPCODE] in PARTIAL_OPCODES:
+        if operation[OPCODE] in PARTIAL_OPCODES and type(token) not in _NOT_FOLLOWED:
             token = FollowedCall(token, operation, LINEARIZABLE, deadline, idle_timeout_s, region)
         if not session.writes.submit(token, operation, deadline, idle_timeout_s):
             self.complete(token, Failed(ErrorCode.QUEUE_FULL))
@@ -226,9 +286,14 @@ class Router:
             self._completed.append((call.token, failure))
             call.token = None
         elif operation[SPACE] is not None and not region and (space := named_space(operation)):
-            timeouts = call.deadline, call.idle_timeout_s
             call.token = RoutedCall(
-                call.token, operation, consistency, *timeouts, space, call.stream
+                call.token,
+                operation,
+                consistency,
+                call.deadline,
+                call.idle_timeout_s,
+                space,
+                call.stream,
             )
             self.shards.submit(call.token)
         else:
@@ -238,7 +303,7 @@ class Router:
         """Submit a validated read to one region."""
         key = _cached_key(region)
         session = self._active.get(key) or self._activate(key)
-        if call.operation[OPCODE] in PARTIAL_OPCODES and type(call.token) is not FollowedCall:
+        if call.operation[OPCODE] in PARTIAL_OPCODES and type(call.token) not in _NOT_FOLLOWED:
             call.token = FollowedCall(
                 call.token,
                 call.operation,
@@ -248,10 +313,11 @@ class Router:
                 region,
                 is_read=True,
             )
-        is_watch = consistency == WAIT
-        if not (
-            session.watches.submit(call) if is_watch else session.reads.submit(consistency, call)
-        ):
+        if consistency == WAIT:
+            is_queued = session.watches.submit(call)
+        else:
+            is_queued = session.reads.submit(consistency, call)
+        if not is_queued:
             self.complete(call.token, Failed(ErrorCode.QUEUE_FULL))
             call.token = None
 
@@ -294,13 +360,15 @@ class Router:
         keys = SessionKey(region), SessionKey(region, is_two_phase=True)
         return [key for key in keys if key in self._sessions]
 
-    def request(self, token: Token, request: NodeRequest[Any], deadline: float) -> None:
+    def request(self, token: Token, request: NodeRequest[T], deadline: float) -> None:
         """Submit a request for one specific node."""
         self._node_calls.submit(token, request, deadline)
 
     def forget_node(self, endpoint: str, code: ErrorCode = ErrorCode.CLOSED) -> None:
         """Fail all pending admin requests, such as status requests, to `endpoint`."""
         self._completed += self._node_calls.fail(code, endpoint)
+
+    # Events from the connections
 
     def on_reply(self, endpoint: str, reply: ClientReply, now: float) -> None:
         """Handle a message from a server."""
@@ -343,6 +411,8 @@ class Router:
             else:
                 session.on_unreachable(endpoint, now)
 
+    # Turns and outcomes
+
     def turn(self, now: float) -> tuple[list[Outgoing], list[Completion]]:
         """Advance the client to time `now`, once per event loop iteration.
 
@@ -350,8 +420,8 @@ class Router:
         """
         self._now = now
         completed = self.take_completed() if self._completed else []  # may queue follow-up reads
-        if self.shards.stalled:
-            self.shards.turn(now)
+        if self.shards.tables.stalled:
+            self.shards.tables.turn(now)
         if self.shards.coordinator.is_busy:
             self.shards.coordinator.turn(now)
         self._has_unsent_follow_ups = False
@@ -366,7 +436,9 @@ class Router:
             requests, expired = self._node_calls.turn(now)
             messages += requests
             self._completed += expired
-        return messages, completed + self.take_completed() if self._completed else completed
+        if self._completed:
+            completed += self.take_completed()
+        return messages, completed
 
     def take_completed(self) -> list[Completion]:
         """Remove and return the calls that have completed."""
@@ -380,22 +452,30 @@ class Router:
         return completed
 
     def _on_own_call(self, token: Token, outcome: Outcome) -> Completion | None:
-        """Handle the outcome of an internal request that is one step of an application's call.
-
-        The router makes such requests to fetch the rest of a large result, and to route calls for
-        named keyspaces. Return `(token, outcome)` for the application if it can be delivered now,
-        or else None. The token identifies the application's call.
-        """
-        if type(token) is FollowedCall:
-            followed = self._follow_up(token, outcome)
-            if followed is None:
+        """Unwrap a token. Return the application's completion, unless more remains to be done."""
+        if type(token) is PartialCall:
+            token = token.token
+        elif type(token) is FollowedCall:
+            step = token.on_outcome(outcome, self._now)
+            if isinstance(step, ReadCall):
+                self._send_follow_up(token, step)
                 return None
-            token, outcome = token.token, followed
+            token = token.token
+            outcome = step
         if type(token) not in ROUTED_TOKENS:
             return token, outcome
         self.shards.on_completed(token, outcome, self._now)
-        self._has_unsent_follow_ups |= not isinstance(outcome, Ok) or type(token) is not RoutedCall
+        is_final = type(token) is RoutedCall and isinstance(outcome, Ok)
+        if not is_final:  # the shard router may have sent another request
+            self._has_unsent_follow_ups = True
         return None
+
+    def _send_follow_up(self, call: FollowedCall, read: ReadCall) -> None:
+        self._has_unsent_follow_ups = True
+        if read.operation[OPCODE] == OPCODES[ListPinned]:  # its keys are in other regions
+            self.read(call.consistency, read)
+        else:
+            self.send_read(call.consistency, read, call.region)
 
     def _deactivate_idle_sessions(self, now: float) -> None:
         for key, session in list(self._active.items()):
@@ -409,36 +489,6 @@ class Router:
                 }
             elif session.due(now) == NEVER:
                 del self._active[key]
-
-    def _follow_up(self, call: FollowedCall, outcome: Outcome) -> Outcome | None:
-        """Handle one part of a result that is too large for a single response.
-
-        Returns the call's outcome if it is now complete. Otherwise, requests the next part and
-        returns None.
-        """
-        if not isinstance(outcome, Ok):
-            # If the results of a transaction cannot be fetched, it has still been applied.
-            return Unknown(outcome.code) if call.reads and not call.is_read else outcome
-        reads, value = call.reads, outcome.value
-        if reads is None:
-            if type(call.token) is PartialToken or is_complete(call.operation, value):
-                return outcome
-            reads, value = follow_up(call.operation, value), None
-            call.reads, call.revision = reads, outcome.revision
-        try:
-            operation = encode(reads.send(value))
-        except StopIteration as stop:
-            return Ok(stop.value, call.revision)
-        # A new call for each part, or a late response for the previous part would complete it.
-        read = ReadCall(call, operation, call.deadline, call.idle_timeout_s)
-        if read.idle_timeout_s:
-            read.deadline = self._now + read.idle_timeout_s
-        self._has_unsent_follow_ups = True
-        if operation[OPCODE] == OPCODES[ListPinned]:
-            self.read(call.consistency, read)
-        else:
-            self.send_read(call.consistency, read, call.region)
-        return None
 
     def take_unresponsive(self) -> set[str]:
         """Return the endpoints whose connections seem dead, so that the caller can reconnect.
@@ -454,8 +504,8 @@ class Router:
         if self._has_unsent_follow_ups:
             return now
         due = self._node_calls.due(now) if self._node_calls.pending else NEVER
-        if self.shards.stalled:
-            due = min(due, self.shards.due(now))
+        if self.shards.tables.stalled:
+            due = min(due, self.shards.tables.due(now))
         if self.shards.coordinator.is_busy:
             due = min(due, self.shards.coordinator.due(now))
         for session in self._active.values():
@@ -480,6 +530,8 @@ class Router:
             self._completed += session.fail_all(ErrorCode.CLOSED)
         self.shards.fail_all(ErrorCode.CLOSED)
         return completed + self.take_completed()
+
+    # Sessions, and what they share
 
     def _new_session(self, region: int) -> RegionSession:
         while self._next_id_range in self._id_ranges:

@@ -17,11 +17,19 @@ from ...messages.client import BatchResult, Operation, Result, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ..commands import COMMANDS, LARGE_RESULTS_MAX, OPCODE, TRANSACTION, cost_of, encode
+from ..commands import (
+    COMMANDS,
+    LARGE_RESULTS_MAX,
+    OPCODE,
+    TRANSACTION,
+    cost_of,
+    decode_result,
+    encode,
+)
 from ..commands.command import approximate_size
 from ..commands.noop import Noop
 from ..commands.spec import Cost
-from .outcomes import NEVER, Completion, Failed, Outcome, Token, Unknown, new_ok, rejected
+from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, new_ok, rejected
 
 REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
@@ -221,7 +229,11 @@ class WriteQueue:
         for outcome in outcomes:
             call = popleft()
             size += call.size
-            if call.token is not None:
+            if call.token is None:
+                continue
+            if type(outcome) is Ok and type(outcome.value) is tuple:
+                completed.append((call.token, _decoded(call.operation, outcome)))
+            else:
                 completed.append((call.token, outcome))
         self._first += count
         self._ever_sent -= count
@@ -415,3 +427,10 @@ def _outcome(result: Result) -> Outcome:
     if code:
         return rejected(code, value)
     return new_ok((revision if value is None else value, revision))
+
+
+def _decoded(operation: Operation, outcome: Ok) -> Outcome:
+    try:
+        return new_ok((decode_result(operation, outcome.value), outcome.revision))
+    except (TypeError, ValueError):
+        return Unknown(ErrorCode.BAD_VERSION)

@@ -41,8 +41,8 @@ from .command import Command
 from .put import Put
 from .spec import COMMANDS as COMMANDS
 from .spec import OPCODES as OPCODES
-from .spec import Cost, Kind, Scope, Spec, opcodes_where
-from .transaction import UNCHANGED, Compare, Transaction
+from .spec import Cost, Fields, Kind, Scope, Spec, opcodes_where
+from .transaction import UNCHANGED, BranchResult, Compare, DeferredRead, Transaction
 from .two_phase import Decide, Prepare
 
 FEATURE_LEVEL = 4
@@ -103,6 +103,33 @@ def decode(operation: Operation) -> Command:
         operation = *operation[:PART], decode(operation[PART])
     command: Command = _new(COMMANDS[opcode].command, operation[1:])
     return command
+
+
+def decode_result(operation: Operation, result: object) -> object:
+    """Convert an operation's result from its wire form to the type that its command declares.
+
+    Raises:
+        TypeError, ValueError: The result has another layout.
+    """
+    if not isinstance(result, tuple):
+        return result
+    if operation[OPCODE] == TRANSACTION:
+        return _decode_branch(operation, *result)
+    convert = COMMANDS[operation[OPCODE]].decode_result
+    return convert(result) if convert else result
+
+
+def _decode_branch(
+    whole: Operation, succeeded: int, results: Fields, deferred: Fields = ()
+) -> BranchResult:
+    _, _, then, otherwise = whole
+    decoded = [
+        decode_result(operation, result) if isinstance(result, tuple) else result
+        for operation, result in zip(then if succeeded else otherwise, results, strict=True)
+    ]
+    fields = succeeded, tuple(decoded), deferred and tuple(map(DeferredRead._make, deferred))
+    branch: BranchResult = _new(BranchResult, fields)
+    return branch
 
 
 def is_write(operation: Operation) -> bool:

@@ -19,7 +19,13 @@ class SetAlarm(NamedTuple):
         return txn.admin().set_alarm(Alarm(self.kind, self.member), active=bool(self.active))
 
 
-@declare(28, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+@declare(
+    28,
+    Kind.READ,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    decode_result=lambda rows: tuple(Alarm(*row) for row in rows),
+)
 class ListAlarms(NamedTuple):
     """Return the active alarms."""
 

@@ -16,6 +16,15 @@ BARRIER_GAP_MS = 500
 """For how long a region refuses new barriers after one has delayed a transaction."""
 
 
+class RegionCut(NamedTuple):
+    """A region's key range, and its revision and clock in a backup."""
+
+    start: bytes
+    end: bytes
+    revision: int
+    clock_ms: int
+
+
 @declare(
     76,
     Kind.READ,
@@ -24,9 +33,10 @@ BARRIER_GAP_MS = 500
     on_full_disk=True,
     reads_history=True,
     pays_for_range=True,
+    decode_result=lambda rows: tuple(map(RegionCut._make, rows)),
 )
 class Cut(NamedTuple):
-    """Return `(start, end, revision, clock)` for each region of a range, and retain the revisions.
+    """Return a `RegionCut` for each region of a range, and retain the revisions.
 
     In a transaction, it is a *barrier*: the revisions include all or nothing of every transaction
     across regions. It delays only those transactions, and no other write.
@@ -43,14 +53,14 @@ class Cut(NamedTuple):
         """Whatever its range, it pauses the transactions on all keys."""
         return (Access(READ, self.space, (b"", b"")),)
 
-    def apply(self, view: View) -> tuple[tuple[bytes, bytes, int, int]]:
+    def apply(self, view: View) -> tuple[RegionCut]:
         keys = view.keys(self.space)
         view.authorize(self)
         # This checks that the revision is still readable.
         keys.scan((self.start, self.end), self.revision, self.offset, values=False, limit=1)
         revision = self.revision or keys.revision
         keys.retain(revision)
-        return ((self.start, self.end, revision, view.now_ms),)
+        return (RegionCut(self.start, self.end, revision, view.now_ms),)
 
 
 @declare(44, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, audit=("backup.create",))
@@ -150,7 +160,9 @@ class ReissueLeases(NamedTuple):
         return True
 
 
-@declare(46, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+@declare(
+    46, Kind.READ, Scope.CLUSTER, on_full_disk=True, decode_result=lambda row: BackupRecord(*row)
+)
 class GetBackupRecord(NamedTuple):
     """Return when the cluster was last backed up, and the progress of the last restore."""
 

@@ -24,7 +24,15 @@ class Get(NamedTuple):
         return record.value if record else None
 
 
-@declare(21, Kind.READ, Scope.KEY, on_full_disk=True, reads_history=True, is_deferrable=True)
+@declare(
+    21,
+    Kind.READ,
+    Scope.KEY,
+    on_full_disk=True,
+    reads_history=True,
+    is_deferrable=True,
+    decode_result=Record._make,
+)
 class Lookup(NamedTuple):
     """Return a key's value and metadata, or None if the key does not exist."""
 

@@ -1,10 +1,10 @@
 """Lease commands. When a lease expires or is revoked, the keys attached to it are deleted."""
 
-from typing import Any, NamedTuple
+from typing import NamedTuple, Self
 
 from .command import Bound, Sliced, Txn, View
 from .put import NO_HEADROOM
-from .spec import Cost, Kind, Scope, always, declare
+from .spec import Cost, Fields, Kind, Scope, always, declare
 
 PAGE_LEASES = 1_000
 """The most lease IDs that one ListLeases returns."""
@@ -67,25 +67,65 @@ class Revoke(NamedTuple):
         return txn.leases().revoke(self.lease)
 
 
-@declare(26, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
-class TimeToLive(NamedTuple):
-    """Return a lease's TTL and one page of its keys, or None if the lease does not exist.
+class LeaseCursor(NamedTuple):
+    """Where a page of a lease's keys starts."""
 
-    The result is (granted ms, remaining ms, keys, cursor). Each key is a (space, key) pair. The
-    cursor is the `(space_id, start)` to pass for the next page, or () after the last page. With
-    ALL_KEYS, the last page has the lease's `View.lease_ranges` as a fifth element, if any.
-    """
+    space_id: int
+    start: bytes
+
+
+class PinnedRange(NamedTuple):
+    """A range of a sharded space in which a lease may have keys. `ListPinned` lists them."""
+
+    space: bytes
+    start: bytes
+    end: bytes
+    pin: int
+
+
+class LeasePage(NamedTuple):
+    """A lease's TTL, and one page of its keys."""
+
+    ttl_ms: int
+    remaining_ms: int
+    keys: tuple[tuple[bytes, bytes], ...] = ()  # each with its space first
+    next_page: LeaseCursor | None = None
+    pinned: tuple[PinnedRange, ...] = ()  # only on the last page, and with ALL_KEYS
+
+    def to_wire(self) -> Fields:
+        fields = self.ttl_ms, self.remaining_ms, self.keys, self.next_page or ()
+        return (*fields, self.pinned) if self.pinned else fields
+
+    @classmethod
+    def from_wire(cls, fields: Fields) -> Self:
+        page = cls(*fields)
+        return page._replace(
+            next_page=LeaseCursor._make(page.next_page) if page.next_page else None,
+            pinned=tuple(map(PinnedRange._make, page.pinned)),
+        )
+
+
+@declare(
+    26,
+    Kind.READ,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    decode_result=LeasePage.from_wire,
+)
+class TimeToLive(NamedTuple):
+    """Return a `LeasePage`, or None if the lease does not exist."""
 
     lease: int
     with_keys: int = ALL_KEYS
     space_id: int = 0
     start: Bound = Bound(b"")
 
-    def apply(self, view: View) -> Sliced[tuple[Any, ...] | None]:
+    def apply(self, view: View) -> Sliced[Fields | None]:
         lease, with_keys, space_id, start = self
         times = view.lease_times(lease)
         if times is None or not with_keys:
-            return times and (*times, (), ())
+            return times and LeasePage(*times).to_wire()
         attachments = yield from view.lease_keys(lease, (space_id, start), PAGE_KEYS + 1)
         view.steps += len(attachments)
         names = {space.id: name for name, space in view.spaces.items()}
@@ -93,13 +133,13 @@ class TimeToLive(NamedTuple):
         size = 0
         for count, (space_id, key) in enumerate(attachments):
             if count == PAGE_KEYS or size >= PAGE_BYTES:
-                return *times, tuple(keys), (space_id, key)
+                return LeasePage(*times, tuple(keys), LeaseCursor(space_id, key)).to_wire()
             if space_id in names:  # otherwise its space was dropped
                 keys.append((names[space_id], key))
                 size += len(key)
-        if with_keys == ALL_KEYS and (ranges := view.lease_ranges(lease)):
-            return *times, tuple(keys), (), ranges
-        return *times, tuple(keys), ()
+        ranges = view.lease_ranges(lease) if with_keys == ALL_KEYS else ()
+        pinned = tuple(map(PinnedRange._make, ranges))
+        return LeasePage(*times, tuple(keys), pinned=pinned).to_wire()
 
 
 @declare(27, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)

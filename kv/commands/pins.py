@@ -81,12 +81,18 @@ class DeletePinned(NamedTuple):
         return txn.machine.pinned.delete(self, txn)
 
 
-@declare(83, Kind.READ, Scope.PAGE, cost=Cost.HEAVY, on_full_disk=True)
-class ListPinned(NamedTuple):
-    """Return one page of a lease's keys in `[start, end)`, from the region that holds `start`.
+class PinnedPage(NamedTuple):
+    """Some of a lease's keys in a sharded space."""
 
-    The result is (keys, the start of the next page or b"").
-    """
+    keys: tuple[bytes, ...]
+    next_key: bytes  # where the next page starts, or b"" after the last one
+
+
+@declare(
+    83, Kind.READ, Scope.PAGE, cost=Cost.HEAVY, on_full_disk=True, decode_result=PinnedPage._make
+)
+class ListPinned(NamedTuple):
+    """Return one page of a lease's keys in `[start, end)`, from the region that holds `start`."""
 
     start: Bound
     end: Bound
@@ -94,6 +100,6 @@ class ListPinned(NamedTuple):
     pin: int
     space: SpaceName = None
 
-    def apply(self, view: InternalView) -> Sliced[tuple[tuple[bytes, ...], bytes]]:
+    def apply(self, view: InternalView) -> Sliced[PinnedPage]:
         view.keys(self.space)  # the system region must respond that the space is sharded
         return view.machine.pinned.page(self, view)

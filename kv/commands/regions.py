@@ -8,7 +8,7 @@ REGION_BUSY if the record has a different version. Operators pass 0, which skips
 The client port refuses the commands and the arguments that are declared with `is_internal`.
 """
 
-from typing import Any, NamedTuple
+from typing import NamedTuple, Self
 
 from ...messages.errors import ErrorCode
 from ...messages.regions import (
@@ -18,11 +18,13 @@ from ...messages.regions import (
     RegionRecord,
     ShardedSpace,
     Sharding,
+    decode_record,
+    decode_space,
     intersection,
 )
 from .command import Bound, Key, Name, Rejected, Signed, Sliced, Txn, View
 from .internal import InternalTxn
-from .spec import Cost, Kind, Scope, always, declare
+from .spec import Cost, Fields, Kind, Scope, always, declare
 
 PAGE_REGIONS, PAGE_BYTES = 1_000, 524_288
 """The limits of one ListRegions page: its regions, and the bytes of their start and end keys."""
@@ -53,29 +55,48 @@ class CreateShardedSpace(NamedTuple):
         return txn.admin().create_sharded_space(space, revision)
 
 
-@declare(33, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
+class CatalogPage(NamedTuple):
+    """The sharded spaces, and one page of their regions in the order of their IDs."""
+
+    spaces: tuple[ShardedSpace, ...]
+    regions: tuple[RegionRecord, ...]
+    has_more: bool
+
+    @classmethod
+    def from_wire(cls, fields: Fields) -> Self:
+        spaces, regions, has_more = fields
+        return cls(tuple(map(decode_space, spaces)), tuple(map(decode_record, regions)), has_more)
+
+
+@declare(
+    33,
+    Kind.READ,
+    Scope.CLUSTER,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    decode_result=CatalogPage.from_wire,
+)
 class ListRegions(NamedTuple):
     """List the regions of the sharded keyspace `name`, or of all of them if `name` is empty.
 
-    Returns one page as `(keyspaces, regions, has_more)`, with the regions whose ID is above `after`
-    in ascending order. Region boundaries reveal key names, so a keyspace is listed only if the user
-    has some permission in it.
+    The page starts after the region ID `after`. Region boundaries reveal key names, so a keyspace
+    is listed only if the user has some permission in it.
     """
 
     name: Name
     after: int = 0
 
-    def apply(self, view: View) -> tuple[Any, ...]:
+    def apply(self, view: View) -> CatalogPage:
         spaces = view.sharded_spaces(self.name)
         records: list[RegionRecord] = []
         size = 0
         for record in view.regions.regions.values():
             if record.id > self.after and record.space in spaces:
                 if len(records) == PAGE_REGIONS or size >= PAGE_BYTES:
-                    return tuple(spaces.values()), tuple(records), True
+                    return CatalogPage(tuple(spaces.values()), tuple(records), has_more=True)
                 records.append(record)
                 size += len(record.start) + len(record.end)
-        return tuple(spaces.values()), tuple(records), False
+        return CatalogPage(tuple(spaces.values()), tuple(records), has_more=False)
 
 
 @declare(

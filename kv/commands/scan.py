@@ -57,6 +57,21 @@ def _uses_revisions(scan: "Scan") -> bool:
     return bool(filters_by_revision or sorts_by_revision or reads_at_revision)
 
 
+class ScanResult(NamedTuple):
+    """One page of a range. Read the next one from `next_key`, with this revision and offset.
+
+    Attributes:
+        next_key: The first key of the next page, or b"" after the last page.
+        offset: In a transaction, how many changes it made before the scan. Later pages must see
+            them too.
+    """
+
+    revision: int
+    next_key: bytes
+    rows: tuple[Row, ...]
+    offset: int
+
+
 @declare(
     22,
     Kind.READ,
@@ -67,16 +82,12 @@ def _uses_revisions(scan: "Scan") -> bool:
     is_deferrable=True,
     pays_for_range=True,
     needs_common_revision=_uses_revisions,
+    decode_result=ScanResult._make,
 )
 class Scan(NamedTuple):
     """Read one page of the keys in `[start, end)`.
 
     The `min_` and `max_` fields are inclusive filters on each key's revisions; 0 disables one.
-
-    The result is `(revision, next key, rows, offset)`. The next key is empty after the last page.
-    Otherwise, continue from it with the returned revision and offset. The offset is 0 unless the
-    scan is part of a transaction. It is then the number of changes that the transaction made before
-    the scan, which later pages must see too.
 
     With a sort option, the result has the first `limit` rows of the whole range in that order. If
     those rows exceed SORTED_KEYS_MAX or SORTED_BYTES_MAX, the result has no rows and a non-empty
@@ -95,7 +106,15 @@ class Scan(NamedTuple):
     offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
-    def apply(self, view: View) -> Sliced[tuple[int, bytes, tuple[Row, ...], int]]:
+    @property
+    def is_sort(self) -> bool:
+        return bool(self.options & SORT_BITS)
+
+    @property
+    def is_reverse(self) -> bool:
+        return bool(self.options & REVERSE)
+
+    def apply(self, view: View) -> Sliced[ScanResult]:
         keys = view.keys(self.space)
         read = self._sorted_page if self.options & SORT_BITS else self._page
         next_key, rows, size = yield from read(view, keys)
@@ -103,8 +122,8 @@ class Scan(NamedTuple):
         if next_key:
             keys.retain(self.revision or keys.revision)
         if self.revision:
-            return self.revision, next_key, tuple(rows), self.offset
-        return keys.revision, next_key, tuple(rows), keys.offset
+            return ScanResult(self.revision, next_key, tuple(rows), self.offset)
+        return ScanResult(keys.revision, next_key, tuple(rows), keys.offset)
 
     def first_in_order(self, rows: list[Row]) -> list[Row]:
         """Return the first `limit` rows in the requested order, breaking ties by key."""
@@ -215,6 +234,13 @@ class Scan(NamedTuple):
         )
 
 
+class CountResult(NamedTuple):
+    """The number of keys in a range, and the revision at which they were counted."""
+
+    revision: int
+    total: int
+
+
 @declare(
     23,
     Kind.READ,
@@ -224,9 +250,10 @@ class Scan(NamedTuple):
     reads_history=True,
     pays_for_range=True,
     needs_common_revision=lambda count: count.revision > 0,
+    decode_result=CountResult._make,
 )
 class Count(NamedTuple):
-    """Count the keys in `[start, end)` and return (revision, count)."""
+    """Count the keys in `[start, end)`."""
 
     start: Bound
     end: Bound
@@ -234,7 +261,7 @@ class Count(NamedTuple):
     offset: int = 0  # also include this many changes of the next revision
     space: SpaceName = None
 
-    def apply(self, view: View) -> Sliced[tuple[int, int]]:
+    def apply(self, view: View) -> Sliced[CountResult]:
         keys, total = view.keys(self.space), 0
         rest: KeyRange | None = self.start, self.end
         while rest is not None:
@@ -242,7 +269,7 @@ class Count(NamedTuple):
             total += count
             yield work
         view.steps += total if self.revision else total // COUNTED_KEYS_PER_STEP
-        return self.revision or keys.revision, total
+        return CountResult(self.revision or keys.revision, total)
 
 
 def without_values(rows: Iterable[Row]) -> list[Row]:

@@ -62,6 +62,13 @@ class PutStamped(NamedTuple):
         return True
 
 
+class MovedKey(NamedTuple):
+    """A key that `MoveFirst` has renamed."""
+
+    key: bytes  # its new name
+    value: bytes | None  # None without `with_values`, or if it exceeds MOVED_BYTES_MAX
+
+
 @declare(
     49,
     Kind.WRITE,
@@ -71,13 +78,13 @@ class PutStamped(NamedTuple):
     makes_room=True,
     pays_for_range=True,
     rewrites=always,
+    decode_result=lambda rows: tuple(map(MovedKey._make, rows)),
 )
 class MoveFirst(NamedTuple):
     """Rename the first `limit` keys in `[start, end)`, by overwriting their start with `target`.
 
     The new keys have no TTL or lease. It moves at most PAGE_KEYS keys and MOVED_BYTES_MAX bytes,
-    but at least one key. Returns `(new key, value)` for each. The value is None if it is larger
-    than that, or if `with_values` is 0.
+    but at least one key.
     """
 
     start: Bound
@@ -97,11 +104,11 @@ class MoveFirst(NamedTuple):
             Access(WRITE, self.space, targets),
         )
 
-    def apply(self, txn: Txn) -> Sliced[tuple[tuple[bytes, bytes | None], ...]]:
+    def apply(self, txn: Txn) -> Sliced[tuple[MovedKey, ...]]:
         txn.authorize(self)
         keys = txn.keys(self.space)
         size = 0
-        moved: list[tuple[bytes, bytes | None]] = []
+        moved: list[MovedKey] = []
         rows = yield from first_rows(keys, (self.start, self.end), self.limit, values=True)
         for row in rows:
             key = self.target + row[KEY][len(self.target) :]
@@ -114,7 +121,7 @@ class MoveFirst(NamedTuple):
             keys.delete(row[KEY])
             keys.put(key, value)
             returns_value = self.with_values and size <= MOVED_BYTES_MAX
-            moved.append((key, value if returns_value else None))
+            moved.append(MovedKey(key, value if returns_value else None))
         return tuple(moved)
 
 

@@ -1,9 +1,9 @@
 """Commands that manage spaces: named, independent sets of keys."""
 
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from .command import Name, Txn, View
-from .spec import Kind, Scope, declare
+from .spec import Fields, Kind, Scope, declare
 
 
 @declare(6, Kind.WRITE, Scope.CLUSTER, needs_admin=True, audit=("space.create", "name"))
@@ -35,28 +35,53 @@ class DropSpace(NamedTuple):
         return bool(self.name) and txn.admin().drop_space(self.name)
 
 
-@declare(25, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+class ListedSpace(NamedTuple):
+    """A space's name and options. Only a sharded space has the last three on the wire."""
+
+    name: bytes
+    create_revision: int  # 0 for a sharded space
+    history: int
+    value_bytes_max: int
+    separator: bytes | None = None
+    replicas: int = 0
+    splittable: bool = False
+
+    @property
+    def is_sharded(self) -> bool:
+        return self.separator is not None
+
+    def to_wire(self) -> Fields:
+        if self.is_sharded:
+            return tuple(self)
+        return self.name, self.create_revision, self.history, self.value_bytes_max
+
+
+@declare(
+    25,
+    Kind.READ,
+    Scope.CLUSTER,
+    on_full_disk=True,
+    decode_result=lambda rows: tuple(ListedSpace(*row) for row in rows),
+)
 class ListSpaces(NamedTuple):
-    """List all keyspaces except the default one.
+    """Return a `ListedSpace` for each keyspace except the default one."""
 
-    Each result is `(name, create_revision, history, value_bytes_max)`, where `history` is the
-    number of revisions that stay readable.
-
-    A sharded space has a `create_revision` of 0, and three more fields: the separator that ends the
-    key prefix by which it is sharded, the number of replicas per region, and whether its regions
-    may be split.
-    """
-
-    def apply(self, view: View) -> tuple[tuple[Any, ...], ...]:
+    def apply(self, view: View) -> tuple[Fields, ...]:
         unsharded = [
-            (space.name, space.create_revision, space.history, space.value_bytes_max)
+            ListedSpace(space.name, space.create_revision, space.history, space.value_bytes_max)
             for space in view.spaces.values()
             if space.name
         ]
         sharded = [
-            (name, 0, history, value_bytes_max, separator, replicas, splittable)
-            for name, history, value_bytes_max, (separator, splittable), replicas, _, _ in (
-                view.regions.spaces.values()
+            ListedSpace(
+                space.name,
+                create_revision=0,
+                history=space.history,
+                value_bytes_max=space.value_bytes_max,
+                separator=space.sharding.separator,
+                replicas=space.replicas,
+                splittable=space.sharding.splittable,
             )
+            for space in view.regions.spaces.values()
         ]
-        return (*unsharded, *sharded)
+        return tuple(space.to_wire() for space in unsharded + sharded)

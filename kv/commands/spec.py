@@ -18,6 +18,9 @@ CommandType = TypeVar("CommandType", bound=type[Command])
 Condition = Callable[[Any], bool]
 """A property that depends on a command's arguments. It is called with the command."""
 
+Fields = tuple[Any, ...]
+"""A compound result as it travels on the wire. Only the result's own type reads its positions."""
+
 
 def always(_command: Command) -> bool:
     """The condition that holds for any arguments."""
@@ -86,6 +89,7 @@ class Spec(NamedTuple):
     feature_level: int = 1
     reads_history: bool = False  # it reads at its fields `revision` and `offset`
     runs_while_paused: bool = False  # see kv/region/pauses.py
+    decode_result: Callable[[Fields], object] | None = None  # names a compound result's fields
 
     # Permissions and administration
     also_reads: bool = False  # a write that needs permission to read its keys, too
@@ -122,6 +126,7 @@ class _Properties(TypedDict, total=False):
     feature_level: int
     reads_history: bool
     runs_while_paused: bool
+    decode_result: Callable[[Fields], object]
     also_reads: bool
     needs_admin: bool
     is_internal: Condition

@@ -21,7 +21,7 @@ from .command import (
 )
 from .put import Put
 from .sequences import first_rows
-from .spec import COMMANDS, OPCODES, Access, Kind, Scope, Spec, declare
+from .spec import COMMANDS, OPCODES, Access, Fields, Kind, Scope, Spec, declare
 from .work import range_steps
 
 RESULT_BYTES_MAX = 262_144
@@ -147,17 +147,34 @@ def _is_unchanged(keys: KeyReader, key_range: KeyRange, since: int) -> Sliced[bo
         yield chunk.work
 
 
+class DeferredRead(NamedTuple):
+    """A read whose result was too large for its transaction's. The client repeats it."""
+
+    position: int  # in the branch
+    revision: int
+    offset: int  # how many changes the transaction had made before it
+
+    def repeat(self, read: Any) -> Command:  # noqa: ANN401 - any deferrable command
+        """Return the command that reads what `read` saw in the transaction."""
+        repeated: Command = read._replace(revision=self.revision, offset=self.offset)
+        return repeated
+
+
+class BranchResult(NamedTuple):
+    """Which branch of a transaction has run, and the result of each command in it."""
+
+    succeeded: bool
+    results: tuple[object, ...]  # None for a deferred read
+    deferred: tuple[DeferredRead, ...] = ()  # omitted on the wire if it is empty
+
+
 @declare(16, Kind.WRITE, Scope.NESTED)
 class Transaction(NamedTuple):
-    """Run `then` if all compares hold, and `otherwise` if not. Returns (succeeded, results).
+    """Run `then` if all compares hold, and `otherwise` if not. Returns a `BranchResult`.
 
     All writes share one revision. As in etcd, every compare is evaluated before the first command
     runs, including the compares of nested transactions. A transaction without writes may be sent as
     a read, which bypasses the log.
-
-    If a read's result is too large for the response, it is replaced by None, and the client must
-    fetch it separately. The returned tuple then has a third element, which lists each such read as
-    (index in `results`, revision, number of earlier writes in this transaction).
     """
 
     compares: tuple[Compare, ...]
@@ -168,7 +185,7 @@ class Transaction(NamedTuple):
     def accesses(self) -> tuple[Access, ...]:
         return tuple(Access(READ, each.space, (each.start, each.end)) for each in self.compares)
 
-    def apply(self, txn: View) -> Sliced[tuple[Any, ...]]:
+    def apply(self, txn: View) -> Sliced[Fields]:
         txn.authorize(self)
         branch = yield from self.choose_branch(txn)
         result, _ = yield from branch.run(txn, 0)
@@ -195,7 +212,7 @@ class _Branch(NamedTuple):
     succeeded: bool
     commands: list[Any]  # a nested transaction is represented by its own branch
 
-    def run(self, txn: View, size: int) -> Sliced[tuple[tuple[Any, ...], int]]:
+    def run(self, txn: View, size: int) -> Sliced[tuple[Fields, int]]:
         """Run the commands in this branch of a transaction, and return `(result, new size)`.
 
         `size` is the approximate total, in bytes, of the transaction's results so far, and is used
@@ -203,7 +220,7 @@ class _Branch(NamedTuple):
         other work.
         """
         results: list[Any] = []
-        deferred: list[tuple[int, int, int]] = []
+        deferred: list[DeferredRead] = []
         may_group_puts = len(self.commands) > 1
         while len(results) < len(self.commands):
             command = self.commands[len(results)]
@@ -230,7 +247,7 @@ class _Branch(NamedTuple):
             result_size = approximate_size(result)
             is_too_large = result_size > max(SMALL_RESULT_BYTES, RESULT_BYTES_MAX - size)
             if is_too_large and (position := _position_of_read(command, txn)):
-                deferred.append((len(results), *position))
+                deferred.append(DeferredRead(len(results), *position))
                 result, result_size = None, SMALL_RESULT_BYTES
             results.append(result)
             size += result_size
@@ -238,7 +255,7 @@ class _Branch(NamedTuple):
                 raise Rejected(ErrorCode.TOO_LARGE, 2 * RESULT_BYTES_MAX)
             yield 1 + steps
         if deferred:
-            return (self.succeeded, tuple(results), tuple(deferred)), size
+            return BranchResult(self.succeeded, tuple(results), tuple(deferred)), size
         return (self.succeeded, tuple(results)), size
 
     def _put_together(self, txn: Txn, first: int, size: int) -> list[int]:

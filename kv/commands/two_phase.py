@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, NewType
 
 from .command import Sliced
 from .internal import InternalTxn, InternalView
-from .spec import Cost, Kind, Scope, always, declare
+from .spec import Cost, Fields, Kind, Scope, always, declare
 from .transaction import Transaction
 
 RegionIds = NewType("RegionIds", tuple[int, ...])
@@ -32,7 +32,15 @@ class Vote(NamedTuple):
     result: Any = None  # of Decide: the part's result; of Prepare: True if the lock is revocable
 
 
-@declare(70, Kind.WRITE, Scope.NESTED, cost=Cost.HEAVY, is_nestable=False, is_two_phase=True)
+@declare(
+    70,
+    Kind.WRITE,
+    Scope.NESTED,
+    cost=Cost.HEAVY,
+    is_nestable=False,
+    is_two_phase=True,
+    decode_result=Vote._make,
+)
 class Prepare(NamedTuple):
     """Lock a part's keys until its transaction is decided, and return a `Vote`."""
 
@@ -46,7 +54,15 @@ class Prepare(NamedTuple):
         return txn.machine.transactions.prepare(self, txn)
 
 
-@declare(71, Kind.WRITE, Scope.NESTED, cost=Cost.HEAVY, is_nestable=False, is_two_phase=True)
+@declare(
+    71,
+    Kind.WRITE,
+    Scope.NESTED,
+    cost=Cost.HEAVY,
+    is_nestable=False,
+    is_two_phase=True,
+    decode_result=Vote._make,
+)
 class Decide(NamedTuple):
     """Apply a part and record that the transaction has committed. Returns a `Vote`.
 
@@ -63,6 +79,13 @@ class Decide(NamedTuple):
         return txn.machine.transactions.decide(self, txn)
 
 
+class AppliedPart(NamedTuple):
+    """The result of a part that a region has applied."""
+
+    result: Fields  # decoding it takes the part, which `Finish` does not carry
+    revision: int
+
+
 @declare(
     72,
     Kind.WRITE,
@@ -72,17 +95,18 @@ class Decide(NamedTuple):
     runs_while_paused=True,
     is_nestable=False,
     is_two_phase=True,
+    decode_result=AppliedPart._make,
 )
 class Finish(NamedTuple):
     """Apply or discard a prepared part, and unlock its keys.
 
-    Returns `(result, revision)`, or False if this command applied nothing.
+    Returns an `AppliedPart`, or False if this command applied nothing.
     """
 
     transaction: int
     is_committed: int
 
-    def apply(self, txn: InternalTxn) -> Sliced[Any]:
+    def apply(self, txn: InternalTxn) -> Sliced[AppliedPart | bool]:
         return txn.machine.transactions.finish(self, txn)
 
 
@@ -117,7 +141,15 @@ class GetEpoch(NamedTuple):
         return view.machine.transactions.epoch
 
 
-@declare(75, Kind.READ, Scope.REGION, on_full_disk=True, is_nestable=False, is_two_phase=True)
+@declare(
+    75,
+    Kind.READ,
+    Scope.REGION,
+    on_full_disk=True,
+    is_nestable=False,
+    is_two_phase=True,
+    decode_result=AppliedPart._make,
+)
 class GetFinished(NamedTuple):
     """Return what `Finish` would have, for a part that was applied without its clerk, or None."""
 

@@ -30,7 +30,21 @@ compaction does not end it just because it is slightly behind.
 NOW = INTEGER_MAX
 """A special value for `Changes.after` that requests the current revision and no events."""
 
-ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
+
+class ChangesResult(NamedTuple):
+    """The changes to a range up to a revision.
+
+    Attributes:
+        rows: The key's new state for each change, oldest first.
+        previous: The state before each change, if that was requested.
+        offset: Normally 0. If the next revision has too many changes for one response, this is the
+            number of them returned so far. The client passes it in its next request.
+    """
+
+    revision: int
+    rows: tuple[Row, ...] = ()
+    previous: tuple[Row | None, ...] = ()
+    offset: int = 0
 
 
 @declare(
@@ -40,16 +54,10 @@ ChangesResult = tuple[int, tuple[Row, ...], tuple[Row | None, ...], int]
     cost=Cost.HEAVY,
     is_nestable=False,
     needs_common_revision=lambda changes: not changes.options & PINNED,
+    decode_result=ChangesResult._make,
 )
 class Changes(NamedTuple):
-    """Read the changes to the keys in `[start, end)` that happened after revision `after`.
-
-    Returns (revision, rows, previous rows, offset). `rows` has the key's new state for each change
-    up to `revision`, oldest first. `previous rows` has the state before each change, if requested.
-
-    `offset` is normally 0. If one revision has too many changes for a response, it is the number of
-    them returned so far, and the client passes it in the next request to get the rest.
-    """
+    """Read the changes to the keys in `[start, end)` that happened after revision `after`."""
 
     start: Bound
     end: Bound
@@ -67,7 +75,7 @@ class Changes(NamedTuple):
         start, end, after, options, offset, space = self
         keys = view.keys(space)
         if after == NOW:
-            return keys.revision, (), (), 0
+            return ChangesResult(keys.revision)
         rows: list[Row] = []
         previous: list[Row | None] = []
         size, steps_max = 0, view.steps + PAGE_STEPS
@@ -94,5 +102,6 @@ class Changes(NamedTuple):
     ) -> ChangesResult:
         if self.options & (NO_PUTS | NO_DELETES):
             kept = [not self.options & (NO_PUTS if row[VERSION] else NO_DELETES) for row in rows]
-            return revision, tuple(compress(rows, kept)), tuple(compress(previous, kept)), offset
-        return revision, tuple(rows), tuple(previous), offset
+            rows = list(compress(rows, kept))
+            previous = list(compress(previous, kept))
+        return ChangesResult(revision, tuple(rows), tuple(previous), offset)

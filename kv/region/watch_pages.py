@@ -60,8 +60,9 @@ class PageReader:
         return self._read_history(command)
 
     def _read_history(self, command: Changes) -> EventPage:
-        revision, rows, previous, offset = command.apply(self.view)
-        page = self._pages[command] = _page(revision, offset, list(zip_longest(rows, previous)))
+        result = command.apply(self.view)
+        changes = list(zip_longest(result.rows, result.previous))
+        page = self._pages[command] = _page(result.revision, result.offset, changes)
         return page
 
     def _select(self, whole: EventPage, start: bytes, end: bytes) -> EventPage:

@@ -14,7 +14,7 @@ from typing import Any
 
 from ...kv.clerk.follow_up import follow_up, is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.commands import decode, encode, is_write
+from ...kv.commands import decode, decode_result, encode, is_write
 from ...kv.commands.command import Command, Key, Rejected, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
@@ -307,6 +307,7 @@ class ClientCalls:
         executed = call.executed
         assert executed is not None, f"outcome: succeeded, but was never executed: {call}"
         result = executed.revision if executed.value is None else executed.value
+        result = decode_result(call.operation, result)
         if not is_complete(call.operation, result):
             self._stats["transactions completed by follow-up reads"] += 1
             result = with_follow_up_reads(self.model, call.operation, result)
@@ -323,13 +324,13 @@ def with_follow_up_reads(model: Model, operation: Operation, result: object) -> 
     A response omits read results that are too large, and the client fetches them with further
     requests. This function runs those requests against the reference model.
     """
-    reads, value = follow_up(operation, result), None
+    reads, value = follow_up(decode(operation), result), None
     try:
         while True:
             read: Any = reads.send(value)
             past = model.at(read.revision + bool(read.offset))
             past.enforces_retention = False
-            value = past.read(encode(read))
+            value = decode_result(encode(read), past.read(encode(read)))
     except StopIteration as stop:
         return stop.value
 

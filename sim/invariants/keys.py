@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 from ...kv.clerk.follow_up import is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.clerk.sharded.shard_router import named_space
-from ...kv.commands import encode
+from ...kv.clerk.sharded.shard_keys import named_space
+from ...kv.commands import decode_result, encode
 from ...kv.commands.delete import DeleteRange
 from ...kv.commands.put import Append, Put, PutWithOptions
 from ...kv.commands.spans import spans_of
-from ...kv.commands.transaction import Transaction
+from ...kv.commands.transaction import BranchResult, Transaction
 from ...messages.client import Operation, Result, WriteRequest
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, Record
@@ -286,10 +286,12 @@ class ShardCalls:
             self._check_result(call, outcome)
 
     def _check_result(self, call: ShardCall, outcome: Ok) -> None:
-        if outcome.value == (False, ()) and not call.executions and call.has_failed_compare:
+        has_run_nothing = outcome.value == BranchResult(succeeded=False, results=())
+        if has_run_nothing and not call.executions and call.has_failed_compare:
             return
         assert call.executions, f"outcome: succeeded, but was never executed: {call}"
         operation, (revision, _, value), model = call.executions[0]
+        value = decode_result(encode(call.command) if call.is_two_phase else operation, value)
         if type(call.command) is DeleteRange:
             self._stats["deletions in several regions"] += len(call.executions) > 1
             parts = sorted(_range_of(each.operation) for each in call.executions)
@@ -307,11 +309,12 @@ class ShardCalls:
         assert outcome.value == value, f"result: expected {value}, got {outcome.value}: {call}"
 
 
-def _without_revisions(command: object, result: Any) -> Any:  # noqa: ANN401 - any result
+def _without_revisions(command: object, result: object) -> object:
     if type(command) is Transaction:
-        succeeded, results = result
-        branch = command.then if succeeded else command.otherwise
-        return succeeded, [_without_revisions(*each) for each in zip(branch, results, strict=True)]
+        assert isinstance(result, BranchResult)
+        branch = command.then if result.succeeded else command.otherwise
+        pairs = zip(branch, result.results, strict=True)
+        return result.succeeded, [_without_revisions(*each) for each in pairs]
     return None if isinstance(command, Put | PutWithOptions | Append) else result
 
 

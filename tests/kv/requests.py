@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from kvorum.kv.clerk.follow_up import follow_up
 from kvorum.kv.clerk.op import Request, put
-from kvorum.kv.commands import encode, is_write
+from kvorum.kv.commands import decode_result, encode, is_write
 from kvorum.kv.commands.command import Rejected
 from kvorum.messages.errors import ErrorCode
 from kvorum.sim.invariants.model import Model
@@ -23,10 +23,11 @@ def do(model: Model, request: Request[T]) -> T:
         raw = revision if raw is None else raw
     else:
         raw = model.read(operation)
-    reads, value = follow_up(operation, raw), None
+    reads, value = follow_up(request.command, decode_result(operation, raw)), None
     try:
         while True:
-            value = model.read(encode(reads.send(value)))
+            read = encode(reads.send(value))
+            value = decode_result(read, model.read(read))
     except StopIteration as stop:
         result: T = request.returns(stop.value)
         return result

@@ -13,7 +13,7 @@ from ....kv.clerk.op.values import UNSET
 from ....kv.commands.command import Command
 from ....kv.commands.leases import Grant
 from ....kv.commands.put import NO_HEADROOM, Put, PutWithOptions
-from ....kv.commands.transaction import Transaction
+from ....kv.commands.transaction import BranchResult, Transaction
 from ....kv.commands.validate import NESTING_MAX
 from ....messages.client import KEY_BYTES_LIMIT
 from ..calls import CallFailed, StatusCode
@@ -245,23 +245,18 @@ def _read(request: pb.RangeRequest) -> Request[Any]:
 
 
 def _parse_result(
-    branches: tuple[list[Request[Any]], list[Request[Any]]], raw: tuple[Any, ...], codec: Codec[Any]
+    branches: tuple[list[Request[Any]], list[Request[Any]]], branch: BranchResult, codec: Codec[Any]
 ) -> TxnResult:
     """Convert a node's result. A read that was too large for it becomes the request to repeat."""
-    succeeded, values, *deferred = raw
-    requests = branches[not succeeded]
-    positions = {index: position for index, *position in deferred[0]} if deferred else {}
-    results = []
-    for index, (request, value) in enumerate(zip(requests, values, strict=True)):
-        if index in positions:
-            revision, offset = positions[index]
-            read: Any = request.command
-            results.append(
-                request._replace(command=read._replace(revision=revision, offset=offset))
-            )
+    requests = branches[not branch.succeeded]
+    deferred = {read.position: read for read in branch.deferred} if branch.deferred else {}
+    results: list[object] = []
+    for position, (request, value) in enumerate(zip(requests, branch.results, strict=True)):
+        if position in deferred:
+            results.append(request._replace(command=deferred[position].repeat(request.command)))
         else:
             results.append(request.parse(value, codec) if request.parse else value)
-    return TxnResult(succeeded, results)
+    return TxnResult(branch.succeeded, results)
 
 
 class _WriteSet(NamedTuple):

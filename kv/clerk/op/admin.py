@@ -1,22 +1,21 @@
 """Builds the requests that administer spaces, members, alarms and backups."""
 
 from operator import index
-from typing import Any
 
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
 from ....messages.meta import Alarm, BackupRecord
-from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX, decode_record, decode_space
+from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX
 from ...commands.alarms import ListAlarms, SetAlarm
 from ...commands.backups import CloseForRestore, GetBackupRecord, RecordBackup, RecordRestore
 from ...commands.command import Bound, Name, Signed
 from ...commands.compact import Compact, RaiseRevision
 from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage, SetZone
-from ...commands.regions import CreateShardedSpace, ListRegions
-from ...commands.spaces import CreateSpace, DropSpace, ListSpaces
+from ...commands.regions import CatalogPage, CreateShardedSpace, ListRegions
+from ...commands.spaces import CreateSpace, DropSpace, ListedSpace, ListSpaces
 from .requests import Request
-from .results import CatalogPage, SpaceInfo
-from .values import Codec, Consistency, Duration, Text, consistency_code, space_name, to_bytes
+from .results import SpaceInfo
+from .values import Consistency, Duration, Text, consistency_code, space_name, to_bytes
 
 
 def create_space(
@@ -56,11 +55,22 @@ def spaces(
     *, consistency: Consistency = "linearizable", timeout: Duration | None = None
 ) -> Request[list[SpaceInfo]]:
     """List the named keyspaces."""
+    return Request(ListSpaces(), timeout, consistency_code(consistency), _describe_spaces)
 
-    def parse(rows: "tuple[tuple[Any, ...], ...]", _: "Codec[Any]") -> "list[SpaceInfo]":
-        return [SpaceInfo(name.decode(errors="replace"), *fields) for name, *fields in rows]
 
-    return Request(ListSpaces(), timeout, consistency_code(consistency), parse)
+def _describe_spaces(listed: tuple[ListedSpace, ...], _codec: object) -> list[SpaceInfo]:
+    return [
+        SpaceInfo(
+            space.name.decode(errors="replace"),
+            space.create_revision,
+            space.history,
+            space.value_bytes_max,
+            space.separator,
+            space.replicas,
+            space.splittable,
+        )
+        for space in listed
+    ]
 
 
 def list_regions(
@@ -74,13 +84,8 @@ def list_regions(
 
     An empty `space` lists all sharded spaces. `Admin.regions` reads all pages.
     """
-
-    def parse(raw: "tuple[Any, ...]", _: "Codec[Any]") -> CatalogPage:
-        spaces, records, has_more = raw
-        return CatalogPage([*map(decode_space, spaces)], [*map(decode_record, records)], has_more)
-
     command = ListRegions(Name(to_bytes(space)), after)
-    return Request(command, timeout, consistency_code(consistency), parse)
+    return Request(command, timeout, consistency_code(consistency))
 
 
 def compact(revision: int, *, timeout: Duration | None = None) -> Request[bool]:
@@ -121,7 +126,7 @@ def close_for_restore(revision: int) -> Request[bool]:
 def backup_record() -> Request[BackupRecord]:
     """Read the time of the cluster's latest backup and the status of its latest restore."""
     level = consistency_code("linearizable")
-    return Request(GetBackupRecord(), None, level, lambda row, _: BackupRecord(*row))
+    return Request(GetBackupRecord(), None, level)
 
 
 def set_member(
@@ -183,4 +188,4 @@ def list_alarms(
 ) -> Request[list[Alarm]]:
     """List the active alarms."""
     level = consistency_code(consistency)
-    return Request(ListAlarms(), timeout, level, lambda rows, _: [Alarm(*row) for row in rows])
+    return Request(ListAlarms(), timeout, level, lambda alarms, _: list(alarms))

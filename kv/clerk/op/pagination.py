@@ -1,4 +1,14 @@
-"""Reads a range page by page."""
+"""Reads a range page by page.
+
+In a sharded space, each region counts its own revisions, so a scan reads one region after another:
+
+1. The paginator asks for the whole unread range, without a revision.
+2. The `ShardRouter` sends that to the first region of the range, or in reverse to the last one. The
+   page comes back with its *scope*: the part of the range that this region holds.
+3. The following requests are *pinned*: they ask only for the rest of that scope, at the revision of
+   its first page. If the region splits meanwhile, both halves can still serve that revision.
+4. Once the scope has been read, the paginator forgets it and its revision, and returns to step 1.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,7 +23,7 @@ from .values import Text, V, key_range
 
 
 class Paginator:
-    """Produces the page requests of a scan, all at the revision of the first page.
+    """Produces the page requests of a scan. Each region's pages have one revision.
 
     The arguments are those of `Clerk.scan`.
     """
@@ -29,7 +39,7 @@ class Paginator:
         revision: int = 0,
         **options: Any,  # noqa: ANN401 - those of `page`
     ) -> None:
-        self._rest: tuple[bytes, bytes] | None = key_range(prefix, start, end)
+        self._unread: KeyRange | None = key_range(prefix, start, end)
         self._remaining = limit
         self._revision = revision
         self._reverse = reverse
@@ -38,38 +48,46 @@ class Paginator:
 
     def pin(self) -> None:
         """Declare that `revision` is from one region, which held the whole range at that time."""
-        self._scope = self._rest
+        self._scope = self._unread
 
     def next(self) -> Request[Page[Any]] | None:
         """Return the request for the next page, or None after the last page."""
-        if self._rest is None or self._remaining == 0:
+        if self._unread is None or self._remaining == 0:
             return None
         limit = PAGE_KEYS if self._remaining is None else min(self._remaining, PAGE_KEYS)
         if self._scope is None:
-            return self._page(*self._rest, revision=self._revision, limit=limit)
+            return self._page(*self._unread, revision=self._revision, limit=limit)
         request = self._page(*self._pinned_range(), revision=self._revision, limit=limit)
         assert isinstance(request.command, Scan)
         options = request.command.options | PINNED
         return request._replace(command=request.command._replace(options=options))
 
     def _pinned_range(self) -> KeyRange:
-        keys = self._rest and self._scope and intersection(self._rest, self._scope)
+        keys = self._unread and self._scope and intersection(self._unread, self._scope)
         assert keys
         return keys
 
     def take(self, response: Page[V]) -> list[Item[V]]:
         """Return the items of a received page, and move the scan on to the next page."""
-        self._revision, items, rest, _ = response
-        scope = response.scope if isinstance(response, ScopedPage) else None
-        if self._scope is not None and self._rest is not None:
-            start, end = self._rest
-            if rest is None:
-                rest = range_beyond(self._rest, self._pinned_range(), reverse=self._reverse)
-            else:
-                rest = (start, rest[1]) if self._reverse else (rest[0], end)
-        self._rest, self._scope = rest, self._scope or scope
-        if rest and self._scope and not intersection(rest, self._scope):
-            self._revision, self._scope = 0, None  # the next region has revisions of its own
+        self._revision = response.revision
+        if self._scope is not None:
+            self._unread = self._unread_after_pinned(response.rest)
+        else:
+            self._unread = response.rest
+            if isinstance(response, ScopedPage):
+                self._scope = response.scope
+        if self._unread and self._scope and not intersection(self._unread, self._scope):
+            self._scope = None
+            self._revision = 0  # the next region has revisions of its own
         if self._remaining is not None:
-            self._remaining -= len(items)
-        return items
+            self._remaining -= len(response.items)
+        return response.items
+
+    def _unread_after_pinned(self, rest_of_scope: KeyRange | None) -> KeyRange | None:
+        """Return what remains of the whole range. A pinned page knows only about its scope."""
+        assert self._unread is not None
+        if rest_of_scope is None:
+            return range_beyond(self._unread, self._pinned_range(), reverse=self._reverse)
+        start, end = self._unread
+        rest_start, rest_end = rest_of_scope
+        return (start, rest_end) if self._reverse else (rest_start, end)

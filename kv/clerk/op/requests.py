@@ -8,17 +8,36 @@ from typing import Any, Generic, NamedTuple, SupportsIndex, overload
 
 from ....messages.client import RENEW
 from ....messages.codec import INTEGER_MAX
-from ....messages.history import KeyRange
+from ....messages.history import KeyRange, Record
 from ...commands.command import Bound, Command, Signed, Value
 from ...commands.delete import Delete, DeleteRange
 from ...commands.get import Get, Lookup
 from ...commands.increment import Increment
-from ...commands.leases import UNSHARDED_KEYS, Grant, ListLeases, Renew, Revoke, TimeToLive
+from ...commands.leases import (
+    UNSHARDED_KEYS,
+    Grant,
+    LeasePage,
+    ListLeases,
+    Renew,
+    Revoke,
+    TimeToLive,
+)
 from ...commands.put import KEEP_LEASE, KEEP_VALUE, MUST_EXIST, Append, Put, PutWithOptions
-from ...commands.scan import KEYS_ONLY, PAGE_KEYS, REVERSE, SORT_OPTIONS, Count, Scan, SortOrder
-from ...commands.transaction import VALUE, Compare, Transaction
+from ...commands.scan import (
+    KEYS_ONLY,
+    PAGE_KEYS,
+    REVERSE,
+    SORT_OPTIONS,
+    Count,
+    CountResult,
+    Scan,
+    ScanResult,
+    SortOrder,
+)
+from ...commands.transaction import VALUE, BranchResult, Compare, Transaction
 from ...commands.ttl import Clock, Expire, Ttl, WallClock
-from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes
+from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes, ChangesResult
+from ..outcomes import Scoped
 from .compares import EQUAL, NOT_EQUAL, AllOf, ValueCompare, missing, recode_compare
 from .results import (
     Item,
@@ -42,6 +61,7 @@ from .values import (
     Duration,
     T,
     Text,
+    V,
     consistency_code,
     decode_value,
     encode_if_text,
@@ -66,7 +86,7 @@ class Request(NamedTuple, Generic[T]):
     wants_revision: bool = False
 
     def returns(self, raw: Any, revision: int = 0) -> Any:  # noqa: ANN401 - a T
-        """Convert the raw result from the server into the value that the caller receives."""
+        """Convert the command's decoded result into the value that the caller receives."""
         result = raw if self.parse is None else self.parse(raw, self.codec)
         return WithRevision(revision, result) if self.wants_revision else result
 
@@ -95,7 +115,7 @@ def get(
     """
     encoded = encode_key(key)
 
-    def parse(raw: "bytes | None", codec: "Codec[Any]") -> object:
+    def parse(raw: "bytes | None", codec: "Codec[V]") -> object:
         if raw is None:
             return codec.empty if default is UNSET else default
         return raw if codec is BYTES else decode_value(codec, encoded, raw)
@@ -147,16 +167,19 @@ def page(  # noqa: PLR0913
     """Read the first page of `[start, end)`: up to 1,000 keys or 512 KiB."""
     low, high = Bound(to_bytes(start)), Bound(to_bytes(end))
 
-    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "Page[Any]":
-        read_revision, next_key, rows, read_offset, *scope = raw
-        rest = (low, next_key + b"\0") if reverse else (next_key, high)
-        items = make_items(rows, codec, keys_only=keys_only)
-        if not scope:
-            return Page(read_revision, items, rest if next_key else None, read_offset)
-        beyond = range_beyond((low, high), scope[0], reverse=reverse)
-        scoped = ScopedPage(read_revision, items, rest if next_key else beyond, read_offset)
-        scoped.scope = scope[0]
-        return scoped
+    def parse(result: "ScanResult | Scoped[ScanResult]", codec: "Codec[V]") -> "Page[V]":
+        if isinstance(result, Scoped):
+            inner = parse(result.result, codec)
+            # After this region's last page, the range continues in the next region.
+            rest = inner.rest or range_beyond((low, high), result.scope, reverse=reverse)
+            scoped = ScopedPage(inner.revision, inner.items, rest, inner.offset)
+            scoped.scope = result.scope
+            return scoped
+        rest = None
+        if result.next_key:
+            rest = (low, result.next_key + b"\0") if reverse else (result.next_key, high)
+        items = make_items(result.rows, codec, keys_only=keys_only)
+        return Page(result.revision, items, rest, result.offset)
 
     options = REVERSE * reverse | KEYS_ONLY * keys_only
     filters = (min_create_revision, max_create_revision, min_mod_revision, max_mod_revision)
@@ -185,9 +208,8 @@ def sort(  # noqa: PLR0913
     if by not in SORT_OPTIONS:
         raise ValueError(f"by must be one of {', '.join(SORT_OPTIONS)}, not {by!r}")
 
-    def parse(raw: "tuple[Any, ...]", codec: "Codec[Any]") -> "list[Item[Any]]":
-        _, _, rows, _ = raw
-        return make_items(rows, codec, keys_only=keys_only)
+    def parse(result: ScanResult, codec: "Codec[V]") -> "list[Item[V]]":
+        return make_items(result.rows, codec, keys_only=keys_only)
 
     low, high = map(Bound, key_range(prefix, start, end))
     options = SORT_OPTIONS[by] | REVERSE * reverse | KEYS_ONLY * keys_only
@@ -209,7 +231,11 @@ def count(
     """Count the keys with a prefix, or in `[start, end)`."""
     low, high = map(Bound, key_range(prefix, start, end))
     command = Count(low, high, revision, offset)
-    return Request(command, timeout, consistency_code(consistency), lambda raw, _: raw[1])
+    return Request(command, timeout, consistency_code(consistency), _total)
+
+
+def _total(result: CountResult, _codec: object) -> int:
+    return result.total
 
 
 def read_changes(
@@ -235,21 +261,24 @@ def read_changes(
 
 def range_beyond(keys: KeyRange, part: KeyRange, *, reverse: bool) -> KeyRange | None:
     """Return the rest of the range `keys` after a scan has read `part`, or None if none is left."""
+    start, end = keys
+    part_start, part_end = part
     if reverse:
-        return (keys[0], part[0]) if part[0] != keys[0] else None
-    return (part[1], keys[1]) if part[1] != keys[1] else None
+        return (start, part_start) if part_start != start else None
+    return (part_end, end) if part_end != end else None
 
 
-def _watch_response(raw: tuple[Any, ...], codec: Codec[Any]) -> WatchResponse[Any]:
-    revision, rows, previous, _, *scope = raw
-    events = make_events(zip_longest(rows, previous))
+def _watch_response(
+    result: ChangesResult | Scoped[ChangesResult], codec: Codec[V]
+) -> WatchResponse[V]:
+    if isinstance(result, Scoped):
+        response = ScopedWatchResponse(*_watch_response(result.result, codec))
+        response.scope = result.scope
+        return response
+    events: list[Any] = make_events(zip_longest(result.rows, result.previous))
     if codec is not BYTES:
         events = [decode_event(event, codec) for event in events]
-    if not scope:
-        return WatchResponse(revision, events)
-    response = ScopedWatchResponse(revision, events)
-    response.scope = scope[0]
-    return response
+    return WatchResponse(result.revision, events)
 
 
 # Writes
@@ -375,7 +404,7 @@ def ttl(
 ) -> Request[float | None]:
     """Read the seconds until a key expires. A missing key, or one without a TTL, yields None."""
 
-    def parse(milliseconds: "int | None", _: "Codec[Any]") -> "float | None":
+    def parse(milliseconds: "int | None", _codec: object) -> "float | None":
         return None if milliseconds is None else milliseconds / 1000
 
     return Request(Ttl(encode_key(key)), timeout, consistency_code(consistency), parse)
@@ -434,11 +463,10 @@ def txn(
         if request.wants_revision:
             raise ValueError("apply with_revision to the whole transaction, not to its requests")
 
-    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> TxnResult:
-        succeeded, results = raw
-        pairs = zip(branches[not succeeded], results, strict=True)
+    def parse(branch: BranchResult, codec: "Codec[V]") -> TxnResult:
+        pairs = zip(branches[not branch.succeeded], branch.results, strict=True)
         parsed = [part.parse(result, codec) if part.parse else result for part, result in pairs]
-        return TxnResult(succeeded, parsed)
+        return TxnResult(branch.succeeded, parsed)
 
     def recode(codec: "Codec[Any]") -> Command:
         return Transaction(
@@ -487,9 +515,8 @@ def create(
     return Request(request.command, timeout, None, _has_written, request.recode)
 
 
-def _has_written(raw: tuple[bool, tuple[Any, ...]], _: Codec[Any]) -> bool:
-    _succeeded, results = raw
-    return bool(results)
+def _has_written(branch: BranchResult, _codec: object) -> bool:
+    return bool(branch.results)
 
 
 def _compare_value(key: bytes, relation: int, operand: bytes) -> Compare:
@@ -544,12 +571,11 @@ def time_to_live(
     The keys in sharded spaces are left out if `sharded` is False, and inside a transaction.
     """
 
-    def parse(raw: "tuple[Any, ...] | None", _: "Codec[Any]") -> "LeaseInfo | None":
-        if raw is None:
+    def parse(result: "LeasePage | None", _codec: object) -> "LeaseInfo | None":
+        if result is None:
             return None
-        ttl_ms, remaining_ms, attached, _next_page = raw
-        names = [space + b"/" + key if space else key for space, key in sorted(attached)]
-        return LeaseInfo(ttl_ms / 1000, remaining_ms / 1000, names)
+        names = [space + b"/" + key if space else key for space, key in sorted(result.keys)]
+        return LeaseInfo(result.ttl_ms / 1000, result.remaining_ms / 1000, names)
 
     with_keys = UNSHARDED_KEYS if keys and not sharded else int(keys)
     return Request(
@@ -582,8 +608,9 @@ def previous(write: Request[Any]) -> Request[Item[Any] | None]:
     before = lookup(command.key)._replace(command=Lookup(command.key, space=command.space))
     both = txn(then=[before, write])
 
-    def parse(raw: "tuple[bool, tuple[Any, ...]]", codec: "Codec[Any]") -> "Item[Any] | None":
-        _, (record, _) = raw
+    def parse(branch: BranchResult, codec: "Codec[V]") -> "Item[V] | None":
+        record, _written = branch.results
+        assert record is None or isinstance(record, Record)
         return make_item(command.key, record, codec)
 
     return Request(both.command, write.timeout, None, parse, both.recode)

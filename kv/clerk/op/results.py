@@ -4,8 +4,7 @@ from collections.abc import Iterable
 from typing import Any, Generic, NamedTuple
 
 from ....messages.client import Change
-from ....messages.history import KeyRange
-from ....messages.regions import RegionRecord, ShardedSpace
+from ....messages.history import KeyRange, Record, Row
 from .values import BYTES, Codec, T, V, decode_value
 
 _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
@@ -168,17 +167,6 @@ class LeaseInfo(NamedTuple):
     keys: list[bytes]
 
 
-class CatalogPage(NamedTuple):
-    """One page of the cluster's list of sharded keyspaces and their regions.
-
-    The regions are ordered by ID.
-    """
-
-    spaces: list[ShardedSpace]
-    regions: list[RegionRecord]
-    has_more: bool
-
-
 class SpaceInfo(NamedTuple):
     """The name and the settings of a keyspace, as given to `Clerk.create_space`.
 
@@ -199,19 +187,16 @@ class SpaceInfo(NamedTuple):
         return self.shard_separator is not None
 
 
-def make_item(key: bytes, record: tuple[Any, ...] | None, codec: Codec[Any]) -> Item[Any] | None:
+def make_item(key: bytes, record: Record | None, codec: Codec[Any]) -> Item[Any] | None:
     if record is None:
         return None
-    create_revision, mod_revision, version, value, expiry = record
-    if codec is not BYTES:
-        value = decode_value(codec, key, value)
-    lease, deadline_ms = max(0, expiry), max(0, -expiry)
-    return Item(key, value, version, create_revision, mod_revision, lease, deadline_ms)
+    value = record.value if codec is BYTES else decode_value(codec, key, record.value)
+    revisions = record.create_revision, record.mod_revision
+    expiry = (record.lease, record.deadline_ms) if record.expiry else ()
+    return Item(key, value, record.version, *revisions, *expiry)
 
 
-def make_items(
-    rows: Iterable[tuple[Any, ...]], codec: Codec[Any], *, keys_only: bool
-) -> list[Item]:
+def make_items(rows: Iterable[Row], codec: Codec[Any], *, keys_only: bool) -> list[Item[Any]]:
     items = [
         _new(Item, (key, value, version, created, modified, expiry, 0))
         if expiry >= 0
@@ -230,7 +215,7 @@ def make_events(changes: Iterable[Change]) -> list[Event]:
     """Build watch events from each key's row after the change and, if known, its previous row."""
     events = []
     for (key, created, modified, version, value, expiry), before in changes:
-        previous = before and make_item(key, before[1:], BYTES)
+        previous = before and make_item(key, _new(Record, before[1:]), BYTES)
         lease, deadline_ms = (expiry, 0) if expiry >= 0 else (0, -expiry)
         fields = key, value if version else None, modified, version, previous, created
         events.append(_new(Event, (*fields, lease, deadline_ms)))

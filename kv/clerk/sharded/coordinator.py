@@ -6,25 +6,22 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from ....messages.errors import ErrorCode
 from ...commands.transaction import Transaction
 from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .routes import RoutedCall
+from .shard_keys import ShardKey
 from .two_phase_commit import CONTACT_S, CommitSteps, Contact, Send, TwoPhaseCommit
 from .two_phase_plan import SpanRoutes
+
+T = TypeVar("T")
 
 RUNNING_MAX = 64
 """The most transactions in progress. More would only hold their locks for longer."""
 
 EXPIRY_CHECK_S = 0.05
-
-ShardKey = tuple[bytes, bytes | None] | None
-"""A space and a shard key in it, or None for all of them.
-
-`(space, None)` stands for those of a space that may yet turn out to be sharded.
-"""
 
 _NUMBER = attrgetter("number")
 
@@ -95,9 +92,7 @@ class Coordinator:
         """Run a transaction for a call, as soon as few enough others are running."""
         self._queued[call], self.is_busy = _Queued(transaction, routes, on_done), True
 
-    def run(
-        self, call: RoutedCall, steps: CommitSteps[Any], on_done: Callable[[Any], None]
-    ) -> None:
+    def run(self, call: RoutedCall, steps: CommitSteps[T], on_done: Callable[[T], None]) -> None:
         """Run steps that write nothing for a call, and pass their result to `on_done`."""
         self._tasks[_Task(call, steps, on_done)], self.is_busy = 0.0, True
 

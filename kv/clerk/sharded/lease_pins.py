@@ -4,6 +4,7 @@ Pins are not cached, so that the system region checks the lease and the permissi
 """
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from ....messages.client import Operation
 from ...commands import OPCODE, OPCODES, TRANSACTION
@@ -11,10 +12,20 @@ from ...commands.command import Command
 from ...commands.pins import PinLease, PutPinned
 from ...commands.put import PutWithOptions
 from ...commands.transaction import Transaction
+from .routes import RoutedCall
 
 _PUT_WITH_OPTIONS = OPCODES[PutWithOptions]
 
 ATTACHING_OPCODES = frozenset({_PUT_WITH_OPTIONS, TRANSACTION})
+
+
+class Pinning(NamedTuple):
+    """One of the `total` requests that a write needs before it can be sent."""
+
+    call: RoutedCall
+    request: PinLease
+    total: int
+    pins: dict[PinLease, int]  # the results of all of them so far
 
 
 def pins_for(operation: Operation) -> Iterator[PinLease]:

@@ -12,15 +12,23 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from ....messages.codec import INTEGER_MAX
 from ....messages.errors import ErrorCode
 from ....messages.peer import SYSTEM_REGION
-from ....messages.regions import decode_space
-from ...commands import encode, is_read_only
+from ...commands import decode_result, encode, is_read_only
 from ...commands.backups import BARRIER_GAP_MS
 from ...commands.command import Command, Name
 from ...commands.footprint import is_barrier
 from ...commands.noop import Noop
-from ...commands.regions import ListRegions
-from ...commands.transaction import Transaction
-from ...commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, RegionIds, Vote
+from ...commands.regions import CatalogPage, ListRegions
+from ...commands.transaction import BranchResult, Transaction
+from ...commands.two_phase import (
+    AppliedPart,
+    Decide,
+    Finish,
+    GetEpoch,
+    GetFinished,
+    Prepare,
+    RegionIds,
+    Vote,
+)
 from ..follow_up import follow_up
 from ..outcomes import Failed, Ok, Outcome, Unknown, rejected
 from ..writer import SESSION_BITS
@@ -155,9 +163,9 @@ class TwoPhaseCommit:
         if (settled := self._count(plan, votes)) is not None:
             return settled
 
-        if self._has_writes and any(Vote(*vote.value).result for vote in votes.values()):
+        if self._has_writes and any(_vote_in(vote).result for vote in votes.values()):
             epoch = INTEGER_MAX  # a revocable lock protects no write, so the decider must refuse
-        rejections = (Vote(*vote.value).rejection for vote in votes.values())
+        rejections = (_vote_in(vote).rejection for vote in votes.values())
         part, rejection = plan.parts[decider], next(filter(None, rejections), None)
         if rejection:  # it counts only if the decider's compares confirm the branch
             part, participants = Part(part.compares), []
@@ -201,7 +209,7 @@ class TwoPhaseCommit:
         votes: dict[int, Ok] = {}
         for region, command in commands.items():
             votes |= _successes((yield from self._await_turns({region: command})))
-            if Vote(*votes[region].value).failing != parts[region].failing:
+            if _vote_in(votes[region]).failing != parts[region].failing:
                 break
         return votes
 
@@ -221,7 +229,7 @@ class TwoPhaseCommit:
         """Return how the attempt ends, or None if all compares had the expected results."""
         outcome: Outcome | None = None
         for region, vote in votes.items():
-            part, failing = plan.parts[region], Vote(*vote.value).failing
+            part, failing = plan.parts[region], _vote_in(vote).failing
             if failing == part.failing:
                 continue
             for index, compare in enumerate(part.compares):
@@ -237,14 +245,14 @@ class TwoPhaseCommit:
         self.is_in_doubt = self._has_writes
         participants = [region for region in plan.parts if region != decider]
         outcomes = yield from self._finish(participants, is_committed=True)
-        applied = {decider: Ok(Vote(*decision.value).result, decision.revision)}
+        applied = {decider: AppliedPart(_vote_in(decision).result, decision.revision)}
         results = {}
         try:
             for region, outcome in zip(participants, outcomes, strict=True):
                 if plan.parts[region].then or not self._has_writes:  # its lock may be revoked
                     applied[region] = yield from self._result_of_finish(region, outcome)
-            for region, (result, _) in applied.items():
-                _, results[region] = yield from self._read_rest(region, plan.parts[region], result)
+            for region, each in applied.items():
+                results[region] = yield from self._read_rest(region, plan.parts[region], each)
         except Refused as refused:
             if self._has_writes:
                 return Unknown(refused.failure.code, refused.failure.region)
@@ -261,20 +269,25 @@ class TwoPhaseCommit:
         outcomes: list[Outcome] = (yield sends) if sends else []
         return outcomes
 
-    def _result_of_finish(self, region: int, outcome: Outcome) -> CommitSteps[Ok]:
+    def _result_of_finish(self, region: int, outcome: Outcome) -> CommitSteps[AppliedPart]:
         if not (isinstance(outcome, Ok) and outcome.value):  # the decider's notice came first
             outcome = (yield from self._ask({region: GetFinished(self._id)}))[region]
-        if not outcome.value:
+        if not isinstance(outcome.value, AppliedPart):
             raise Refused(Failed(ErrorCode.SESSION_EXPIRED), region)
-        return Ok(*outcome.value)
+        return outcome.value
 
-    def _read_rest(self, region: int, part: Part, result: object) -> CommitSteps[Any]:
-        reads, value = follow_up(encode(part.transaction), result), None
+    def _read_rest(
+        self, region: int, part: Part, applied: AppliedPart
+    ) -> CommitSteps[BranchResult]:
+        result = decode_result(encode(part.transaction), applied.result)
+        reads = follow_up(part.transaction, result)
+        value = None
         while True:
             try:
                 command = reads.send(value)
             except StopIteration as stop:
-                return stop.value
+                complete: BranchResult = stop.value
+                return complete
             value = (yield from self._ask({region: command}))[region].value
 
     def _await_turns(self, commands: dict[int, Command]) -> CommitSteps[dict[int, Outcome]]:
@@ -306,7 +319,7 @@ class TwoPhaseCommit:
             is_prepared = (
                 isinstance(outcome, Ok)
                 and type(command) is Prepare
-                and Vote(*outcome.value).failing == command.failing
+                and _vote_in(outcome).failing == command.failing
             )
             self._is_contended |= is_queued
             if is_queued or is_prepared:
@@ -323,6 +336,11 @@ class TwoPhaseCommit:
             return False
         yield seconds
         return True
+
+
+def _vote_in(outcome: Ok) -> Vote:
+    assert isinstance(outcome.value, Vote)
+    return outcome.value
 
 
 def _ahead(outcome: Outcome) -> int:
@@ -348,5 +366,5 @@ def find_sharded(spaces: list[bytes], deadline: float) -> CommitSteps[list[bytes
     """Return those of the spaces that the system region reports to be sharded."""
     listings = [ListRegions(Name(space), after=INTEGER_MAX) for space in spaces]
     outcomes = yield [Send(SYSTEM_REGION, listing, deadline) for listing in listings]
-    pages = [outcome.value for outcome in outcomes if isinstance(outcome, Ok)]
-    return [decode_space(space).name for sharded, _, _ in pages for space in sharded]
+    pages: list[CatalogPage] = [outcome.value for outcome in outcomes if isinstance(outcome, Ok)]
+    return [space.name for page in pages for space in page.spaces]

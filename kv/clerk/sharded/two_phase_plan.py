@@ -10,7 +10,7 @@ from ....messages.regions import intersection
 from ...commands import encode
 from ...commands.command import Command
 from ...commands.spans import spans_of
-from ...commands.transaction import UNCHANGED, VERSION, Compare, Transaction
+from ...commands.transaction import UNCHANGED, VERSION, BranchResult, Compare, Transaction
 from ..op.compares import NOT_EQUAL
 from .fan_out import combine_results, for_each_region
 from .routes import Route
@@ -48,7 +48,7 @@ class _Placed(NamedTuple):
 
 class _Branch(NamedTuple):
     succeeded: bool
-    steps: list[Any]  # a `_Placed` for a command, and a `_Branch` for a nested transaction
+    steps: "list[_Placed | _Branch]"  # a nested transaction has a branch of its own
 
 
 class Plan:
@@ -80,7 +80,7 @@ class Plan:
             for compare in part.compares
         )
 
-    def result(self, results: Mapping[int, tuple[Any, ...]]) -> tuple[bool, tuple[Any, ...]]:
+    def result(self, results: Mapping[int, BranchResult]) -> BranchResult:
         """Return the transaction's result, given the results of the commands in each region."""
         return _assemble(self._root, results)
 
@@ -150,14 +150,12 @@ def commands_in(commands: tuple[Command, ...]) -> Iterator[Command]:
             yield command
 
 
-def _assemble(
-    branch: _Branch, results: Mapping[int, tuple[Any, ...]]
-) -> tuple[bool, tuple[Any, ...]]:
-    values: list[Any] = []
+def _assemble(branch: _Branch, results: Mapping[int, BranchResult]) -> BranchResult:
+    values: list[object] = []
     for step in branch.steps:
-        if type(step) is _Branch:
+        if isinstance(step, _Branch):
             values.append(_assemble(step, results))
         else:
-            pieces = [results[region][index] for region, index in step.places]
+            pieces = [results[region].results[index] for region, index in step.places]
             values.append(pieces[0] if len(pieces) == 1 else combine_results(step.command, pieces))
-    return branch.succeeded, tuple(values)
+    return BranchResult(branch.succeeded, tuple(values))

@@ -11,7 +11,7 @@ from ....messages.meta import expiry_key
 from ....messages.regions import SHARD_SPACE_ID
 from ...commands.command import Rejected, Sliced, complete
 from ...commands.leases import PAGE_BYTES, PAGE_KEYS
-from ...commands.pins import DeletePinned, ListPinned
+from ...commands.pins import DeletePinned, ListPinned, PinnedPage
 from .. import index
 from ..leases import LeaseTable, PinnedLease
 from ..view import ReadView
@@ -102,7 +102,7 @@ class PinnedKeys:
         if is_complete:
             self._unchecked.pop((command.lease, command.pin), None)
 
-    def page(self, command: ListPinned, view: ReadView) -> Sliced[tuple[tuple[bytes, ...], bytes]]:
+    def page(self, command: ListPinned, view: ReadView) -> Sliced[PinnedPage]:
         """Return the result of `ListPinned`."""
         (start, end, lease, pin, _), shard = command, view.machine.shard
         if shard is None:
@@ -118,8 +118,8 @@ class PinnedKeys:
                 if msgpack.decode(row[VALUE]) == pin:
                     view.check_readable(shard.space, key)
                     if len(keys) == PAGE_KEYS or size >= PAGE_BYTES:
-                        return tuple(keys), key
+                        return PinnedPage(tuple(keys), key)
                     keys.append(key)
                     size += len(key)
             yield work
-        return tuple(keys), shard.end if shard.end < end else b""
+        return PinnedPage(tuple(keys), shard.end if shard.end < end else b"")

@@ -16,7 +16,15 @@ from ...commands.backups import BARRIER_GAP_MS
 from ...commands.command import Rejected, Sliced, approximate_size, execute
 from ...commands.footprint import Footprint, footprint_of, footprint_of_part
 from ...commands.transaction import Transaction
-from ...commands.two_phase import REVOCABLE, Decide, Finish, HandleNotice, Prepare, Vote
+from ...commands.two_phase import (
+    REVOCABLE,
+    AppliedPart,
+    Decide,
+    Finish,
+    HandleNotice,
+    Prepare,
+    Vote,
+)
 from ...shares import Shares
 from ..system import Revisions
 from ..write_txn import WriteTxn
@@ -273,7 +281,7 @@ class Transactions:
             del self.locks[command.transaction]
         has_written = Revisions.KEYS in txn.written.values()
         revision = txn.revision + 1 if has_written else txn.revision
-        return result, revision
+        return AppliedPart(result, revision)
 
     def _record(self, transaction: int, decision: Decision) -> None:
         self.decisions[transaction] = decision

@@ -17,8 +17,8 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound, Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append
-from kvorum.kv.commands.scan import Scan
-from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.scan import Scan, ScanResult
+from kvorum.kv.commands.transaction import BranchResult, Transaction
 from kvorum.kv.region.host import Limits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.keyspace import Keyspaces
@@ -337,7 +337,7 @@ def check(simulation: Simulation) -> None:
             assert count == 1, f"{token} was acknowledged and executed {count} times"
             revision = texts.index(token.value) + 2  # an empty store is at revision 1
             result = outcome.value
-            assert result in (revision, (True, (revision,))), (
+            assert result in (revision, BranchResult(True, (revision,))), (
                 f"{token} created revision {revision} but returned {result}"
             )
         elif isinstance(outcome, Failed):
@@ -356,8 +356,8 @@ def check(simulation: Simulation) -> None:
 
 def _value_read(result: Any) -> bytes:  # noqa: ANN401 - a value, or a page with one item or none
     """Extract the value from the result of a get or a scan."""
-    if type(result) is tuple:
-        rows = result[2]
+    if isinstance(result, ScanResult):
+        rows = result.rows
         return rows[0][4] if rows else b""
     return result or b""
 

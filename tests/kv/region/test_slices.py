@@ -8,7 +8,7 @@ import pytest
 from kvorum import Compacted, KvorumError, NoSuchSpace, op
 from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.clerk.op.requests import read_changes
-from kvorum.kv.commands import encode
+from kvorum.kv.commands import decode_result, encode
 from kvorum.kv.commands.command import complete, execute
 from kvorum.kv.region import reads
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
@@ -60,7 +60,8 @@ def start(cluster, request):
 def read_now(node, request):
     """Execute a read against the node's current state, without running its event loop."""
     view = node.machine.read_view(None)
-    return request.returns(complete(execute(request.command, view)))
+    result = complete(execute(request.command, view))
+    return request.returns(decode_result(encode(request.command), result))
 
 
 def restart(cluster, disk):

@@ -8,7 +8,7 @@ from kvorum.kv.clerk.op import Request, count, increment, page
 from kvorum.kv.clerk.op import txn as transaction
 from kvorum.kv.clerk.op.admin import compact, remove_member, set_member
 from kvorum.kv.clerk.op.pagination import Paginator
-from kvorum.kv.commands import FEATURE_LEVEL, encode
+from kvorum.kv.commands import FEATURE_LEVEL, decode_result, encode
 from kvorum.kv.commands.alarms import SetAlarm
 from kvorum.kv.commands.command import Bound, Key, Name, Rejected, Signed, Value
 from kvorum.kv.commands.compact import Compact, RaiseRevision
@@ -371,4 +371,6 @@ def test_a_historical_scan_skips_any_number_of_newer_keys(reverse):
     assert read(machine, encode(count(revision=3).command)) == (3, 2)
     whole = transaction(then=[page(revision=3)])
     (written,) = execute(machine, whole.command)
-    assert whole.returns(written.value).results[0].rest is None
+    assert (
+        whole.returns(decode_result(encode(whole.command), written.value)).results[0].rest is None
+    )

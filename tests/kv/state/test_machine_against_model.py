@@ -11,7 +11,16 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from kvorum.kv.clerk.follow_up import follow_up
-from kvorum.kv.commands import FEATURE_LEVEL, decode, encode, is_write, scan, transaction, watch
+from kvorum.kv.commands import (
+    FEATURE_LEVEL,
+    decode,
+    decode_result,
+    encode,
+    is_write,
+    scan,
+    transaction,
+    watch,
+)
 from kvorum.kv.commands import leases as lease_commands
 from kvorum.kv.commands.command import Rejected, View, complete, execute
 from kvorum.kv.commands.validate import SizeLimits, Validator
@@ -252,10 +261,14 @@ class AgainstModel(RuleBasedStateMachine):
 
 def read_result(view: View, operation: Operation) -> object:
     """Execute a read and fetch all parts of its result. A watch runs until it catches up."""
+
+    def run(command):
+        return decode_result(encode(command), complete(execute(command, view)))
+
     try:
-        reads, value = follow_up(operation, complete(execute(decode(operation), view))), None
+        reads, value = follow_up(decode(operation), run(decode(operation))), None
         while True:
-            value = complete(execute(reads.send(value), view))
+            value = run(reads.send(value))
     except StopIteration as stop:
         command, result = decode(operation), stop.value
         if isinstance(command, watch.Changes) and result[0] < view.revision:

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, TypeVar
 from .....kv.clerk import op
 from .....kv.clerk.op import Request
 from .....kv.clerk.op.values import key_range
+from .....kv.commands.sequences import MovedKey
 from .....platforms import monotonic
 from ....errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ....lease import Terms
@@ -234,20 +235,19 @@ class Claimer(BaseClaimer):
             self._on_uncertain(offer)
             raise
 
-    def _accept(
-        self, offer: Offer, moved: Sequence[tuple[bytes, bytes | None]]
-    ) -> list[ClaimedJob]:
+    def _accept(self, offer: Offer, moved: Sequence[MovedKey]) -> list[ClaimedJob]:
         """Return the jobs that a claim has moved, after putting back those it must not keep."""
         # `take(timeout=0)` can run one job, but reports no free runner to avoid becoming idle.
         runners = max(offer.demand.free, 1)
         claims: list[ClaimedJob] = []
         unwanted: list[Step] = []
-        for key, small_value in moved:
+        for job in moved:
+            key = job.key
             ticket = self.tickets.ticket_of(key)
             if step := self._put_back(key, ticket, has_runner=len(claims) < runners):
                 unwanted.append(step)
                 continue
-            value = small_value
+            value = job.value
             if value is None:
                 value = self._call(op.get(key, None))
             # The value is missing if another worker recovered the job while this one was paused.

@@ -16,7 +16,15 @@ from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.spans import spans_of
 from kvorum.kv.commands.transaction import Transaction
-from kvorum.kv.commands.two_phase import Decide, Finish, GetEpoch, GetFinished, Prepare, Vote
+from kvorum.kv.commands.two_phase import (
+    AppliedPart,
+    Decide,
+    Finish,
+    GetEpoch,
+    GetFinished,
+    Prepare,
+    Vote,
+)
 from kvorum.messages.access import WRITE, Permission
 from kvorum.messages.errors import ErrorCode
 
@@ -40,7 +48,12 @@ def test_a_backups_retries_do_not_keep_busy_regions_refusing_it_in_turns():
     routes = [Route(number, (bytes([number]), bytes([number + 1]))) for number in range(10)]
     refuses_until = {route.region: route.region / 20 for route in routes}
     cut, result = Transaction((), (Cut(Bound(b""), Bound(b"")),), ()), (True, ((),))
-    replies = {GetEpoch: 1, Prepare: Vote(()), Decide: Vote((), None, result), Finish: (result, 1)}
+    replies = {
+        GetEpoch: 1,
+        Prepare: Vote(()),
+        Decide: Vote((), None, result),
+        Finish: AppliedPart(result, 1),
+    }
 
     def respond(region, command, _deadline):
         if type(command) is Prepare:
