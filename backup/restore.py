@@ -233,10 +233,10 @@ class Restore:
         for space in self._clerk.call(LIST_SPACES):
             name = space.name
             if name in saved and space.is_sharded != (name in self._sharded):
+                where, other = ("cluster", "backup") if space.is_sharded else ("backup", "cluster")
                 raise BackupError(
-                    f"space {name.decode(errors='replace')} is sharded in the"
-                    f" {'cluster' if space.is_sharded else 'backup'} but not in the"
-                    f" {'backup' if space.is_sharded else 'cluster'}: drop it from the cluster first"
+                    f"space {name.decode(errors='replace')} is sharded in the {where} but not in"
+                    f" the {other}: drop it from the cluster first"
                 )
             must_match = space.is_sharded and not self._force
             if must_match and not (name in saved and self._sharded[name].find_restored_blocks()):

@@ -197,7 +197,7 @@ def make_item(key: bytes, record: Record | None, codec: Codec[Any]) -> Item[Any]
 
 
 def make_items(rows: Iterable[Row], codec: Codec[Any], *, keys_only: bool) -> list[Item[Any]]:
-    items = [
+    items: list[Item[Any]] = [
         _new(Item, (key, value, version, created, modified, expiry, 0))
         if expiry >= 0
         else Item(key, value, version, created, modified, 0, -expiry)
