@@ -96,8 +96,9 @@ class ErrorCode(IntEnum):
         45,
         (
             "a restore or an import has not finished; wait for it or, if it was interrupted, repeat"
-            " `kvorum backup restore FILE` or `kvorum etcd import SOURCE`. To abandon it and the"
-            " keys that it has written, stop the nodes and run `kvorum wipe`"
+            " `kvorum backup restore FILE` or `kvorum etcd import SOURCE`. To abandon it, stop the"
+            " nodes, run `kvorum wipe` and create the cluster again, which loses its data, its"
+            " users and cluster.key"
         ),
     )
     NOT_EMPTY = (

@@ -141,8 +141,9 @@ def closed_problem(closed_by: int) -> Problem | None:
         check=check,
         detail=f"{work} has not finished, so no keys are served",
         fix=(
-            f"Wait for it or, if it was interrupted, repeat `{command}`. To abandon it and the keys"
-            " that it has written, stop the nodes and run `kvorum wipe`."
+            f"Wait for it or, if it was interrupted, repeat `{command}`. To abandon it, stop the"
+            " nodes, run `kvorum wipe` and create the cluster again, which loses its data, its"
+            " users and cluster.key."
         ),
         readiness_check="restore",
     )

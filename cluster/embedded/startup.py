@@ -80,9 +80,8 @@ def ensure_running(data: Path) -> None:
     cluster = load(data)
     if not _wait_for_supervisor(cluster) or (should_take_over(data) and cluster.local_nodes):
         restart(cluster)
-        _wait_for_supervisor(
-            cluster
-        )  # ours may have left the directory to one that is still starting
+        # Ours may have left the directory to one that is still starting.
+        _wait_for_supervisor(cluster)
 
 
 def is_installed() -> bool:

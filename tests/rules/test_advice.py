@@ -13,7 +13,7 @@ ADVICE = re.compile(
     r"|\b(use|pass|add) --(force|empty)",
     re.IGNORECASE,
 )
-COST = re.compile(r"\b(los(e|es|ing|s)|abandon|downtime|risk|overwrit\w+|cannot use)\b")
+COST = re.compile(r"\b(los(e|es|ing|s)|downtime|risk|overwrit\w+|cannot use)\b")
 
 
 def messages(node: ast.AST) -> Iterator[str]:
