@@ -4,6 +4,7 @@ Most programs need few of them. Each module here imports all the code that it wi
 object keeps working after the package has been upgraded or deleted.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
@@ -72,9 +73,27 @@ def load(name: str) -> object:
     """Return what a name in `MODULES` stands for, or raise AttributeError."""
     if name not in MODULES:
         raise AttributeError(f"module {__package__!r} has no attribute {name!r}")
-    value = getattr(import_module(MODULES[name], __package__), name)
+    before = set(sys.modules)
+    try:
+        module = import_module(MODULES[name], __package__)
+    except BaseException:
+        _forget_orphans(set(sys.modules) - before)
+        raise
+    value = getattr(module, name)
     globals()[name] = value
     return value
+
+
+def _forget_orphans(modules: set[str]) -> None:
+    """Let an import be repeated after a signal handler's exception has interrupted it.
+
+    Python forgets an interrupted package, but keeps its finished submodules. With those, every
+    later import of asyncio would raise NameError.
+    """
+    for name in sorted(modules):
+        package, _, _ = name.rpartition(".")
+        if package and package not in sys.modules:
+            sys.modules.pop(name, None)
 
 
 def preload(*names: str) -> None:

@@ -30,6 +30,21 @@ watch = db.watch("exit")
 asyncio.run(async_db.get("exit"))
 """
 
+INTERRUPTED_IMPORT = """
+import sys, kvorum
+db = kvorum.Clerk("127.0.0.1:1")
+
+def interrupt(frame, *_):
+    if frame.f_globals["__name__"] == "asyncio.queues":
+        raise KeyboardInterrupt
+
+try:
+    sys.setprofile(interrupt)
+    db.queue("first")
+except KeyboardInterrupt:
+    print(db.queue("second"))
+"""
+
 CELERY_APP = """
 import celery, kvorum
 from celery.exceptions import SoftTimeLimitExceeded
@@ -52,6 +67,12 @@ def test_an_exit_handler_can_use_clerks_locks_and_watches(cluster):
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
 
     assert (done.stdout, done.stderr) == ("handled\n", "")
+
+
+def test_a_recipe_can_be_created_after_its_import_was_interrupted():
+    output = subprocess.check_output([sys.executable, "-c", INTERRUPTED_IMPORT], text=True)
+
+    assert output == "<Queue 'second'>\n"
 
 
 def test_the_exception_of_a_signal_handler_is_not_blamed_on_the_codec(clerk):
