@@ -12,7 +12,11 @@ from tests.rules.packages import files
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_an_interrupted_command_says_how_to_go_on(number, capsys):
+def test_an_interrupted_command_says_how_to_go_on(number, capsys, request):
+    # The tests may have been started with this signal ignored, as by `nohup` or a shell's `&`.
+    default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+    previous = signal.signal(number, default)
+    request.addfinalizer(lambda: signal.signal(number, previous))
     context = click.Context(click.Command("kvorum"), info_name="kvorum")
 
     with context, pytest.raises(KeyboardInterrupt), if_interrupted("repeat it"):

@@ -8,7 +8,7 @@ from msgspec.structs import fields
 from kvorum.config.settings import INTERNAL, SECTIONS, Config
 from tests.cluster.kubernetes.chart import SCHEMA
 
-OWNED_BY_THE_CHART = {"nodes", "data_directory", "host", "supervisor", "port_offset"}
+OWNED_BY_THE_CHART = {"nodes", "moved_from", "data_directory", "host", "supervisor", "port_offset"}
 OWNED_BY_THE_CHART |= {"port", "node_ports", "cert", "key", "client_ca"}
 
 
