@@ -1,0 +1,53 @@
+"""Writes changes in the KVServer's health to the node's event log."""
+
+from typing import Any
+
+from ..host.logging import EventLog
+from ..kv.server.server import Server
+from ..messages.hello import node_of
+from ..messages.local import RoleChanged
+from .connections.inbox import Inbox
+from .connections.listener import Listener
+
+
+class HealthLog:
+    """Logs each change once. Only the KVServer's thread may use it."""
+
+    def __init__(self, log: EventLog, server: Server, listener: Listener, inbox: Inbox) -> None:
+        self._log = log
+        self._server = server
+        self._listener = listener
+        self._inbox = inbox
+        self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
+        self._had_space = True
+
+    def log_disk_space(self) -> None:
+        """Log if the disk has filled up, or has space again."""
+        if self._server.disk.has_space != self._had_space:
+            self._had_space = self._server.disk.has_space
+            self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
+
+    def log_problems(self) -> None:
+        """Log misbehaving clients, and regions whose replicas have different states."""
+        bad_frames = self._server.bad_frames + self._inbox.multipart_messages
+        self._log.report_growth("refused_from_clients", {"bad_frames": bad_frames})
+        self._log.report_growth("expelled_clients", {"connections": self._inbox.expelled})
+        self._log.report_growth("flooded_by_clients", {"floods": self._listener.floods})
+        for region in self._server.regions.values():
+            if not region.hash_check.disagreement:
+                self._disagreeing.discard(region.id)
+            elif region.id not in self._disagreeing:
+                self._disagreeing.add(region.id)
+                fields: dict[str, Any] = {"region": region.id} if region.id else {}
+                reason = region.hash_check.disagreement
+                self._log.event("states_differ", "warning", **fields, reason=reason)
+
+    def log_role(self, message: RoleChanged) -> None:
+        """Log this node's new role in a region."""
+        region, role, leader_id, term, reason = message
+        fields: dict[str, Any] = {"role": role, "leader": node_of(leader_id) or None, "term": term}
+        if region:  # a store has many regions, and their leaders change whenever they are balanced
+            level = "info" if role == "leader" else "debug"
+            self._log.event("peer_became", level, region=region, **fields, because=reason or None)
+        else:
+            self._log.event("became", **fields, because=reason or None)
