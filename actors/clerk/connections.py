@@ -19,10 +19,8 @@ import zmq
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.decisions import Reason
-from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.login import Credentials, Forwarding
 from ...kv.clerk.op import Request
-from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.clerk.router import Router
 from ...kv.clerk.session import Observer
@@ -63,6 +61,7 @@ from ...net.sockets import (
 )
 from ...platforms import monotonic
 from .acceptance import AcceptanceMonitor
+from .diagnosis import NO_DIRECTORY, Diagnosis
 from .forks import PerProcess
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
@@ -94,12 +93,6 @@ ZeroMQ would never retry a failed handshake, and would keep queueing requests fo
 RETIREMENT_CHECK_S = 1.0
 """How often an idle client checks whether the old key was retired, while it trusts two keys."""
 
-RECENT_S = 2.0
-"""Error messages call a server reachable if it sent a message within this many seconds."""
-
-SHORT_TIMEOUT_S = 0.01
-"""If a request's timeout is shorter than this, its error blames the timeout, not the cluster."""
-
 # Plain integers, because enum members doubled the cost of checking a socket.
 READABLE, WRITABLE = int(zmq.POLLIN), int(zmq.POLLOUT)
 NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
@@ -118,17 +111,6 @@ _Frame = bytes | ClientRequest
 
 ErrorFactory = Callable[[Failed | Unknown, Command | None, SizeLimits, str], Exception]
 """Builds a failed request's exception from its outcome, command, size limits and error details."""
-
-_LISTS_ADDRESSES = {
-    ErrorCode.UNAUTHENTICATED,
-    ErrorCode.INVALID_CREDENTIALS,
-    ErrorCode.INVALID_KEY,
-}
-_NO_DIRECTORY = "it has no address, and its directory is gone or belongs to another user"
-_OUTDATED_KEY = (
-    ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
-    " data directory that has the new one"
-)
 
 
 class Target(NamedTuple):
@@ -239,6 +221,16 @@ class Connection:
             self.address = address
             connect(self.socket, address)
         return address != self.address
+
+    def incompatibility(self) -> str:
+        """Return a message with the server's and the client's version, if they are incompatible.
+
+        The result is "" unless the versions differ and one side could not understand the other.
+        """
+        if self.version == OWN_VERSION:
+            return ""
+        version = self.version or (self.refusal and "an unknown version")
+        return f"{self.endpoint} runs {version}, but this is {OWN_VERSION}" if version else ""
 
     def needs_attention(self) -> bool:
         """Return whether the socket has an unread message, or its connection state changed."""
@@ -382,45 +374,16 @@ class Connections:
 
         If the cluster was unreachable, the message lists the servers that were tried.
         """
-        is_direct = isinstance(request, NodeRequest)
-        diagnosis = ""
-        timeout = NEVER if request.timeout is None else to_seconds(request.timeout, "timeout")
-        if outcome.code is ErrorCode.UNAVAILABLE and timeout < SHORT_TIMEOUT_S:
-            outcome = outcome._replace(code=ErrorCode.TIMEOUT_TOO_SHORT)
-            diagnosis = f"it was {timeout:g} s"
-        elif outcome.code is ErrorCode.UNAVAILABLE:
-            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
-            code, diagnosis = self._diagnose(endpoints, needs_leader=not is_direct)
-            outcome = outcome._replace(code=code)
-            if outcome.region:
-                diagnosis += f", for region {outcome.region} (see `kvorum region list`)"
-        elif outcome.code in (ErrorCode.BAD_VERSION, ErrorCode.UNSUPPORTED):
-            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
-            diagnosis = "; ".join(filter(None, map(self.incompatibility, endpoints))) or (
-                f"this is {OWN_VERSION}, and `kvorum doctor` shows the nodes' versions"
-            )
-        elif isinstance(request, NodeRequest):
-            diagnosis = f"tried {request.endpoint}"
-        elif outcome.code is ErrorCode.CROSS_SHARD:
-            crossing = show_crossing(ranges_of(request.command), self.router.shards.sharding_of)
-            diagnosis = f"{crossing}; {cross_shard_advice(request.command)}"
-        elif outcome.code in _LISTS_ADDRESSES:
-            diagnosis = f"tried {', '.join(self._tried())}"
-            if outcome.code is ErrorCode.UNAUTHENTICATED and self.router.is_operator:
-                diagnosis += _OUTDATED_KEY
+        faults = self._probe.faults if self._probe else {}
+        diagnosis = Diagnosis(self.router, self._encryption, self._by_endpoint, faults)
+        outcome, details = diagnosis.explain(outcome, request)
         command = None if isinstance(request, NodeRequest) else request.command
-        return make_error(outcome, command, self.router.limits, diagnosis)
+        return make_error(outcome, command, self.router.limits, details)
 
     def incompatibility(self, endpoint: str) -> str:
-        """Return a message with the server's and the client's version, if they are incompatible.
-
-        The result is "" unless the versions differ and one side could not understand the other.
-        """
+        """Return `Connection.incompatibility` for a server, or "" without a connection."""
         connection = self._by_endpoint.get(endpoint)
-        if connection is None or connection.version == OWN_VERSION:
-            return ""
-        version = connection.version or (connection.refusal and "an unknown version")
-        return f"{endpoint} runs {version}, but this is {OWN_VERSION}" if version else ""
+        return connection.incompatibility() if connection else ""
 
     def is_accepted(self, endpoint: str) -> bool:
         """Return whether a server has accepted the connection, even if it has sent nothing."""
@@ -504,51 +467,6 @@ class Connections:
             elif not connection.is_up:
                 self._open_spare(connection)
         self._unchecked.update(self._by_descriptor.values())
-
-    def _tried(self) -> list[str]:
-        endpoints = self.router.endpoints
-        tried = [each for each in endpoints if each in self._by_endpoint or self._lacks_key(each)]
-        return tried or list(endpoints)
-
-    def _lacks_key(self, endpoint: str) -> bool:
-        return not self._encryption.trusted and self._encryption.covers(endpoint)
-
-    def _diagnose(self, endpoints: list[str], *, needs_leader: bool) -> tuple[ErrorCode, str]:
-        """Explain why a request to these servers timed out.
-
-        Returns the most specific error code, and text such as "tried host:7101 (connected but
-        silent)".
-        """
-        now = monotonic()
-        faults = self._probe.faults if self._probe else {}
-        codes, states = [], []
-        for endpoint in endpoints:
-            connection = self._by_endpoint.get(endpoint)
-            local = self._encryption.socket_of(endpoint)
-            if self._lacks_key(endpoint):
-                code = ErrorCode.UNREACHABLE
-                state = "skipped: it requires public_key"
-            elif not (connection and connection.is_up) and (local or endpoint == NO_ADDRESS):
-                code = ErrorCode.UNREACHABLE
-                state = "not running" if local else _NO_DIRECTORY
-            elif not (connection and connection.is_up):
-                code = faults.get(endpoint, ErrorCode.UNREACHABLE)
-                state = _STATES.get(code, "handshake failed")
-            elif incompatibility := self.incompatibility(endpoint):
-                code = ErrorCode.BAD_VERSION
-                state = incompatibility.removeprefix(f"{endpoint} ")
-            elif needs_leader and endpoint in self.router.lineage.outdated:
-                code = ErrorCode.UNAVAILABLE
-                state = "skipped: it runs on an outdated copy"
-            elif needs_leader and now - connection.received_at < RECENT_S:
-                code = ErrorCode.UNAVAILABLE
-                state = "reachable"
-            else:
-                code = ErrorCode.NOT_RESPONDING
-                state = "connected but silent"
-            codes.append(code)
-            states.append(f"{local or endpoint} ({state})")
-        return min(codes, key=_MOST_SPECIFIC_FIRST.index), f"tried {', '.join(states)}"
 
     def _disconnect_if_silent(self, endpoint: str, now: float) -> None:
         connection = self._by_endpoint.get(endpoint)
@@ -680,7 +598,7 @@ class Connections:
     def _open(self, endpoint: str, server_key: bytes) -> Connection:
         local = None if server_key else self._encryption.socket_of(endpoint)
         if endpoint == NO_ADDRESS and not local:
-            raise FileNotFoundError(_NO_DIRECTORY)
+            raise FileNotFoundError(NO_DIRECTORY)
         connection = Connection(
             self._context,
             endpoint,
@@ -698,25 +616,6 @@ class Connections:
         if self._probe:
             self._probe.close()
             self._probe = None
-
-
-_STATES = {
-    ErrorCode.CONNECTION_REFUSED: "connection refused",
-    ErrorCode.UNKNOWN_HOST: "unknown host",
-    ErrorCode.UNREACHABLE: "not connected",
-}
-
-_MOST_SPECIFIC_FIRST = [
-    ErrorCode.UNAVAILABLE,
-    ErrorCode.BAD_VERSION,
-    ErrorCode.NOT_RESPONDING,
-    ErrorCode.ENCRYPTED,
-    ErrorCode.NOT_ENCRYPTED,
-    ErrorCode.HUNG_UP,
-    ErrorCode.CONNECTION_REFUSED,
-    ErrorCode.UNKNOWN_HOST,
-    ErrorCode.UNREACHABLE,
-]
 
 
 class _SharedContext:

@@ -1,0 +1,165 @@
+"""Explains why a client's request failed, from the state of its connections."""
+
+from collections.abc import Mapping
+from typing import Any, Protocol
+
+from ...config import NO_ADDRESS
+from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
+from ...kv.clerk.op import Request
+from ...kv.clerk.op.values import to_seconds
+from ...kv.clerk.outcomes import NEVER, Failed, Unknown
+from ...kv.clerk.router import Router
+from ...messages.errors import ErrorCode
+from ...net.curve import Encryption
+from ...platforms import monotonic
+from .versions import OWN_VERSION
+
+RECENT_S = 2.0
+"""Error messages call a server reachable if it sent a message within this many seconds."""
+
+SHORT_TIMEOUT_S = 0.01
+"""If a request's timeout is shorter than this, its error blames the timeout, not the cluster."""
+
+_LISTS_ADDRESSES = {
+    ErrorCode.UNAUTHENTICATED,
+    ErrorCode.INVALID_CREDENTIALS,
+    ErrorCode.INVALID_KEY,
+}
+NO_DIRECTORY = "it has no address, and its directory is gone or belongs to another user"
+_OUTDATED_KEY = (
+    ", which did not accept the local cluster.key: after a recovery or a key rotation, select the"
+    " data directory that has the new one"
+)
+
+_STATES = {
+    ErrorCode.CONNECTION_REFUSED: "connection refused",
+    ErrorCode.UNKNOWN_HOST: "unknown host",
+    ErrorCode.UNREACHABLE: "not connected",
+}
+
+_MOST_SPECIFIC_FIRST = [
+    ErrorCode.UNAVAILABLE,
+    ErrorCode.BAD_VERSION,
+    ErrorCode.NOT_RESPONDING,
+    ErrorCode.ENCRYPTED,
+    ErrorCode.NOT_ENCRYPTED,
+    ErrorCode.HUNG_UP,
+    ErrorCode.CONNECTION_REFUSED,
+    ErrorCode.UNKNOWN_HOST,
+    ErrorCode.UNREACHABLE,
+]
+
+
+class ConnectionState(Protocol):
+    """What a diagnosis reads from a `Connection`."""
+
+    is_up: bool
+    received_at: float
+
+    def incompatibility(self) -> str: ...
+
+
+class Diagnosis:
+    """Finds the details for an error message. It changes nothing, and sends nothing.
+
+    Args:
+        router: The client's router.
+        encryption: The client's keys and Unix sockets.
+        connections: The client's connections, by endpoint.
+        faults: Why connecting has failed, for the endpoints at which a probe has found out.
+    """
+
+    def __init__(
+        self,
+        router: Router,
+        encryption: Encryption,
+        connections: Mapping[str, ConnectionState],
+        faults: Mapping[str, ErrorCode],
+    ) -> None:
+        self._router = router
+        self._encryption = encryption
+        self._connections = connections
+        self._faults = faults
+
+    def explain(
+        self, outcome: Failed | Unknown, request: Request[Any] | NodeRequest[Any]
+    ) -> tuple[Failed | Unknown, str]:
+        """Return the outcome with its most specific error code, and the details or ""."""
+        is_direct = isinstance(request, NodeRequest)
+        details = ""
+        timeout = NEVER if request.timeout is None else to_seconds(request.timeout, "timeout")
+        if outcome.code is ErrorCode.UNAVAILABLE and timeout < SHORT_TIMEOUT_S:
+            outcome = outcome._replace(code=ErrorCode.TIMEOUT_TOO_SHORT)
+            details = f"it was {timeout:g} s"
+        elif outcome.code is ErrorCode.UNAVAILABLE:
+            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
+            code, details = self._explain_timeout(endpoints, needs_leader=not is_direct)
+            outcome = outcome._replace(code=code)
+            if outcome.region:
+                details += f", for region {outcome.region} (see `kvorum region list`)"
+        elif outcome.code in (ErrorCode.BAD_VERSION, ErrorCode.UNSUPPORTED):
+            endpoints = [request.endpoint] if isinstance(request, NodeRequest) else self._tried()
+            details = "; ".join(filter(None, map(self._incompatibility, endpoints))) or (
+                f"this is {OWN_VERSION}, and `kvorum doctor` shows the nodes' versions"
+            )
+        elif isinstance(request, NodeRequest):
+            details = f"tried {request.endpoint}"
+        elif outcome.code is ErrorCode.CROSS_SHARD:
+            crossing = show_crossing(ranges_of(request.command), self._router.shards.sharding_of)
+            details = f"{crossing}; {cross_shard_advice(request.command)}"
+        elif outcome.code in _LISTS_ADDRESSES:
+            details = f"tried {', '.join(self._tried())}"
+            if outcome.code is ErrorCode.UNAUTHENTICATED and self._router.is_operator:
+                details += _OUTDATED_KEY
+        return outcome, details
+
+    def _incompatibility(self, endpoint: str) -> str:
+        connection = self._connections.get(endpoint)
+        return connection.incompatibility() if connection else ""
+
+    def _tried(self) -> list[str]:
+        endpoints = self._router.endpoints
+        tried = [each for each in endpoints if each in self._connections or self._lacks_key(each)]
+        return tried or list(endpoints)
+
+    def _lacks_key(self, endpoint: str) -> bool:
+        return not self._encryption.trusted and self._encryption.covers(endpoint)
+
+    def _explain_timeout(
+        self, endpoints: list[str], *, needs_leader: bool
+    ) -> tuple[ErrorCode, str]:
+        """Explain why a request to these servers timed out.
+
+        Returns the most specific error code, and text such as "tried host:7101 (connected but
+        silent)".
+        """
+        now = monotonic()
+        codes, states = [], []
+        for endpoint in endpoints:
+            connection = self._connections.get(endpoint)
+            local = self._encryption.socket_of(endpoint)
+            if self._lacks_key(endpoint):
+                code = ErrorCode.UNREACHABLE
+                state = "skipped: it requires public_key"
+            elif not (connection and connection.is_up) and (local or endpoint == NO_ADDRESS):
+                code = ErrorCode.UNREACHABLE
+                state = "not running" if local else NO_DIRECTORY
+            elif not (connection and connection.is_up):
+                code = self._faults.get(endpoint, ErrorCode.UNREACHABLE)
+                state = _STATES.get(code, "handshake failed")
+            elif incompatibility := connection.incompatibility():
+                code = ErrorCode.BAD_VERSION
+                state = incompatibility.removeprefix(f"{endpoint} ")
+            elif needs_leader and endpoint in self._router.lineage.outdated:
+                code = ErrorCode.UNAVAILABLE
+                state = "skipped: it runs on an outdated copy"
+            elif needs_leader and now - connection.received_at < RECENT_S:
+                code = ErrorCode.UNAVAILABLE
+                state = "reachable"
+            else:
+                code = ErrorCode.NOT_RESPONDING
+                state = "connected but silent"
+            codes.append(code)
+            states.append(f"{local or endpoint} ({state})")
+        return min(codes, key=_MOST_SPECIFIC_FIRST.index), f"tried {', '.join(states)}"
