@@ -4,8 +4,6 @@ Every supervisor imports this module, so the parts that draw on a terminal are i
 """
 
 import json
-import math
-import signal
 import sys
 import time
 from contextlib import suppress
@@ -13,17 +11,15 @@ from contextlib import suppress
 import click
 
 from ...client.admin.monitor import ClusterStatus
-from ...cluster.embedded.steward import Steward
 from ...cluster.launch import detach
-from ...cluster.launch.supervisor import Observer, StartupWaiter, Supervisor
+from ...cluster.launch.process import supervise
+from ...cluster.launch.supervisor import StartupWaiter
 from ...cluster.local import data_directory
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.status.members import LocalMonitor
-from ...config import LAUNCHER_RECORD, ConfigError, seconds
+from ...config import ConfigError, seconds
 from ...host.limits import check_process_limits, check_threads
 from ...host.logging import stamp
-from ...host.signals import stop_signals
-from ...host.systemd import Notifier
 from ...platforms import make_directory
 from ..commands import Command
 from ..output import ExitCode, wants_json
@@ -98,8 +94,8 @@ def up(
     if result_fd:
         notify = detach.result_writer(result_fd)
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
-        _supervise(cluster, EventPrinter(cluster.config.logging.format), waiter, embedded=embedded)
-        return
+        printer = EventPrinter(cluster.config.logging.format)
+        raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=embedded))
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
     if background:
@@ -115,12 +111,12 @@ def up(
         location = f"Data and logs are in {cluster.data}"
         lines = [*addresses.lines(with_clients=False), f"Ctrl-C stops the cluster. {location}"]
         with LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
-            _supervise(cluster, live)
+            raise click.exceptions.Exit(supervise(cluster, live))
     else:
         printer = EventPrinter(cluster.config.logging.format)
         if addresses.page:
             printer.on_event(f"web page: {addresses.page}")
-        _supervise(cluster, printer)
+        raise click.exceptions.Exit(supervise(cluster, printer))
 
 
 def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
@@ -154,36 +150,3 @@ def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
         )
     check_threads(len(cluster.local_nodes))
     return cluster
-
-
-def _supervise(
-    cluster: ClusterHandle,
-    observer: Observer,
-    waiter: StartupWaiter | None = None,
-    *,
-    embedded: bool = False,
-) -> None:
-    if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
-        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
-    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
-        (cluster.data / marker).unlink(missing_ok=True)
-    notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
-    waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
-
-    def stop(*_: object) -> None:
-        notifier.stopping()
-        supervisor.request_stop()
-
-    if embedded:
-        observer = Steward(cluster, observer, stop)
-    supervisor = Supervisor(cluster, observer, waiter)
-    for number in stop_signals():
-        signal.signal(number, stop)
-    try:
-        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
-    except OSError:
-        if not embedded:
-            raise
-        # An embedded node must start even on a full disk, so it runs without a record.
-        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
-    raise click.exceptions.Exit(supervisor.run())

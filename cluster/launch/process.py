@@ -1,0 +1,56 @@
+"""Makes this process a data directory's supervisor: takes the lock, and handles signals."""
+
+import math
+import signal
+
+from ...config import LAUNCHER_RECORD, ConfigError
+from ...host.signals import stop_signals
+from ...host.systemd import Notifier
+from ..embedded.steward import Steward
+from ..local import data_directory
+from ..local.handle import ClusterHandle
+from .supervisor import Observer, StartupWaiter, Supervisor
+
+
+def supervise(
+    cluster: ClusterHandle,
+    observer: Observer,
+    waiter: StartupWaiter | None = None,
+    *,
+    embedded: bool = False,
+) -> int:
+    """Run this machine's nodes until the supervisor is stopped, and return its exit code.
+
+    Args:
+        cluster: The cluster, whose data directory and key must exist.
+        observer: Receives the supervisor's events and the cluster's status.
+        waiter: Is told whether the cluster has started. By default, systemd is told.
+        embedded: Whether this is for `kvorum.open`. If so, the caller must already hold the lock.
+
+    Raises:
+        ConfigError: Another supervisor is running in the data directory.
+    """
+    if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
+        raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
+    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
+        (cluster.data / marker).unlink(missing_ok=True)
+    notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
+    waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
+
+    def stop(*_: object) -> None:
+        notifier.stopping()
+        supervisor.request_stop()
+
+    if embedded:
+        observer = Steward(cluster, observer, stop)
+    supervisor = Supervisor(cluster, observer, waiter)
+    for number in stop_signals():
+        signal.signal(number, stop)
+    try:
+        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
+    except OSError:
+        if not embedded:
+            raise
+        # An embedded node must start even on a full disk, so it runs without a record.
+        (cluster.data / LAUNCHER_RECORD).unlink(missing_ok=True)
+    return supervisor.run()
