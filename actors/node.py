@@ -402,6 +402,7 @@ class Node:
         ]
 
     def _counters(self, started_at: int) -> CounterList:
+        """Collect counters on the KVServer's thread, without changing what other threads own."""
         is_disk_hung = self._log_watchdog.is_hung() or self._state_watchdog.is_hung()
         return (
             *measure(self._process.path, started_at),
