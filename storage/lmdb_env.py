@@ -17,7 +17,7 @@ from ..messages.meta import DATABASES
 from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
 from . import lmdb_file
 from .address_space import RAISE_LIMIT_HINT, REGION_MAP_BYTES_MIN, map_sizes
-from .errors import LOG, Damaged, DiskFailed, OutOfAddressSpace, OutOfSpace, StorageUnusable
+from .errors import Damaged, DiskFailed, OutOfAddressSpace, OutOfSpace, StorageUnusable
 from .identity import Identity, decode_identity
 from .lmdb_file import META_PAGES
 from .page_finder import PageFinder
@@ -213,7 +213,12 @@ class Disk:
         self.environment.close()
         try:
             yield
-            self.environment = _open(self.path, info["max_readers"], info["map_size"])
+            self.environment = _open(
+                self.path,
+                info["max_readers"],
+                info["map_size"],
+                metasync=self._lmdb_syncs_meta_page,
+            )
         except (OSError, OutOfSpace, StorageUnusable) as error:
             self._failed = True
             raise DiskFailed(f"cannot {action} the file in {self.path}: {error}") from error
@@ -346,7 +351,7 @@ def open_log(path: Path, identity: Identity, *, must_exist: bool = False) -> lmd
 
     The arguments and errors are those of `open_environment`.
     """
-    environment = open_environment(path, identity, must_exist=must_exist)
+    environment = open_environment(path, identity, must_exist=must_exist, metasync=False)
     try:
         Disk(environment).check_pages()
         _sync_meta_pages(environment)
@@ -379,6 +384,7 @@ def open_environment(
     readers_max: int = READERS_MAX,
     must_exist: bool = False,
     map_bytes: int | None = None,
+    metasync: bool = True,
 ) -> lmdb.Environment:
     """Open an LMDB environment and check its owner, or create it.
 
@@ -389,6 +395,8 @@ def open_environment(
         must_exist: Fail instead of initializing an empty environment.
         map_bytes: The address space to reserve, which limits the size of the file. The default is
             the share of the log or the system region's state.
+        metasync: Whether LMDB syncs the meta page in every commit. If not, `Disk.transaction`
+            decides when to sync it.
 
     Raises:
         Damaged: The environment is damaged.
@@ -405,7 +413,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, map_bytes)
+    environment = _open(path, readers_max, map_bytes, metasync=metasync)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever
@@ -434,13 +442,13 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         source.copy(str(path), compact=True)
     except lmdb.Error as error:
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
-    copy = _open(path, READERS_MAX, source.info()["map_size"])
+    copy = _open(path, READERS_MAX, source.info()["map_size"], metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
         original = decode_identity(txn.get(IDENTITY_KEY, b""))
         txn.put(IDENTITY_KEY, identity._replace(format=original.format).encode())
 
 
-def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
+def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:
     """Open the environment with the largest memory map that the system allows."""
     file = path / "data.mdb"
     # An existing file is opened by the LMDB that wrote it.
@@ -455,7 +463,7 @@ def _open(path: Path, readers_max: int, map_bytes_max: int) -> lmdb.Environment:
                 mode=0o700,  # by default every user of the machine could read all values
                 max_readers=readers_max,
                 max_dbs=DATABASES_MAX,
-                metasync=path.name != LOG,  # for the log, `Disk.transaction` decides
+                metasync=metasync,
                 sync=True,  # if false, a power cut may mix old and new pages
                 writemap=False,  # if true, a full disk would raise SIGBUS
                 **options,

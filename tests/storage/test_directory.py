@@ -19,7 +19,7 @@ from kvorum.storage.address_space import map_sizes
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import DiskFailed, OutOfSpace, StorageUnusable
 from kvorum.storage.identity import FORMAT, Identity
-from kvorum.storage.lmdb_env import Disk, open_environment
+from kvorum.storage.lmdb_env import Disk, open_environment, open_log
 from kvorum.storage.log import LogStore
 from kvorum.storage.state import StateStore
 from tests.storage.fakes import HARD_STATE, IDENTITY, commands, fill
@@ -347,3 +347,15 @@ def run_in_another_process(*lines: str) -> str:
 
 def test_an_identity_defaults_to_the_current_format():
     assert Identity("test", 1) == Identity("test", 1, FORMAT)
+
+
+@pytest.mark.parametrize(
+    ("open_file", "name", "metasync"), [(open_log, "other", False), (open_environment, "log", True)]
+)
+def test_metasync_ignores_the_directory_name_and_survives_reopening(
+    directory, open_file, name, metasync
+):
+    disk = Disk(open_file(directory / name, IDENTITY))
+    disk.reopen()
+    with disk.environment as environment:
+        assert environment.flags()["metasync"] == metasync

@@ -28,7 +28,7 @@ from tests.storage.fakes import (
 
 @pytest.fixture
 def environment(directory: Path) -> Iterator[lmdb.Environment]:
-    opened = open_environment(directory / "log", IDENTITY)
+    opened = open_environment(directory / "log", IDENTITY, metasync=False)
     yield opened
     opened.close()
 
