@@ -1,7 +1,7 @@
 """Runs gateways, such as the web UI, on background threads in a node's process.
 
-A gateway is imported only when its first client connects, so an unused one costs nothing. A
-failure in a gateway never stops the node.
+A gateway is imported when the node starts, because the package may be upgraded while the node runs.
+It starts serving when its first client connects. A failure in a gateway never stops the node.
 """
 
 import select
@@ -21,6 +21,8 @@ RETRY_S = 1.0
 
 STOP_S = 1.0
 """How long a node waits for a gateway to stop. After that, the thread ends with the process."""
+
+Serve = Callable[[socket.socket, socket.socket, Any], None]
 
 
 class Gateway(NamedTuple):
@@ -43,12 +45,17 @@ def run_sidecars(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
     stopping, stop = socket.socketpair()
     threads = []
     for gateway in gateways:
+        try:
+            serve: Serve = import_module(gateway.module).serve
+        except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
+            _log_failure(gateway, log)
+            continue
         listener = None
         try:
             listener = listen(gateway.host, gateway.port)
         except PortUnavailable as error:
             log.event("gateway_unavailable", "warning", gateway=gateway.name, reason=error)
-        arguments = (gateway, listener, stopping, log)
+        arguments = (gateway, serve, listener, stopping, log)
         threads.append(threading.Thread(target=_run, args=arguments, daemon=True))
         threads[-1].start()
     try:
@@ -61,7 +68,11 @@ def run_sidecars(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
 
 
 def _run(
-    gateway: Gateway, listener: socket.socket | None, stopping: socket.socket, log: EventLog
+    gateway: Gateway,
+    serve: Serve,
+    listener: socket.socket | None,
+    stopping: socket.socket,
+    log: EventLog,
 ) -> None:
     while listener is None:
         if select.select([stopping], [], [], RETRY_S)[0]:
@@ -73,9 +84,10 @@ def _run(
         if stopping in readable:
             return
         try:
-            serve: Callable[[socket.socket, socket.socket, Any], None]
-            serve = import_module(gateway.module).serve
             serve(listener, stopping, gateway.settings)
         except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
-            trace = traceback.format_exc()
-            log.event("gateway_failed", "error", gateway=gateway.name, trace=trace)
+            _log_failure(gateway, log)
+
+
+def _log_failure(gateway: Gateway, log: EventLog) -> None:
+    log.event("gateway_failed", "error", gateway=gateway.name, trace=traceback.format_exc())

@@ -3,6 +3,8 @@
 import re
 import subprocess
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import get_type_hints
 
 import pytest
@@ -11,6 +13,8 @@ import kvorum
 from kvorum.client import on_demand
 from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import startup
+from kvorum.gateways.web.security import page_token
+from kvorum.net.keys import follow_key
 
 pytestmark = pytest.mark.slow
 
@@ -55,7 +59,26 @@ def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monke
     assert not modules & {"asyncio", "cronsim", "rich", "kvorum.kv.state.machine"}
     assert "kvorum.client.admin._sync.admin" in modules  # a promotion may come months later
     assert not ours(imported(after))
-    _, after = (tmp_path / "node1.log").read_text().split("node1 starting")
+    before, after = (tmp_path / "node1.log").read_text().split("node1 starting")
+    assert "kvorum.gateways.web.server" not in imported(before)  # the node has no web port
+    assert not ours(imported(after))
+
+
+def test_a_node_loads_its_web_gateway_at_the_start(monkeypatch):
+    monkeypatch.setenv("PYTHONVERBOSE", "1")
+    with kvorum.Cluster(1) as cluster:
+        config = cluster._config
+        node = config.node("node1")
+        token = page_token(follow_key(cluster.directory).current().secret, node.name)
+        for path in ("", "metrics", "api/live", "api/spaces", "api/keys", "api/jobs", "api/leases"):
+            with closing(HTTPConnection(node.host, config.web_port(node), timeout=60)) as web:
+                web.request("GET", f"/{path}?token={token}")
+                with web.getresponse() as response:
+                    assert response.status == 200
+                    assert response.readline()
+        before, after = (cluster.directory / "node1.log").read_text().split("node1 starting")
+
+    assert "kvorum.gateways.web.server" in imported(before)
     assert not ours(imported(after))
 
 

@@ -79,11 +79,11 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         listen_to_parent(partitioned, log)
     else:
         warn_if_config_ignored(cluster)
-    with importing():
-        from ...actors.node import run as run_node  # noqa: PLC0415 - loads the whole server
-
     with ExitStack() as stack:
-        stack.enter_context(run_sidecars(gateways, log))
+        with importing():
+            from ...actors.node import run as run_node  # noqa: PLC0415 - loads the whole server
+
+            stack.enter_context(run_sidecars(gateways, log))  # loads the gateways
         gateway_counters = None
         if config.etcd_port(address):
             command = [*cluster.selector.command("etcd", "sidecar", name), "--"]

@@ -1,4 +1,4 @@
-"""The web gateway's settings, in their own module so that nodes need not import the gateway."""
+"""The web gateway's settings, apart so that a node without a web port need not import the rest."""
 
 from collections.abc import Callable
 from typing import Any, NamedTuple

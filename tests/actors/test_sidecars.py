@@ -31,12 +31,19 @@ def port() -> int:
         return number
 
 
-def test_a_gateway_is_imported_on_first_use_and_its_failure_is_logged(port, monkeypatch, capsys):
+def test_a_gateway_that_cannot_be_imported_is_logged_at_the_start(port, capsys):
+    log = EventLog("node1", "info", "human")
+    with run_sidecars([Gateway("web", HOST, port, "no_such_gateway", None)], log):
+        assert "No module named" in capsys.readouterr().err
+
+
+def test_a_gateway_is_imported_at_the_start_and_its_failure_is_logged(port, monkeypatch, capsys):
     module = ModuleType("a_gateway")
+    module.serve = greet_once  # type: ignore[attr-defined]
+    monkeypatch.setitem(sys.modules, "a_gateway", module)
     log = EventLog("node1", "info", "human")
     with run_sidecars([Gateway("web", HOST, port, "a_gateway", b"hello")], log):
-        monkeypatch.setitem(sys.modules, "a_gateway", module)
-        module.serve = greet_once  # type: ignore[attr-defined]
+        monkeypatch.delitem(sys.modules, "a_gateway")
         with socket.create_connection((HOST, port)) as client:
             assert client.recv(9) == b"hello"
 
