@@ -1,7 +1,8 @@
-"""The states in which a supervisor reports its nodes' processes, and waiting for a process."""
+"""What a supervisor reports about its nodes' processes, and waiting for a process."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from enum import Enum
 
 POLL_INTERVAL_S = 0.02
@@ -22,6 +23,34 @@ class ChildState(Enum):
 
 SERVING_STATES = {ChildState.RUNNING, ChildState.PARTITIONED}
 """States in which a node should respond to clients."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class ProcessReport:
+    """A supervisor's report on one node's process.
+
+    The fields' names are sent as JSON, also to commands and nodes of other versions.
+    """
+
+    state: ChildState
+    since_ms: int = 0  # the Unix time at which `state` began
+    pid: int | None
+    reason: str  # why the process last exited unexpectedly
+    responds: bool = False  # to the supervisor's status requests
+    waiting_reason: str = ""  # why the node cannot form or join the cluster yet
+    is_starting_or_stopping: bool | None = None  # None if an older supervisor did not report it
+
+
+Processes = Mapping[str, ProcessReport]
+"""The supervisor's report on each of its processes, by node name."""
+
+
+@dataclass(frozen=True)
+class SupervisorResponse:
+    """Either why a supervisor refused a request, or its processes after the request."""
+
+    error: str = ""
+    nodes: Processes = field(default_factory=dict)
 
 
 def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:

@@ -26,9 +26,9 @@ def start_in_background(cluster: ClusterHandle, addresses: Addresses, timeout: f
         raise error_type(f"the cluster did not start: {reason}")
     reports = cluster.request("report")
     for name, node in reports.items():
-        if node["state"] != ChildState.RUNNING.value:
+        if node.state is not ChildState.RUNNING:
             warn(operations.describe_failure(name, node))
-    waiting_reasons = {node["waiting_reason"] for node in reports.values()}
+    waiting_reasons = {node.waiting_reason for node in reports.values()}
     for reason in sorted(waiting_reasons - {""}):
         warn(reason)
     config = cluster.config

@@ -3,11 +3,15 @@
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
-from ...host.processes import SERVING_STATES, ChildState
+from ...host.processes import (
+    SERVING_STATES,
+    ChildState,
+    Processes,
+)
 from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.hello import DAMAGED_ROLE, MemberStage
@@ -39,9 +43,6 @@ NON_MEMBER = "non-member"
 """The membership of a node that is configured, but is not in the member list."""
 
 _UNNAMED = "node {}"  # a real name cannot contain a space
-
-Processes = Mapping[str, Mapping[str, Any]]
-"""The supervisor's report on each of its processes, by node name."""
 
 
 @dataclass
@@ -340,13 +341,13 @@ class ClusterMonitor:
             node.incompatibility = versions.get(address.client, "")
             process = processes.get(address.name) if processes else None
             if process:
-                if node.pid != process["pid"]:
+                if node.pid != process.pid:
                     node.report = None  # it is from before a restart
-                node.state = ChildState(process["state"])
-                node.pid = process["pid"]
-                node.since_ms = process.get("since_ms", 0)
+                node.state = process.state
+                node.pid = process.pid
+                node.since_ms = process.since_ms
                 if node.state in {ChildState.WAITING, ChildState.REFUSED}:
-                    node.exit_reason = process["reason"]
+                    node.exit_reason = process.reason
             node.has_internal_error = self.poller.has_internal_error(address.client)
             is_reachable = self.poller.is_reachable(address.client)
             if address.client not in reports and not node.incompatibility:

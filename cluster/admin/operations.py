@@ -11,14 +11,13 @@ from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
-from ...host.processes import ChildState
+from ...host.processes import SERVING_STATES, ChildState, ProcessReport
 from ...messages.client import Status
 from ...net.curve import NoPublicKey
 from ...net.keys import read_cluster_id
 from ...platforms import command_line
 from ..embedded import startup
 from ..local import data_directory
-from ..local.control import Report
 from ..local.handle import ClusterHandle, OperationError
 from ..status.members import LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
@@ -27,20 +26,20 @@ from . import safety
 ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05
 
-_IS_COMPLETE: dict[str, Callable[[Report, Report], bool]] = {
-    "start": lambda report, _: report["responds"],
-    "stop": lambda report, _: report["state"] == "stopped",
-    "restart": lambda report, before: report["responds"] and report["pid"] != before["pid"],
-    "kill": lambda report, before: report["pid"] != before["pid"],
-    "crash": lambda report, _: not report["pid"],
-    "pause": lambda report, _: report["state"] == "paused",
-    "resume": lambda report, _: report["state"] in {"running", "partitioned"},
-    "partition": lambda report, _: report["state"] == "partitioned",
-    "heal": lambda report, _: report["state"] == "running",
+_IS_COMPLETE: dict[str, Callable[[ProcessReport, int | None], bool]] = {
+    "start": lambda report, _: report.responds,
+    "stop": lambda report, _: report.state is ChildState.STOPPED,
+    "restart": lambda report, pid_before: report.responds and report.pid != pid_before,
+    "kill": lambda report, pid_before: report.pid != pid_before,
+    "crash": lambda report, _: not report.pid,
+    "pause": lambda report, _: report.state is ChildState.PAUSED,
+    "resume": lambda report, _: report.state in SERVING_STATES,
+    "partition": lambda report, _: report.state is ChildState.PARTITIONED,
+    "heal": lambda report, _: report.state is ChildState.RUNNING,
 }
 """Maps each action to a function that checks whether the action has taken effect.
 
-The function is given the supervisor's current report of the node, and the report from before.
+The function is given the supervisor's current report of the node, and its process ID from before.
 """
 
 
@@ -63,19 +62,23 @@ def apply_action(
         with nullcontext() if is_locked else startup.startup_lock(cluster.data):
             startup.restart(cluster)
         return ChildState.RUNNING
-    before = cluster.request("report").get(name, {})
+    before = cluster.request("report").get(name)
+    pid_before = before.pid if before else None
     cluster.request(action, name)
     deadline = time.monotonic() + ACTION_TIMEOUT_S
-    while not _IS_COMPLETE[action](report := cluster.request("report")[name], before):
-        if action in {"start", "restart"} and report["state"] in {"refused", "waiting"}:
+    while not _IS_COMPLETE[action](report := cluster.request("report")[name], pid_before):
+        if action in {"start", "restart"} and report.state in {
+            ChildState.REFUSED,
+            ChildState.WAITING,
+        }:
             raise OperationError(describe_failure(name, report))
         if time.monotonic() >= deadline:
             raise OperationError(
-                f"{name} is still {report['state']} after {ACTION_TIMEOUT_S:g} s:"
+                f"{name} is still {report.state.value} after {ACTION_TIMEOUT_S:g} s:"
                 f" see `kvorum logs {name}`"
             )
         time.sleep(POLL_INTERVAL_S)
-    return ChildState(report["state"])
+    return report.state
 
 
 def _needs_new_supervisor(cluster: ClusterHandle, action: str, name: str) -> bool:
@@ -89,11 +92,11 @@ def _needs_new_supervisor(cluster: ClusterHandle, action: str, name: str) -> boo
     return action == "restart" and is_daemon and len(cluster.local_nodes) == 1
 
 
-def describe_failure(name: str, report: Report) -> str:
+def describe_failure(name: str, report: ProcessReport) -> str:
     """Explain why a node is not running, given the process state that the supervisor reported."""
-    state, reason = report["state"], report["reason"]
-    summary = "refused to start" if state == ChildState.REFUSED.value else f"is {state}"
-    return f"{name} {summary}: {reason}" if reason else f"{name} {summary}"
+    has_refused = report.state is ChildState.REFUSED
+    summary = "refused to start" if has_refused else f"is {report.state.value}"
+    return f"{name} {summary}: {report.reason}" if report.reason else f"{name} {summary}"
 
 
 def apply_checked_action(cluster: ClusterHandle, action: str, name: str) -> ChildState:

@@ -129,9 +129,9 @@ def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
                 ) from None
             time.sleep(POLL_INTERVAL_S)
         else:
-            if report and report["state"] == ChildState.REFUSED.value:
-                raise OpenError(f"the node in {cluster.data} did not start: {report['reason']}")
-            is_changing = report and report.get("is_starting_or_stopping")
+            if report and report.state is ChildState.REFUSED:
+                raise OpenError(f"the node in {cluster.data} did not start: {report.reason}")
+            is_changing = report and report.is_starting_or_stopping
             if not is_changing or time.monotonic() >= settled_by:
                 return True
             time.sleep(POLL_INTERVAL_S)

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -12,12 +13,18 @@ from ...client.admin.status import (
 from ...config import NodeAddress, is_loopback
 from ...host.first_start import is_first_start
 from ...host.members_file import write_members_file
-from ...host.processes import SERVING_STATES, ChildState
+from ...host.processes import (
+    SERVING_STATES,
+    ChildState,
+    Processes,
+    ProcessReport,
+    SupervisorResponse,
+)
 from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
 from ..local.child import REFUSED_CODE, Child, RestartPolicy
-from ..local.control import ControlSocket, Report
+from ..local.control import ControlSocket
 from ..local.handle import ClusterHandle
 from ..local.logs import log_path, rotate_log
 
@@ -200,31 +207,40 @@ class Supervisor:
             elif child.state is not ChildState.REFUSED:  # keep this state for the last update
                 child.stop(now)
 
-    def _handle(self, action: str, name: str) -> Report:
+    def _handle(self, action: str, name: str) -> SupervisorResponse:
         if action == "down":
             self.request_stop()
         elif action != "report":
             child = self._children.get(name)
             if action not in ACTIONS:
-                return {"error": f"unknown action {action}"}
+                return SupervisorResponse(error=f"unknown action {action}")
             if child is None:
-                return {"error": f"{name} does not run on this machine"}
+                return SupervisorResponse(error=f"{name} does not run on this machine")
             if self._stops_handled:
-                return {"error": "the cluster is stopping"}
+                return SupervisorResponse(error="the cluster is stopping")
             if not child.allows(action):
-                return {"error": f"cannot {action} {name}: it is {child.state.value}"}
+                return SupervisorResponse(
+                    error=f"cannot {action} {name}: it is {child.state.value}"
+                )
             self._emit(ACTIONS[action](child, time.monotonic()))
-        reports = self._processes()
-        for report in reports.values():
-            is_starting = not self._has_started and report["state"] == ChildState.RUNNING.value
-            report["is_starting_or_stopping"] = is_starting or self._stops_requested > 0
-        for node in self._monitor.status(reports).nodes:
-            if node.state and node.report:
-                reports[node.name] |= {
-                    "responds": True,
-                    "waiting_reason": node.report.status.reason,
-                }
-        return {"error": "", "nodes": reports}
+        return SupervisorResponse(nodes=self._reports())
+
+    def _reports(self) -> Processes:
+        """Return `_processes`, with what the nodes and the supervisor itself are doing."""
+        processes = self._processes()
+        nodes = self._monitor.status(processes).nodes
+        statuses = {node.name: node.report.status for node in nodes if node.report}
+        reports = {}
+        for name, process in processes.items():
+            status = statuses.get(name)
+            is_starting = not self._has_started and process.state is ChildState.RUNNING
+            reports[name] = replace(
+                process,
+                responds=status is not None,
+                waiting_reason=status.reason if status else "",
+                is_starting_or_stopping=is_starting or self._stops_requested > 0,
+            )
+        return reports
 
     def _track_members(self, now: float) -> None:
         """Start, restart and stop node processes as members are added, moved and removed."""
@@ -258,16 +274,11 @@ class Supervisor:
             has_moved = name in previous_names
             self._emit(child.restart(now) if has_moved else child.start(now))
 
-    def _processes(self) -> dict[str, Report]:
+    def _processes(self) -> Processes:
         return {
-            name: {
-                "state": child.state.value,
-                "since_ms": child.since_ms,
-                "pid": child.pid,
-                "reason": child.reason,
-                "responds": False,
-                "waiting_reason": "",
-            }
+            name: ProcessReport(
+                state=child.state, since_ms=child.since_ms, pid=child.pid, reason=child.reason
+            )
             for name, child in self._children.items()
         }
 

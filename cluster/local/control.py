@@ -6,12 +6,12 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import zmq
 
 from ...actors.loop import send
+from ...host.processes import SupervisorResponse
 from ...net.local import SocketFile
 from ...net.sockets import Context, local_dealer, local_router
 from ...platforms import short_path
@@ -20,8 +20,16 @@ from .data_directory import SOCKET, has_supervisor
 REQUESTS_PER_TURN_MAX = 64
 LIVENESS_CHECK_MS = 100
 
-Report = dict[str, Any]
-"""A supervisor's response, or the part of it that describes one node, as a JSON object."""
+
+def encode_response(response: SupervisorResponse) -> bytes:
+    """Encode a response as JSON. A refusal has no `nodes`."""
+    fields = {"error": response.error} if response.error else msgspec.to_builtins(response)
+    return json.dumps(fields).encode()
+
+
+def decode_response(body: bytes) -> SupervisorResponse:
+    """Decode a response, ignoring the fields that a later version has added."""
+    return msgspec.convert(json.loads(body), SupervisorResponse)
 
 
 class ControlSocket:
@@ -39,7 +47,7 @@ class ControlSocket:
         self._socket = local_router(self._context, self._endpoint)
         self._file = SocketFile(path, data)
 
-    def serve(self, timeout_s: float, handle: Callable[[str, str], Report]) -> None:
+    def serve(self, timeout_s: float, handle: Callable[[str, str], SupervisorResponse]) -> None:
         """Wait up to `timeout_s` for a request, then answer those that have arrived.
 
         `handle` gets an action, such as "stop", and a node's name, which is empty if the action
@@ -56,14 +64,14 @@ class ControlSocket:
                 action, node = msgspec.json.decode(body, type=tuple[str, str])
             except (ValueError, msgspec.DecodeError):
                 continue
-            send(self._socket, [sender, json.dumps(handle(action, node)).encode()])
+            send(self._socket, [sender, encode_response(handle(action, node))])
 
     def close(self) -> None:
         self._context.destroy(linger=0)
         self._resources.close()
 
 
-def send_request(data: Path, action: str, node: str, timeout_s: float) -> Report | None:
+def send_request(data: Path, action: str, node: str, timeout_s: float) -> SupervisorResponse | None:
     """Send one request to a directory's supervisor. Return None if it exits or does not respond."""
     context: Context = zmq.Context()
     deadline = time.monotonic() + timeout_s
@@ -75,7 +83,6 @@ def send_request(data: Path, action: str, node: str, timeout_s: float) -> Report
             while not socket.poll(LIVENESS_CHECK_MS):
                 if time.monotonic() >= deadline or not has_supervisor(data):
                     return None
-            report: Report = json.loads(socket.recv_multipart()[0])
-            return report
+            return decode_response(socket.recv_multipart()[0])
         finally:
             context.destroy(linger=0)

@@ -20,13 +20,13 @@ from ...config import (
 )
 from ...host.first_start import mark_first_start
 from ...host.members_file import KnownMembers, read_known_members
-from ...host.processes import wait_until
+from ...host.processes import Processes, wait_until
 from ...net.addresses import is_local
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
 from ...platforms import pid_namespace
 from ...storage.identity import node_directories
-from .control import Report, send_request
+from .control import send_request
 from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
@@ -184,7 +184,7 @@ class ClusterHandle(NamedTuple):
         variables = setting_variables(os.environ)
         return LauncherRecord(os.getpid(), pid_namespace(), file, *options, clients, variables)
 
-    def request(self, action: str, node: str = "") -> Report:
+    def request(self, action: str, node: str = "") -> Processes:
         """Send a command to the supervisor. Return a dict from node name to process state.
 
         Raises:
@@ -199,12 +199,11 @@ class ClusterHandle(NamedTuple):
         response = send_request(self.data, action, node, SUPERVISOR_TIMEOUT_S)
         if response is None:
             raise NoSupervisorError(f"the supervisor of {self.data} is not responding")
-        if response["error"]:
-            raise ConfigError(response["error"])
-        reports: Report = response["nodes"]
-        return reports
+        if response.error:
+            raise ConfigError(response.error)
+        return response.nodes
 
-    def reports(self) -> Report:
+    def reports(self) -> Processes:
         """Ask the supervisor for the state of each node's process, keyed by node name.
 
         Returns {} if no supervisor (the `kvorum up` process) is running.

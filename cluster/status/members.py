@@ -5,19 +5,14 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...client.admin.monitor import (
-    ClusterMonitor,
-    ClusterStatus,
-    Processes,
-    identify,
-)
+from ...client.admin.monitor import ClusterMonitor, ClusterStatus, identify
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
 from ...client.admin.progress import ProgressWait
 from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
-from ...host.processes import ChildState
+from ...host.processes import ChildState, Processes
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
 from ..local.handle import ClusterHandle
@@ -162,8 +157,8 @@ class LocalMonitor(ClusterMonitor):
 
     def _check_started(self, node: NodeAddress) -> None:
         report = self._cluster.reports().get(node.name)
-        if report and report["state"] == ChildState.REFUSED.value:
-            raise ConfigError(f"{node.name} refused to start: {report['reason']}")
+        if report and report.state is ChildState.REFUSED:
+            raise ConfigError(f"{node.name} refused to start: {report.reason}")
 
 
 def query_nodes(cluster: ClusterHandle) -> dict[str, NodeReport]:

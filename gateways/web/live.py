@@ -12,12 +12,13 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
-from ...client.admin.monitor import ClusterMonitor, NodeStatus, Processes
+from ...client.admin.monitor import ClusterMonitor, NodeStatus
 from ...client.admin.nodes import read_clients, read_peers, read_raft_view, read_samples
 from ...client.admin.region_admin import read_catalog
 from ...client.link import perform
 from ...client.steps import ClientSteps
 from ...host.members_file import KnownMembers, Nodes
+from ...host.processes import Processes
 from ...version import __version__
 from .model.cluster import ClusterModel
 from .model.history import history
@@ -288,7 +289,7 @@ class LiveCluster:
 
     async def _poll_supervisor(self, request: SupervisorRequest) -> None:
         report = await asyncio.to_thread(request, "report", "", TIMEOUT_S)
-        self._processes = report["nodes"] if report else {}
+        self._processes = report.nodes if report else {}
 
     def _broadcast(self) -> None:
         frame = self._model.next_frame(_now_us()) | {"cluster": self._cluster_info}

@@ -191,8 +191,8 @@ class Page:
         )
         if report is None:
             return message(409, "the supervisor did not respond")
-        if report["error"]:
-            return message(409, report["error"])
+        if report.error:
+            return message(409, report.error)
         return message(200, action.confirmation.format(node))
 
     async def _region_frames(self, region: int) -> AsyncGenerator[bytes, None]:

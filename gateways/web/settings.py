@@ -1,14 +1,12 @@
 """The web gateway's settings, in their own module so that nodes need not import the gateway."""
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ...config import Config, NodeAddress
+from ...host.processes import SupervisorResponse
 
-Report = dict[str, Any]
-"""A supervisor's JSON response, or the part of it that describes one node."""
-
-SupervisorRequest = Callable[[str, str, float], Report | None]
+SupervisorRequest = Callable[[str, str, float], SupervisorResponse | None]
 """A blocking function that sends `(action, node, timeout_s)` to the supervisor.
 
 It returns the supervisor's response, or None on timeout.

@@ -39,7 +39,7 @@ class Site(Deployment):
 
     def pids(self) -> list[int]:
         reports = ClusterHandle.select(Selector(data=self.directory / "data")).reports()
-        return [report["pid"] for report in reports.values() if report["pid"]]
+        return [report.pid for report in reports.values() if report.pid]
 
     def spawn(self, program: str, *words: str) -> subprocess.Popen[str]:
         """Start `kvorum` or `clerk`. Its standard error goes to its standard output."""
