@@ -21,6 +21,10 @@ from prometheus_client.registry import Collector
 
 from ..client import Status
 from ..client.admin.problems import ETCD_READINESS
+from ..messages.health import (
+    NodeHealth,
+    health_of,
+)
 from ..version import __version__
 from .readiness import readiness_problem
 
@@ -314,11 +318,11 @@ def certificate_metrics(counters: Counters) -> Iterator[Metric]:
             yield GaugeMetricFamily(definition.name, definition.help, value)
 
 
-def _status_counters(status: Status, counters: Counters) -> Counters:
+def _status_counters(status: Status, health: NodeHealth) -> Counters:
     kinds = [kind for kind, _ in status.members]
     return {
         # The alerts count the ready nodes towards the quorum, which needs no gateway.
-        "ready": not readiness_problem(status, counters, excluded=[ETCD_READINESS]),
+        "ready": not readiness_problem(status, health, excluded=[ETCD_READINESS]),
         "is_leader": status.role == "leader",
         "has_leader": status.leader != 0,
         "term": status.term,
@@ -335,9 +339,10 @@ class NodeMetrics(Collector):
 
     def __init__(self, status: Status | None, counters: Counters) -> None:
         self._status = status
-        derived = _status_counters(status, counters) if status else {}
+        self._health = health_of(counters)
+        derived = _status_counters(status, self._health) if status else {}
         self._counters = {**derived, **counters}
-        if backup_time_s := counters.get("backup_time_s"):
+        if backup_time_s := self._health.backup_time_s:
             self._counters["backup_age_s"] = max(0, int(time.time()) - backup_time_s)
 
     def collect(self) -> Iterator[Metric]:
@@ -346,7 +351,7 @@ class NodeMetrics(Collector):
         if self._status:
             info.add_metric((self._status.cluster, self._status.name, __version__), 1)
         yield info
-        has_regions = "regions" in self._counters
+        has_regions = self._health.regions.total is not None
         counters = COUNTERS + REGION_COUNTERS if has_regions else COUNTERS
         gauges = GAUGES + REGION_GAUGES if has_regions else GAUGES
         for definition in counters:

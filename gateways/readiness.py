@@ -1,9 +1,10 @@
 """Liveness and readiness checks for Kubernetes and load balancers."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from ..client import Status
 from ..client.admin.problems import closed_problem, node_problems
+from ..messages.health import NodeHealth, RegionsReport
 
 UNAPPLIED_MAX = 1_000
 """The most committed but unapplied entries that a node may have and still report ready.
@@ -21,24 +22,21 @@ def health_problem(status: Status | None) -> str:
     return "" if status else "the node does not respond on its client port"
 
 
-def region_summary(counters: Mapping[str, int]) -> str:
+def region_summary(regions: RegionsReport) -> str:
     """Return a line that counts the regions, and those without a leader or enough replicas.
 
     The result is "" if there are no sharded spaces. The last two counts are "unknown" unless
-    `counters` come from the leader of the system region (the main Raft group).
+    `regions` comes from the leader of the system region (the main Raft group).
     """
-    if "regions" not in counters:
+    if regions.total is None:
         return ""
-    without_leader = counters.get("regions_without_leader", "unknown")
-    short = counters.get("regions_short_of_replicas", "unknown")
-    return (
-        f"regions: {counters['regions']}, without a leader: {without_leader},"
-        f" short of replicas: {short}"
-    )
+    leaderless = "unknown" if regions.without_leader is None else regions.without_leader
+    short = "unknown" if regions.short_of_replicas is None else regions.short_of_replicas
+    return f"regions: {regions.total}, without a leader: {leaderless}, short of replicas: {short}"
 
 
 def readiness_problem(
-    status: Status | None, counters: Mapping[str, int], excluded: Collection[str] = ()
+    status: Status | None, health: NodeHealth, excluded: Collection[str] = ()
 ) -> str:
     """Return why the node cannot serve clients now, or an empty string if it can.
 
@@ -46,7 +44,7 @@ def readiness_problem(
     """
     if status is None or status.reason:
         return status.reason if status else health_problem(status)
-    for problem in node_problems(counters):
+    for problem in node_problems(health):
         if problem.readiness_check and problem.readiness_check not in excluded:
             return problem.detail
     closed = closed_problem(status.importing)

@@ -7,6 +7,7 @@ often they are sent, so the single number `WriteResponse.through` acknowledges a
 Reads are idempotent and need only a request ID.
 """
 
+from collections.abc import Mapping
 from typing import Annotated, Any, NamedTuple
 
 from msgspec import Meta
@@ -490,6 +491,20 @@ class DefragmentResponse(NamedTuple):
 
     request_id: Natural
     error: str  # why a file was left as it is; empty if all were replaced
+
+
+class ReportedVersion(NamedTuple):
+    """The versions that a node reports in its `Counters`."""
+
+    release: str | None  # of Kvorum; None if the node did not report it
+    protocol: int
+
+
+def reported_version(counters: Mapping[str, int]) -> ReportedVersion:
+    """Return a node's versions. Only the first protocol did not report its number."""
+    names = (name for name in counters if name.startswith(VERSION_PREFIX))
+    releases = (name.removeprefix(VERSION_PREFIX) for name in names)
+    return ReportedVersion(release=next(releases, None), protocol=counters.get("protocol", 1))
 
 
 class Durations:

@@ -4,6 +4,7 @@ The reasons depend on the controller's timers, so only the leader of the system 
 It reports each as a counter, such as `region_waiting 7 split no_disk_space`.
 """
 
+import re
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Literal, NamedTuple
@@ -11,6 +12,7 @@ from typing import Literal, NamedTuple
 from .client import CounterList
 
 WAITING_PREFIX = "region_waiting "
+_WAITING = re.compile(rf"{WAITING_PREFIX}(\d+) (\S+) (.+)")
 
 Change = Literal["split", "merge", "repair"]
 
@@ -73,8 +75,11 @@ def wait_counters(waits: Waits) -> CounterList:
     )
 
 
-def reported_waits(counters: Iterable[str], region: int) -> list[ReportedWait]:
-    """Return a region's changes that wait, given the names of the leader's counters."""
-    prefix = f"{WAITING_PREFIX}{region} "
-    own = (name.removeprefix(prefix) for name in counters if name.startswith(prefix))
-    return [ReportedWait(*words.split(maxsplit=1)) for words in own]
+def reported_waits(counters: Iterable[str]) -> dict[int, list[ReportedWait]]:
+    """Return the changes that wait, by region ID, given the names of the leader's counters."""
+    waits: dict[int, list[ReportedWait]] = {}
+    for name in counters:
+        if match := _WAITING.fullmatch(name):
+            region, change, reason = match.groups()
+            waits.setdefault(int(region), []).append(ReportedWait(change, reason))
+    return waits

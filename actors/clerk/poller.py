@@ -31,6 +31,11 @@ from ...messages.client import (
     ZonesRequest,
 )
 from ...messages.errors import ErrorCode
+from ...messages.health import (
+    NOT_REPORTED,
+    NodeHealth,
+    health_of,
+)
 from ...net.curve import WITHOUT_KEY, Encryption
 from ...platforms import monotonic
 from .connections import Connections, Target
@@ -54,7 +59,6 @@ COUNTERS_INTERVAL_S = 1.0
 """The interval between polls of a node's counters, which cost more to produce than its status."""
 
 _ANY_READ = (encode(op.get("-").command),)
-_ZONED_MEMBERS = "zoned_members"
 
 
 class Rates(NamedTuple):
@@ -87,7 +91,7 @@ def rates_between(before: Mapping[str, int], after: Mapping[str, int], seconds: 
 
 
 class NodeReport(NamedTuple):
-    """A node's latest status, member list, counters and rates, as collected by polling."""
+    """A node's latest status, member list, metrics and health, as collected by polling."""
 
     status: Status
     received_at: float
@@ -95,11 +99,12 @@ class NodeReport(NamedTuple):
     counters: Mapping[str, int] = MappingProxyType({})
     rates: Rates = NO_RATES  # between the last two readings of `counters`
     zones: Mapping[int, str] = MappingProxyType({})  # of the members; polled after `counters`
+    health: NodeHealth = NOT_REPORTED  # converted from `counters`
 
     @property
     def awaits_zones(self) -> bool:
         """Whether the node knows of zones, but has not listed them yet."""
-        return _ZONED_MEMBERS in self.counters and not self.zones
+        return bool(self.health.zoned_members) and not self.zones
 
 
 class _Silence(NamedTuple):
@@ -341,12 +346,13 @@ class _PolledNode:
         self._members: tuple[ListedMember, ...] = ()
         self._counters: Mapping[str, int] = {}
         self._counters_at = -NEVER
+        self._health = NOT_REPORTED
         self._rates = NO_RATES
         self._zones: Mapping[int, str] = {}
 
     @property
     def has_zones(self) -> bool:
-        return _ZONED_MEMBERS in self._counters
+        return bool(self._health.zoned_members)
 
     def on_connection(self, *, is_accepted: bool) -> None:
         now = monotonic()
@@ -376,12 +382,15 @@ class _PolledNode:
         elif isinstance(response, Counters):
             before = self._counters
             self._counters = dict(response.counters)
+            self._health = health_of(self._counters)
             self._rates = rates_between(before, self._counters, now - self._counters_at)
             self._counters_at = now
             if not self.has_zones:
                 self._zones = {}
             if self.report:
-                self.report = self.report._replace(counters=self._counters, rates=self._rates)
+                self.report = self.report._replace(
+                    counters=self._counters, rates=self._rates, health=self._health
+                )
         elif isinstance(response, ZoneList):
             self._zones = dict(response.zones)
             if self.report:
@@ -390,7 +399,7 @@ class _PolledNode:
             self.asked_at = NEVER
             self.patience.on_response(now)
             self.report = NodeReport(
-                response, now, self._members, self._counters, self._rates, self._zones
+                response, now, self._members, self._counters, self._rates, self._zones, self._health
             )
 
 

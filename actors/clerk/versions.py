@@ -2,10 +2,10 @@
 
 from ...messages.client import (
     VERSION,
-    VERSION_PREFIX,
     Counters,
     CountersRequest,
     ErrorResponse,
+    reported_version,
 )
 from ...messages.client_codec import encode
 from ...messages.errors import ErrorCode
@@ -30,6 +30,5 @@ def is_misunderstanding(reply: ErrorResponse) -> bool:
 
 def version_of(reply: Counters) -> str:
     """Describe a server's version, given its response to `VERSION_REQUEST`."""
-    counters = dict(reply.counters)
-    name = next((name for name in counters if name.startswith(VERSION_PREFIX)), "unknown")
-    return _describe(name.removeprefix(VERSION_PREFIX), counters.get("protocol", 1))
+    version = reported_version(dict(reply.counters))
+    return _describe(version.release or "unknown", version.protocol)

@@ -22,6 +22,9 @@ from ...cluster.status.regions import (
     show_key,
 )
 from ...config import ConfigError, seconds
+from ...messages.health import (
+    health_of,
+)
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field
 from ..commands import Group, as_invalid_input
@@ -355,9 +358,10 @@ def _check_can_host(regions: RegionMap, node: int) -> None:
 
 def _check_has_room(clerk: Clerk, regions: RegionMap, info: RegionInfo, node: int) -> None:
     counters = clerk.admin.counters(regions.members.endpoint(node), timeout=TIMEOUT_S)
-    needed = info.size + counters.get("disk_reserve_bytes", 0)
-    free = counters.get("disk_free_bytes", needed)
-    if free < needed:
+    health = health_of(counters)
+    needed = info.size + (health.settings.disk_reserve_bytes or 0)
+    free = health.disk.free_bytes
+    if free is not None and free < needed:
         raise ConfigError(
             f"region {info.id} needs at least {format_bytes(needed)} of free disk space, but"
             f" {regions.name(node)} has {format_bytes(free)}: free some, or choose another node"

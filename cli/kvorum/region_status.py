@@ -21,9 +21,9 @@ def summary(view: ClusterStatus, regions: RegionMap | None) -> Text | None:
         total = len(regions.serving)
         leaderless = len(regions.leaderless)
     else:
-        counters = view.counters(view.leader or min(view.statuses, default=0))
-        total = counters.get("regions", 0)
-        leaderless = counters.get("regions_without_leader", 0)
+        reported = view.health(view.leader or min(view.statuses, default=0)).regions
+        total = reported.total or 0
+        leaderless = reported.without_leader or 0
     if not total:
         return None
     count = f"{total:,} region{'s' * (total != 1)}"

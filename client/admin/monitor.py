@@ -14,6 +14,10 @@ from ...host.processes import (
 )
 from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
+from ...messages.health import (
+    NOT_REPORTED,
+    NodeHealth,
+)
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
 from ...platforms import monotonic
@@ -93,7 +97,7 @@ class NodeStatus:
         """What is known to be wrong. Most of that comes from the node's counters."""
         problems = [self.failed_entry] if self.failed_entry else []
         if self.report:
-            problems += node_problems(self.report.counters)
+            problems += node_problems(self.report.health)
         if self.has_internal_error and INTERNAL_ERRORS not in problems:
             problems.append(INTERNAL_ERRORS)
         return problems
@@ -262,9 +266,10 @@ class ClusterStatus(NamedTuple):
         """Return the `host:port` on which one of `nodes` serves clients."""
         return next(each.endpoint for each in self.nodes if each.id == node)
 
-    def counters(self, node: int) -> Mapping[str, int]:
-        """Return a node's counters. They are empty if it is down, or was not asked for them."""
-        return next((n.report.counters for n in self.nodes if n.id == node and n.report), {})
+    def health(self, node: int) -> NodeHealth:
+        """Return a node's health, or `NOT_REPORTED` if it is down or was not asked for counters."""
+        reports = (each.report for each in self.nodes if each.id == node)
+        return next((report.health for report in reports if report), NOT_REPORTED)
 
     def lag(self, node: NodeStatus) -> int | None:
         """Return how many committed entries a node has not applied, or None if it is down."""
@@ -282,7 +287,7 @@ class ClusterMonitor:
         known: The cluster's ID, and how its membership is known to differ from `nodes`.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for the requests of `poller` that need one.
-        with_counters: Whether reports include the nodes' counters, and the status has the zones.
+        with_counters: Whether reports have counters and health, and the status has the zones.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
         timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
 

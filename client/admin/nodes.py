@@ -10,6 +10,9 @@ from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...kv.clerk.op.values import Duration
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
+from ...messages.health import (
+    health_of,
+)
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, InternalError, NotApplied, WrongVersion
@@ -100,7 +103,7 @@ def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
     `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
     """
     counters: wire.Counters = yield from ask(endpoint, wire.CountersRequest, timeout)
-    if "can_defragment" not in dict(counters.counters):
+    if not health_of(dict(counters.counters)).can_defragment:
         return ""
     yield from _log_in(endpoint, timeout)
     response: wire.DefragmentResponse = yield from ask(

@@ -5,12 +5,16 @@ they agree on what is wrong.
 """
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ...host.failed_entry import FailedEntry
 from ...host.gateway_health import EXPIRY_WARNING_S, GatewayState
+from ...messages.health import (
+    GatewayReport,
+    NodeHealth,
+)
 from ...messages.meta import ClosedBy
 
 
@@ -149,24 +153,24 @@ def closed_problem(closed_by: int) -> Problem | None:
     )
 
 
-def node_problems(counters: Mapping[str, int]) -> list[Problem]:
-    """Return a node's problems, the most serious first. An older node may lack some counters."""
+def node_problems(health: NodeHealth) -> list[Problem]:
+    """Return a node's problems, the most serious first. An older node may not report them all."""
     problems = []
-    if counters.get("superseded"):
+    if health.is_superseded:
         problems.append(SUPERSEDED)
-    if counters.get("disk_hung"):
+    if health.disk.is_hung:
         problems.append(DISK_HUNG)
-    if counters.get("disk_full"):
+    if health.disk.is_full:
         problems.append(DISK_FULL)
-    if gateway := gateway_problem(counters):
+    if gateway := gateway_problem(health.gateway):
         problems.append(gateway)
-    if counters.get("address_space_full"):
+    if health.is_address_space_full:
         problems.append(ADDRESS_SPACE_FULL)
-    if counters.get("unknown_file_layout"):
+    if health.disk.has_unknown_file_layout:
         problems.append(UNKNOWN_FILE_LAYOUT)
-    if counters.get("internal_errors"):
+    if health.internal_errors:
         problems.append(INTERNAL_ERRORS)
-    problems.extend(_certificate_warnings(counters))
+    problems.extend(_certificate_warnings(health.gateway))
     return problems
 
 
@@ -188,12 +192,11 @@ def failed_entry_problem(entry: FailedEntry, *, is_applied_by_majority: bool) ->
     return Problem(check="node", detail=str(entry), fix=fix, readiness_check=None)
 
 
-def gateway_problem(counters: Mapping[str, int]) -> Problem | None:
+def gateway_problem(gateway: GatewayReport) -> Problem | None:
     """Return why a node's etcd gateway does not serve, or None if it does or there is none."""
-    state = counters.get("etcd_gateway_state", GatewayState.SERVING)
-    if state == GatewayState.SERVING:
+    if gateway.state is None or gateway.state == GatewayState.SERVING:
         return None
-    return _GATEWAY_PROBLEMS.get(state, GATEWAY_DOWN)
+    return _GATEWAY_PROBLEMS.get(gateway.state, GATEWAY_DOWN)
 
 
 def describe_expiry(expiry_s: int) -> str:
@@ -203,10 +206,10 @@ def describe_expiry(expiry_s: int) -> str:
     return f"the etcd gateway's certificate {verb} on {expiry:%Y-%m-%d at %H:%M} UTC"
 
 
-def _certificate_warnings(counters: Mapping[str, int]) -> Iterator[Problem]:
-    if counters.get("etcd_certificate_stale"):
+def _certificate_warnings(gateway: GatewayReport) -> Iterator[Problem]:
+    if gateway.is_certificate_stale:
         yield CERTIFICATE_STALE
-    expiry_s = counters.get("etcd_certificate_expiry_s")
+    expiry_s = gateway.certificate_expiry_s
     if expiry_s and expiry_s - time.time() < EXPIRY_WARNING_S:
         yield Problem(
             check="etcd certificate",

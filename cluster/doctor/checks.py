@@ -9,11 +9,11 @@ import shlex
 import socket
 import stat
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ...client import Status
 from ...client.admin.monitor import SILENT
@@ -24,12 +24,14 @@ from ...client.admin.problems import (
     closed_problem,
     describe_expiry,
 )
-from ...config import Config, ConfigError, is_loopback
+from ...config import Config, ConfigError
 from ...config.raft import raft_config
 from ...host.limits import DESCRIPTORS_MIN
 from ...host.resources import DESCRIPTORS_RESERVED
-from ...messages.client import VERSION_PREFIX
-from ...messages.regions import CRAMPED_PREFIX
+from ...messages.health import (
+    Listeners,
+    NodeHealth,
+)
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...version import __version__
@@ -37,6 +39,8 @@ from ..status.regions import LOST_QUORUM_ADVICE
 from ..status.survival import survival
 from .layout import Layout
 from .survey import NodeFacts, Survey
+
+T = TypeVar("T")
 
 GIB = 2**30
 
@@ -192,19 +196,19 @@ def _closed(survey: Survey) -> Iterator[Finding]:
 
 
 def _regions(survey: Survey) -> Iterator[Finding]:
-    if not any(node.counters.get("regions") for node in survey.nodes):
+    if not any(node.health.regions.total for node in survey.nodes):
         return
     finding = partial(Finding, "regions", CLUSTER)
-    counters = survey.leader.counters if survey.leader else {}
-    total = counters.get("regions", 0)
-    if "regions_without_leader" not in counters:
+    regions = survey.regions
+    total = regions.total
+    if total is None or regions.without_leader is None or regions.short_of_replicas is None:
         yield finding(SKIPPED, "needs a leader that has had reports from the nodes")
-    elif count := counters["regions_without_leader"]:
+    elif count := regions.without_leader:
         fix = "Run `kvorum status`, which tells slow replicas from lost ones."
         if any(node.is_member and not (node.report or node.is_silent) for node in survey.nodes):
             fix = _sentence(LOST_QUORUM_ADVICE)
         yield finding(FAILED, f"{count:,} of {total:,} without a leader", fix)
-    elif count := counters["regions_short_of_replicas"]:
+    elif count := regions.short_of_replicas:
         fix = "Start the nodes that are down, and follow the repair in `kvorum region list`."
         yield finding(WARNING, f"{count:,} of {total:,} short of replicas", fix)
     else:
@@ -212,14 +216,13 @@ def _regions(survey: Survey) -> Iterator[Finding]:
 
 
 def _room_for_copies(survey: Survey) -> Iterator[Finding]:
-    counters = survey.leader.counters if survey.leader else {}
     fix = (
         "Free or add disk space on the node, or move regions away with `kvorum region move`. A"
         " copy needs at least twice the size that `kvorum region list` shows. The regions keep"
         " serving meanwhile."
     )
     for node in survey.nodes:
-        if count := counters.get(f"{CRAMPED_PREFIX}{node.id}"):
+        if count := survey.regions.copies_without_room.get(node.id):
             detail = f"no room on its disk to split or merge {count:,} region{'s' * (count > 1)}"
             yield Finding("regions", node.name, WARNING, detail, fix)
 
@@ -239,7 +242,7 @@ def _survival(survey: Survey) -> Iterator[Finding]:
 
 
 def _election_timeout_ms(survey: Survey) -> int:
-    timeouts = [node.counters.get("election_timeout_ms", 0) for node in survey.nodes]
+    timeouts = [node.health.settings.election_timeout_ms for node in survey.nodes]
     config = survey.config or Config()
     configured = raft_config(config).election_ticks_min * config.raft.tick_ms
     return min(filter(None, timeouts), default=configured)
@@ -262,8 +265,8 @@ def _disk_reads(survey: Survey) -> Iterator[Finding]:
         " memory for the page cache or a faster disk, or spread a sharded space over more nodes."
     )
     for node in survey.nodes:
-        percent = node.counters.get("disk_read_wait_percent", 0)
-        if percent > 50:
+        percent = node.health.disk.read_wait_percent
+        if percent is not None and percent > 50:
             detail = f"requests are waiting for disk reads {percent}% of the time"
             yield Finding("disk reads", node.name, WARNING, detail, fix)
 
@@ -331,9 +334,10 @@ def _fsync(survey: Survey) -> Iterator[Finding]:
     elif syncs:
         yield _latency(THIS_HOST, syncs[len(syncs) // 2], syncs[-1], "slowest", timeout_ms)
     for node in survey.nodes:
-        count = node.counters.get("syncs")
+        count = node.health.disk.syncs
         if count is not None and count >= SYNCS_MIN:
-            median, p99 = (_percentile_ms(node.counters, share) for share in (0.5, 0.99))
+            buckets = node.health.disk.syncs_by_bucket
+            median, p99 = (_percentile_ms(buckets, share) for share in (0.5, 0.99))
             yield _latency(node.name, median, p99, "p99 since startup", timeout_ms)
         elif not node.is_local and count is not None:
             yield Finding("fsync", node.name, SKIPPED, "too few writes since the node started")
@@ -341,14 +345,14 @@ def _fsync(survey: Survey) -> Iterator[Finding]:
             yield _unreported("fsync", node)
 
 
-def _percentile_ms(counters: Mapping[str, int], share: float) -> float:
+def _percentile_ms(buckets: Mapping[int, int], share: float) -> float:
     """Estimate a percentile of the log's fsync latency. `share` is 0.5 for the median.
 
     The estimate is the midpoint of the histogram bucket that contains the percentile.
     """
-    remaining = share * counters["syncs"]
+    remaining = share * sum(buckets.values())
     for bucket in range(64):
-        remaining -= counters.get(f"syncs_ns_{bucket}", 0)
+        remaining -= buckets.get(bucket, 0)
         if remaining <= 0:
             break
     return math.ldexp(0.75, bucket) / 1e6
@@ -371,14 +375,15 @@ def _free_space(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
         if DISK_FULL in node.problems:
             continue  # already reported
-        counters, finding = node.counters, partial(Finding, "free space", node.name)
-        if "disk_free_bytes" not in counters:
+        free = node.health.disk.free_bytes
+        size = node.health.disk.size_bytes
+        if free is None or size is None:
             yield _unreported("free space", node)
             continue
-        free, size = counters["disk_free_bytes"], counters["disk_size_bytes"]
+        finding = partial(Finding, "free space", node.name)
         detail = f"{free / GIB:,.2f} GiB free of {size / GIB:,.2f} GiB"
         fix = DISK_FULL.fix
-        if free < 2 * counters.get("disk_reserve_bytes", 0):
+        if free < 2 * (node.health.settings.disk_reserve_bytes or 0):
             yield finding(FAILED, f"{detail}, less than twice storage.disk_reserve_bytes", fix)
         elif free < max(GIB, size // 10):
             yield finding(WARNING, detail, fix)
@@ -392,7 +397,7 @@ def _unreturned_space(survey: Survey) -> Iterator[Finding]:
         " region, and restart the node or run `etcdctl defrag`, on one node at a time."
     )
     for node in survey.nodes:
-        if size := node.counters.get("disk_unreturned_bytes"):
+        if size := node.health.disk.unreturned_bytes:
             detail = f"{size / GIB:,.2f} GiB is free in files that it cannot shrink by itself"
             yield Finding("unused space", node.name, WARNING, detail, fix)
 
@@ -401,11 +406,11 @@ def _room_for_replicas(survey: Survey) -> Iterator[Finding]:
     finding = partial(Finding, "regions")
     room = "twice the region's size in `kvorum region list`"
     for node in survey.nodes:
-        if node.counters.get("snapshots_without_room"):
+        if node.health.disk.snapshots_without_room:
             detail = "too little free disk space to send or receive a region's replica"
             fix = f"Free disk space or enlarge the disk, to leave {room}. The node keeps retrying."
             yield finding(node.name, WARNING, detail, fix)
-    if survey.leader and (count := survey.leader.counters.get("repairs_without_room")):
+    if count := survey.regions.repairs_without_room:
         detail = f"no node has the free disk space for a new replica of {count:,} of the regions"
         fix = f"Add a node, or free disk space on one without a replica, to leave {room}."
         yield finding(CLUSTER, WARNING, detail, fix)
@@ -413,7 +418,8 @@ def _room_for_replicas(survey: Survey) -> Iterator[Finding]:
 
 def _descriptors(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
-        limit, used = node.counters.get("open_files_max"), node.counters.get("open_files", 0)
+        limit = node.health.open_files_max
+        used = node.health.open_files or 0
         if limit is None:
             yield _unreported("descriptors", node)
             continue
@@ -435,9 +441,8 @@ def _descriptors(survey: Survey) -> Iterator[Finding]:
 def _versions(survey: Survey) -> Finding:
     finding, users = partial(Finding, "version", CLUSTER), dict[str, list[str]]()
     for node in survey.nodes:
-        if node.report and node.report.counters:
-            names = (name for name in node.counters if name.startswith(VERSION_PREFIX))
-            version = next(names, "unknown").removeprefix(VERSION_PREFIX)
+        if node.report and node.report.health.is_reported:
+            version = node.report.health.version or "unknown"
             users.setdefault(version, []).append(node.name)
     if not users:
         return finding(SKIPPED, "no node is serving")
@@ -449,24 +454,21 @@ def _versions(survey: Survey) -> Finding:
     return finding(WARNING, detail, fix)
 
 
-def _latest(survey: Survey, counter: str) -> int | None:
-    """Return the named metric, as reported by the node with the highest applied index.
-
-    Returns None if no node reports it.
-    """
-    reports = [node.report for node in survey.nodes if node.report and counter in node.counters]
+def _latest(survey: Survey, read: Callable[[NodeHealth], T | None]) -> T | None:
+    """Return a value from the most up-to-date node that reports it, or None if no node does."""
+    reports = [node.report for node in survey.nodes if node.report]
+    reports = [report for report in reports if read(report.health) is not None]
     latest = max(reports, key=lambda report: report.status.applied_index, default=None)
-    return latest.counters[counter] if latest else None
+    return read(latest.health) if latest else None
 
 
 def _is_on_network(survey: Survey) -> bool:
-    return any(
-        node.counters.get("on_network", not is_loopback(node.address.host)) for node in survey.nodes
-    )
+    return any(node.is_on_network for node in survey.nodes)
 
 
 def _access(survey: Survey) -> Iterator[Finding]:
-    has_auth, finding = _latest(survey, "auth_enabled"), partial(Finding, "authentication", CLUSTER)
+    finding = partial(Finding, "authentication", CLUSTER)
+    has_auth = _latest(survey, lambda health: health.is_auth_enabled)
     if has_auth is None:
         yield finding(SKIPPED, "no node is serving")
     elif has_auth:
@@ -480,23 +482,24 @@ def _access(survey: Survey) -> Iterator[Finding]:
         yield finding(OK, "disabled, but the nodes listen only on loopback")
     for check, evaluate in (("encryption", _encryption), ("web page", _page), ("etcd port", _etcd)):
         for node in survey.nodes:
-            if "on_network" not in node.counters:
+            listeners = node.health.listeners
+            if None in listeners:
                 yield _unreported(check, node)
-            elif not node.counters["on_network"]:
+            elif not listeners.is_on_network:
                 yield Finding(check, node.name, OK, "not exposed to the network")
             else:
-                yield Finding(check, node.name, *evaluate(node.counters, has_auth))
+                yield Finding(check, node.name, *evaluate(listeners, has_auth))
 
 
-def _encryption(counters: Mapping[str, int], _has_auth: int | None) -> tuple[Result, str, str]:
-    if not counters["encryption_disabled"]:
+def _encryption(listeners: Listeners, _has_auth: int | None) -> tuple[Result, str, str]:
+    if not listeners.is_encryption_disabled:
         return OK, "client connections are encrypted", ""
     fix = "Set security.client_encryption to auto on all nodes, and give clients the public key."
     return FAILED, "disabled: keys and logins cross the network in plaintext", fix
 
 
-def _page(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, str, str]:
-    if not counters["web_page"]:
+def _page(listeners: Listeners, has_auth: int | None) -> tuple[Result, str, str]:
+    if not listeners.has_web_page:
         return OK, "disabled", ""
     fix = "Set web.access to metrics, or allow access to the web port only through a TLS proxy."
     if has_auth == 0:
@@ -504,21 +507,21 @@ def _page(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, st
     return WARNING, "served on the network over plain HTTP", fix
 
 
-def _etcd(counters: Mapping[str, int], has_auth: int | None) -> tuple[Result, str, str]:
-    if not counters["etcd"]:
+def _etcd(listeners: Listeners, has_auth: int | None) -> tuple[Result, str, str]:
+    if not listeners.has_etcd:
         return OK, "disabled", ""
-    if has_auth == 0 and not counters["etcd_client_ca"]:
+    if has_auth == 0 and not listeners.has_etcd_client_ca:
         fix = "Run `kvorum auth enable`, set etcd.cert and etcd.client_ca, or set etcd.port to 0."
         return FAILED, "gives the network full access", fix
-    if not counters["etcd_tls"]:
+    if not listeners.has_etcd_tls:
         return WARNING, "served on the network without TLS", "Set etcd.cert and etcd.key."
     return OK, "uses TLS", ""
 
 
 def _certificates(survey: Survey) -> Iterator[Finding]:
     for node in survey.nodes:
-        expiry_s = node.counters.get("etcd_certificate_expiry_s")
-        if expiry_s and node.counters["etcd_gateway_up"]:
+        expiry_s = node.health.gateway.certificate_expiry_s
+        if expiry_s and node.health.gateway.is_up:
             yield Finding("etcd certificate", node.name, OK, describe_expiry(expiry_s))
 
 
@@ -562,7 +565,8 @@ def _mode(file: Path) -> int | None:
 
 
 def _backup(survey: Survey, age_s_max: float) -> Finding:
-    finding, time_s = partial(Finding, "backup", CLUSTER), _latest(survey, "backup_time_s")
+    finding = partial(Finding, "backup", CLUSTER)
+    time_s = _latest(survey, lambda health: health.backup_time_s)
     if time_s is None:
         return finding(SKIPPED, "no node is serving")
     fix = "Run `kvorum backup run DIRECTORY --keep 7`, and schedule it."

@@ -101,9 +101,9 @@ class Layout:
         )
 
     def _spread_regions(self) -> Iterator[str]:
-        counters = self._view.counters(self._view.leader)
-        always_exposed = counters.get("regions_always_exposed", 0)
+        regions = self._view.health(self._view.leader).regions
+        always_exposed = regions.always_exposed or 0
         if always_exposed:
             yield FIX_REPLICAS
-        if counters.get("regions_exposed", 0) > always_exposed and not self._down:
-            yield FIX_SPREADING if counters["region_balance"] else FIX_BALANCE
+        if (regions.exposed or 0) > always_exposed and not self._down:
+            yield FIX_SPREADING if regions.is_balancing else FIX_BALANCE

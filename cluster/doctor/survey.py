@@ -11,8 +11,14 @@ from pathlib import Path
 from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...client.target import TIMEOUT_S
-from ...config import Config, NodeAddress
+from ...config import Config, NodeAddress, is_loopback
 from ...host.settings import reported_settings
+from ...messages.health import (
+    NOT_REPORTED,
+    NodeHealth,
+    RegionsReport,
+    health_of,
+)
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
 from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
@@ -33,9 +39,15 @@ class NodeFacts(NodeStatus):
     is_local: bool = False
     has_data: bool = False  # on this host
     is_member: bool = False
-    counters: Mapping[str, int] = field(default_factory=dict)  # reported, or else found locally
+    health: NodeHealth = NOT_REPORTED  # reported, or else found locally
     busy_ports: list[int] = field(default_factory=list)  # in use although the node is not running
     connection: tuple[float, bool] | OSError | None = None  # see `connect_time_ms`
+
+    @property
+    def is_on_network(self) -> bool:
+        """Whether it listens beyond loopback. If it does not say, its address decides."""
+        reported = self.health.listeners.is_on_network
+        return not is_loopback(self.address.host) if reported is None else reported
 
 
 @dataclass
@@ -49,6 +61,11 @@ class Survey:
     heartbeats_ms: Mapping[int, float | None] = field(default_factory=dict)
     syncs_ms: list[float] | OSError | None = None  # on this host
     status: ClusterStatus | None = None
+
+    @property
+    def regions(self) -> RegionsReport:
+        """What the leader reports about the regions."""
+        return self.leader.health.regions if self.leader else NOT_REPORTED.regions
 
     @property
     def is_new(self) -> bool:
@@ -103,7 +120,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
             node.failed_entry = failed_entries.problem_of(node, survey.nodes)
             node.is_local = node.has_data or lookups[node.name]() is True
             node.connection = None if node.is_local else connections[node.name]()
-        if node.is_local and not node.counters:
+        if node.is_local and not node.health.is_reported:
             _inspect_locally(node, config, directory)
     if any(node.is_local for node in survey.nodes):
         survey.syncs_ms = syncs()
@@ -120,7 +137,7 @@ def _survey(status: ClusterStatus, encryption: Encryption, timeout_s: float) -> 
             unknown = NodeAddress(member.name or f"node {node_id}", node_id, "", 0, 0)
             nodes.setdefault(node_id, NodeFacts(unknown)).is_member = True
     for node in nodes.values():
-        node.counters = node.report.counters if node.report else {}
+        node.health = node.report.health if node.report else NOT_REPORTED
     survey = Survey([nodes[node_id] for node_id in sorted(nodes)], leader=nodes.get(status.leader))
     survey.status = status
     followers = [
@@ -138,17 +155,17 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
     They are read from the config and the operating system. If the node did not respond at all, this
     also records which of its ports are in use.
     """
-    counters = dict(reported_settings(config, node.address))
+    health = health_of(dict(reported_settings(config, node.address)))
+    disk = health.disk
     with suppress(OSError):
-        disk = shutil.disk_usage(directory)
-        counters |= {"disk_free_bytes": disk.free, "disk_size_bytes": disk.total}
+        usage = shutil.disk_usage(directory)
+        disk = disk._replace(free_bytes=usage.free, size_bytes=usage.total)
+    limit = None
     if node.report:  # it is bootstrapping or repairing itself
         # If the node runs in a container, the PID is that of another process on this host.
         pid = node.report.status.pid
-        is_node_process = node.name in command_line(pid)
-        limit = descriptor_limit_of(pid) if is_node_process else None
-        if limit:
-            counters["open_files_max"] = limit
+        if node.name in command_line(pid):
+            limit = descriptor_limit_of(pid)
     else:
         binds = [config.listen_address(node.address, each) for each in config.ports(node.address)]
         # The address may not be this host's if the node runs in a container.
@@ -156,5 +173,5 @@ def _inspect_locally(node: NodeFacts, config: Config, directory: Path) -> None:
             port for host, port in binds if is_local(host) and not is_free(port, host)
         ]
         if not node.busy_ports:  # or else the node may be running, with a limit of its own
-            counters["open_files_max"] = hard_descriptor_limit()
-    node.counters = counters
+            limit = hard_descriptor_limit()
+    node.health = health._replace(disk=disk, open_files_max=limit)

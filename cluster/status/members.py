@@ -99,7 +99,9 @@ class LocalMonitor(ClusterMonitor):
             if time.monotonic() - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = time.monotonic()
                 self._check_started(node)
-                received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
+                reported = snapshot.health(node.node_id).snapshot_bytes_received
+                if reported is not None:
+                    received = reported
                 previous = self.obstacle
                 self.obstacle = self._full_disk(node, snapshot)
                 if self.obstacle and self.obstacle != previous:
@@ -116,8 +118,9 @@ class LocalMonitor(ClusterMonitor):
         problem = None
         self.read()
         for snapshot in self.poll_for(STALL_TIMEOUT_S):
-            if counters := snapshot.counters(node.node_id):  # a busy node may respond late
-                problem = gateway_problem(counters)
+            health = snapshot.health(node.node_id)
+            if health.is_reported:  # a busy node may respond late
+                problem = gateway_problem(health.gateway)
             if problem is not GATEWAY_STARTING:
                 break
         return problem.detail if problem else ""
@@ -142,16 +145,16 @@ class LocalMonitor(ClusterMonitor):
         """Return a message if the node's or the leader's disk is full, or else ""."""
         data = self._cluster.data
         reserve = self._cluster.config.storage.disk_reserve_bytes
-        counters = snapshot.counters(node.node_id)
-        if counters.get("disk_full"):
+        health = snapshot.health(node.node_id)
+        if health.disk.is_full:
             return f"the disk of {node.name} is full: free space on {node.host}"
-        if not counters and is_local(node.host):  # it may lack the space even to start
+        if not health.is_reported and is_local(node.host):  # it may lack the space even to start
             with suppress(OSError):
                 directory = data / node.name if (data / node.name).exists() else data
                 if shutil.disk_usage(directory).free < reserve:
                     return f"the disk of {node.name} is full: free space in {directory}"
         leader = snapshot.addresses.get(snapshot.leader)
-        if leader and snapshot.counters(leader.node_id).get("disk_full"):
+        if leader and snapshot.health(leader.node_id).disk.is_full:
             return f"the disk of the leader, {leader.name}, is full: delete keys or free space"
         return ""
 

@@ -27,7 +27,7 @@ from ...config import ConfigError
 from ...messages.client import PeerList, PeersRequest
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
-from ...messages.region_waits import ReportedWait, reported_waits
+from ...messages.region_waits import ReportedWait
 from ...messages.regions import PeerReport, RegionRecord, ShardedSpace, decode_row
 from .members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress
 
@@ -127,7 +127,7 @@ class RegionMap(NamedTuple):
 
     def waits(self, region: RegionInfo) -> list[ReportedWait]:
         """Return the changes of a region that are due but have not begun, if the leader says so."""
-        return reported_waits(self.members.counters(self.members.leader), region.id)
+        return list(self.members.health(self.members.leader).regions.waits.get(region.id, ()))
 
     def is_lost(self, peer: PeerInfo) -> bool:
         """Return whether a region replica's data is known to be damaged or missing."""

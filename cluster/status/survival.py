@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from ...client.admin.monitor import SILENT, ClusterStatus
 from ...config import split_endpoint
-from ...messages.domains import Domain, fatal_domains, machine_of, reported_domains, zones_first
+from ...messages.domains import Domain, fatal_domains, machine_of, zones_first
 
 
 class Survival(NamedTuple):
@@ -39,14 +39,14 @@ def survival(view: ClusterStatus) -> Survival | None:
     if len(view.voters - down) < view.quorum:
         return _unknown("too few voters respond")
 
-    counters = view.counters(view.leader)
+    regions = view.health(view.leader).regions
     for_voters = fatal_domains(view.voters, hosts, view.zones, down)
-    fatal = zones_first({*for_voters, *reported_domains(counters)})
-    exposed = counters.get("regions_exposed", 0)
+    fatal = zones_first({*for_voters, *regions.fatal_domains})
+    exposed = regions.exposed
     if fatal or exposed:
         groups = ["the system region" if view.has_regions else "it"] if for_voters else []
         if exposed:
-            groups.append(f"{exposed:,} of {counters['regions']:,} regions")
+            groups.append(f"{exposed:,} of {regions.total:,} regions")
         loss = " or ".join(map(str, _without_implied_hosts(view, fatal))) or "any host"
         summary = f"does not survive the loss of {loss}"
         absent = {"down": down - view.silent, SILENT: down & view.silent}
@@ -57,7 +57,7 @@ def survival(view: ClusterStatus) -> Survival | None:
         return Survival(survives=False, summary=summary, fatal=fatal)
 
     # The leader takes a few seconds to notice that a node's replicas are down.
-    if view.has_regions and counters.get("stores_reporting") != len(hosts) - len(down):
+    if view.has_regions and regions.stores_reporting != len(hosts) - len(down):
         return _unknown("the leader has no current report on the regions")
     without_zone = hosts.keys() - view.zones.keys()
     summary = f"survives the loss of any one {'zone or host' if view.zones else 'host'}"

@@ -10,6 +10,10 @@ from contextlib import suppress
 from ...client import AsyncClerk, InternalError, NotApplied, Status, Target, on_demand
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
+from ...messages.health import (
+    NOT_REPORTED,
+    health_of,
+)
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import health_problem, readiness_problem, region_summary
@@ -82,7 +86,7 @@ class Monitoring:
             counters = await self._clerk.admin.counters(self._endpoint, timeout=TIMEOUT_S)
         except InternalError:  # a bug in the counters must not hide itself from the alert
             counters = {"internal_errors": self._internal_errors + 1}
-        self._internal_errors = counters.get("internal_errors", 0)
+        self._internal_errors = health_of(counters).internal_errors or 0
         return counters
 
     async def _readiness_problem(self, status: Status, excluded: list[str]) -> str:
@@ -91,8 +95,8 @@ class Monitoring:
         try:
             counters = await self._read_counters()
         except NotApplied:
-            return readiness_problem(status, {}) or health_problem(None)
-        return readiness_problem(status, counters, excluded)
+            return readiness_problem(status, NOT_REPORTED) or health_problem(None)
+        return readiness_problem(status, health_of(counters), excluded)
 
     async def _describe_regions(self, status: Status, deadline: float) -> str:
         """Return the line of /livez that counts the regions without a leader or enough replicas.
@@ -101,15 +105,15 @@ class Monitoring:
         responded by `deadline`.
         """
         admin = self._clerk.admin
-        counters: dict[str, int] = {}
+        regions = NOT_REPORTED.regions
         with suppress(NotApplied, TimeoutError):
             async with asyncio.timeout_at(min(deadline, _now() + REGIONS_TIMEOUT_S)):
-                counters = await admin.counters(self._endpoint)
-                if "regions" in counters and status.leader not in (0, status.node):
+                regions = health_of(await admin.counters(self._endpoint)).regions
+                if regions.total is not None and status.leader not in (0, status.node):
                     for member in await admin.members(self._endpoint, timeout=TIMEOUT_S):
                         if member.node == status.leader and member.client:
-                            counters = await admin.counters(member.client)
-        return region_summary(counters)
+                            regions = health_of(await admin.counters(member.client)).regions
+        return region_summary(regions)
 
 
 def _now() -> float:

@@ -4,6 +4,10 @@ import pytest
 
 from kvorum.gateways.readiness import UNAPPLIED_MAX, health_problem, readiness_problem
 from kvorum.messages.client import Status
+from kvorum.messages.health import (
+    NOT_REPORTED,
+    health_of,
+)
 
 FOLLOWER = Status(1, "kvorum", 1, "node1", "follower", 2, 3, 5_000, 5_000, 5_000, 0, 0, 4711)
 
@@ -16,19 +20,22 @@ UNREADY = {
 
 @pytest.mark.parametrize(("status", "reason"), UNREADY.values(), ids=UNREADY)
 def test_an_unready_node_gives_a_reason_and_stays_healthy(status, reason):
-    assert reason in readiness_problem(status, {})
+    assert reason in readiness_problem(status, NOT_REPORTED)
     assert health_problem(status) == ""
 
 
 def test_an_unresponsive_node_is_neither_healthy_nor_ready():
-    assert health_problem(None) == readiness_problem(None, {}) != ""
+    assert health_problem(None) == readiness_problem(None, NOT_REPORTED) != ""
 
 
 def test_only_the_excluded_checks_are_ignored():
-    assert "hung" in readiness_problem(FOLLOWER, {"disk_hung": 1}, excluded=["etcd"])
-    assert readiness_problem(FOLLOWER, {"disk_hung": 1}, excluded=["disk"]) == ""
+    assert "hung" in readiness_problem(FOLLOWER, health_of({"disk_hung": 1}), excluded=["etcd"])
+    assert readiness_problem(FOLLOWER, health_of({"disk_hung": 1}), excluded=["disk"]) == ""
 
 
 def test_a_slightly_lagging_follower_is_ready():
-    assert readiness_problem(FOLLOWER, {}) == ""
-    assert readiness_problem(FOLLOWER._replace(applied_index=5_000 - UNAPPLIED_MAX), {}) == ""
+    assert readiness_problem(FOLLOWER, NOT_REPORTED) == ""
+    assert (
+        readiness_problem(FOLLOWER._replace(applied_index=5_000 - UNAPPLIED_MAX), NOT_REPORTED)
+        == ""
+    )

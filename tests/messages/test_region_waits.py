@@ -7,6 +7,6 @@ def test_every_reason_reaches_the_client_with_its_explanation():
     for reason in Wait:
         counters = dict(wait_counters({(7, "merge"): reason}))
 
-        (wait,) = reported_waits(counters, 7)
+        (wait,) = reported_waits(counters)[7]
 
         assert (wait.change, wait.explanation) == ("merge", reason.value)

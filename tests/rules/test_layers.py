@@ -185,6 +185,18 @@ def test_the_client_guards_against_each_habit_of_applications_in_one_place(patte
     assert users == [ROOT / owner for owner in owners]
 
 
+def test_only_metrics_are_looked_up_by_name():
+    """A misspelled counter reads as healthy, so decisions use `NodeHealth`, which mypy checks."""
+    lookup = re.compile(
+        r"""counters(?:\(.*\))?(?:\.get\(|\[)["'](\w+)["'](?!\] =)"""
+        r"""|"(\w+)" (?:not )?in \S*counters"""
+    )
+    sources = [file.read_text() for file in files(*set(SHIPPED) - {"messages"})]
+    lines = [line for text in sources for line in text.splitlines() if "counters" in line]
+    names = {read or tested for line in lines for read, tested in lookup.findall(line)}
+    assert names == {"memory_bytes", "sessions", "leases", "watches"}
+
+
 def test_directories_are_created_durably():
     """The exceptions are temporary, or are synced together with their first contents."""
     files = [file for package in SHIPPED for file in (ROOT / package).rglob("*.py")]

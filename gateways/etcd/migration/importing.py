@@ -1,6 +1,6 @@
 """Writes an etcd snapshot to an empty cluster, and verifies the result."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from ....client import Clerk, ErrorCode, NoSuchSpace, Request, op
@@ -10,6 +10,7 @@ from ....kv.commands.command import Command, approximate_size
 from ....kv.commands.imports import BeginImport, FinishImport, HashImport, ImportHash
 from ....messages.access import AUTH_ENABLED, USERS, digest_of
 from ....messages.client import LINEARIZABLE
+from ....messages.health import health_of
 from ....messages.packing import pack
 from . import MigrationError
 from .source import EtcdSnapshot, OnProgress
@@ -91,13 +92,13 @@ class Import:
         """Check the keys against the limits of every node, and return their `ImportHash`."""
         admin, snapshot, expected = self._clerk.admin, self._snapshot, ImportHash()
         nodes = [
-            admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
+            health_of(admin.counters(endpoint, timeout=STATUS_TIMEOUT_S))
             for endpoint, status in admin.statuses(timeout=STATUS_TIMEOUT_S).items()
             if status
         ]
         if not nodes:
             raise MigrationError("no node reported its limits; see `kvorum status`")
-        self._key_bytes_max = min(node["key_bytes_max"] for node in nodes)
+        self._key_bytes_max = min(_reported(node.settings.key_bytes_max) for node in nodes)
         for lease in snapshot.leases:
             expected.add(lease)
         longest_key, longest_value, live_bytes, stored_bytes = b"", (0, b""), 0, 0
@@ -111,12 +112,14 @@ class Import:
             self._on_progress("checking the limits", done, snapshot.key_count)
         value_bytes, its_key = longest_value
         for node in nodes:
-            if len(longest_key) > (limit := node["key_bytes_max"]):
+            settings = node.settings
+            if len(longest_key) > (limit := _reported(settings.key_bytes_max)):
                 raise MigrationError(f"key {show_key(longest_key)} is longer than {limit:,} bytes")
-            _check(node, "limits.value_bytes_max", f"the value of {show_key(its_key)}", value_bytes)
-            _check(node, "quotas.bytes_per_space", "the data", live_bytes)
-            _check(node, "storage.quota_bytes", "the data", stored_bytes)
-            if stored_bytes > node["disk_free_bytes"] + node["disk_bytes"]:
+            value = f"the value of {show_key(its_key)}"
+            _check(settings.value_bytes_max, "limits.value_bytes_max", value, value_bytes)
+            _check(settings.bytes_per_space, "quotas.bytes_per_space", "the data", live_bytes)
+            _check(settings.quota_bytes, "storage.quota_bytes", "the data", stored_bytes)
+            if stored_bytes > _reported(node.disk.free_bytes) + _reported(node.disk.file_bytes):
                 raise MigrationError(f"a node's disk has no room for {stored_bytes:,} bytes")
         return expected.digest()
 
@@ -143,10 +146,15 @@ class Import:
         return {}
 
 
-def _check(counters: Mapping[str, int], setting: str, subject: str, size: int) -> None:
-    _, _, name = setting.partition(".")
-    if 0 < counters[name] < size:
-        raise MigrationError(f"{subject} needs {size:,} bytes, but {setting} is {counters[name]:,}")
+def _reported(limit: int | None) -> int:
+    if limit is None:
+        raise MigrationError("a node did not report its limits or disk space; see `kvorum doctor`")
+    return limit
+
+
+def _check(limit: int | None, setting: str, subject: str, size: int) -> None:
+    if 0 < _reported(limit) < size:
+        raise MigrationError(f"{subject} needs {size:,} bytes, but {setting} is {limit:,}")
 
 
 def _names(keys: Iterable[bytes]) -> str:

@@ -14,11 +14,15 @@ from google.protobuf.text_format import MessageToString
 
 from ....client import Alarm, Compacted, ErrorCode, KvorumError
 from ....client.admin.nodes import defragment
-from ....client.admin.problems import DISK_HUNG, node_problems
+from ....client.admin.problems import DISK_HUNG
 from ....client.link import perform
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX
+from ....messages.health import (
+    NOT_REPORTED,
+    health_of,
+)
 from ..calls import Context, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import read_pages, save_snapshot
@@ -91,17 +95,17 @@ class MaintenanceService:
         if member not in self._view.nodes:
             raise failed(NO_LEADER)
         size, quota, endpoint = 0, 0, self._view.nodes[member].client
-        counters: dict[str, int] = {}
+        health = NOT_REPORTED
         with suppress(KvorumError):
             admin = self._callers.privileged_clerk.admin
             # The polled status may name a leader that was replaced before this call began.
             status = await admin.status(endpoint, timeout=STATUS_TIMEOUT_S)
-            counters = await admin.counters(endpoint, timeout=STATUS_TIMEOUT_S)
-            size, quota = size_and_quota(counters)
+            health = health_of(await admin.counters(endpoint, timeout=STATUS_TIMEOUT_S))
+            size, quota = size_and_quota(health)
         if status is None:
             raise failed(NO_LEADER)
         errors = [status.reason] if status.reason else []
-        if DISK_HUNG in node_problems(counters):
+        if health.disk.is_hung:
             errors.append(DISK_HUNG.detail)
         if not status.leader:
             errors.append(NO_LEADER.message)

@@ -13,6 +13,10 @@ from prometheus_client.core import (
 )
 
 from ....client import Status
+from ....messages.health import (
+    NodeHealth,
+    health_of,
+)
 from ...metrics import Counters, Definition, NodeMetrics, add_durations
 from ..version import MINOR_VERSION, SERVER_VERSION
 
@@ -86,15 +90,15 @@ def member_metrics(status: Status, counters: Counters) -> Iterator[Metric]:
         yield from _peer_metrics(counters)
 
 
-def size_and_quota(counters: Counters) -> tuple[int, int]:
+def size_and_quota(health: NodeHealth) -> tuple[int, int]:
     """Return the size of a node's data, and the size that it may reach, or 0 if that is unknown."""
-    size = max(1, counters["data_bytes"])  # tools divide by it
-    free = counters.get("disk_free_bytes")
-    return size, counters["quota_bytes"] or (0 if free is None else size + free)
+    size = health.disk.data_bytes or 1  # tools divide by it
+    free = health.disk.free_bytes
+    return size, health.settings.quota_bytes or (0 if free is None else size + free)
 
 
 def _storage_metrics(counters: Counters) -> Iterator[Metric]:
-    size, quota = size_and_quota(counters)
+    size, quota = size_and_quota(health_of(counters))
     # A difference between the two would make an alert ask for Defragment, which is automatic.
     for name in ("etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes"):
         yield GaugeMetricFamily(name, "Size of the data that counts toward the quota.", size)

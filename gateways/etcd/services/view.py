@@ -241,7 +241,7 @@ class ClusterView:
         self._turn(only)
         for node in self._status.nodes:
             if node.report:
-                revision = SHORT_CLOCK.revision_at(node.report.counters.get("restore_revision", 0))
+                revision = SHORT_CLOCK.revision_at(node.report.health.restore_revision or 0)
                 self._restore_revision = max(self._restore_revision, revision)
         statuses = self.statuses()
         latest = max(statuses.values(), key=lambda status: status.term, default=None)

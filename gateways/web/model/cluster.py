@@ -17,6 +17,10 @@ from ....client.admin.status import NodeReport, leadership
 from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
 from ....host.processes import ChildState
+from ....messages.health import (
+    NOT_REPORTED,
+    NodeHealth,
+)
 from .events import ClusterEvents, EventTime
 from .history import LagTracker
 from .messages import Message, MessageMatcher
@@ -65,6 +69,9 @@ class _NodeState:
     """What the page remembers about one node, also while it is down."""
 
     report: NodeReport | None = None
+    # These two are from the last report that had counters.
+    counters: Mapping[str, int] = field(default_factory=dict)
+    health: NodeHealth = NOT_REPORTED
     raft: dict[str, int] = field(default_factory=dict)
     viewed_at: int = 0  # when `raft` arrived
     terms: tuple[TraceRow, ...] = ()
@@ -74,10 +81,6 @@ class _NodeState:
     clock_error: int = 0
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
-
-    @property
-    def counters(self) -> Mapping[str, int]:
-        return self.report.counters if self.report else {}
 
     def time_of(self, name: str) -> int | None:
         """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
@@ -162,8 +165,10 @@ class ClusterModel:
             state = self._states[node.id]
             if report := node.report:
                 if report.counters:
-                    self._on_counters(node.name, state.counters, report)
-                state.report = report._replace(counters=report.counters or state.counters)
+                    self._on_health(node.name, state.health, report)
+                    state.counters = report.counters
+                    state.health = report.health
+                state.report = report
 
     def on_raft_view(self, node: int, view: RaftView, requested_at: int, now: int) -> None:
         """Record a node's Raft state and the messages that it recently sent and received."""
@@ -195,9 +200,9 @@ class ClusterModel:
 
         The result is None if there is no sharded space.
         """
-        counters = (self._states[node].counters for node in self.status.up or self.names)
-        versions = (each["region_catalog_version"] for each in counters if "regions" in each)
-        return max(versions, default=None)
+        states = (self._states[node] for node in self.status.up or self.names)
+        versions = (state.health.regions.catalog_version for state in states)
+        return max((version for version in versions if version is not None), default=None)
 
     def unix_ms(self, at: int) -> float:
         """Convert this process's monotonic time, in microseconds, to Unix milliseconds."""
@@ -261,18 +266,17 @@ class ClusterModel:
             "states": sorted(changes, key=lambda change: float(change["at"])),
         }
 
-    def _on_counters(self, name: str, before: Mapping[str, int], report: NodeReport) -> None:
-        counters = report.counters
+    def _on_health(self, name: str, before: NodeHealth, report: NodeReport) -> None:
         now = round(report.received_at * 1e6)
         at = self.unix_ms(now)
-        started_s = counters.get("started_s", 0)
+        started_s = report.health.started_s or 0
         # A start after polling resumed is reported as a change of state instead.
         is_unreported = (
             at - RECENT_START_MS < started_s * 1000 < self.unix_ms(self._polling.resumed_at)
         )
-        if started_s != before.get("started_s") and is_unreported:
+        if started_s != before.started_s and is_unreported:
             self.events.on_started(started_s * 1000, name)
-        is_full = counters.get("disk_full", 0)
+        is_full = bool(report.health.disk.is_full)
         text = f"{name}'s disk is full" if is_full else f"{name}'s disk has free space again"
         self.events.on_condition(self._event_time(now), name, "disk", is_full, text)
 
@@ -308,7 +312,8 @@ class ClusterModel:
             if state == "unreachable":
                 times = self._reported_times(f"lost_{node.id}")
             else:
-                times = [node.since_ms or self._states[node.id].counters.get("started_s", 0) * 1000]
+                started_s = self._states[node.id].health.started_s or 0
+                times = [node.since_ms or started_s * 1000]
             behind = committed - statuses[node.id].applied_index if node.id in statuses else 0
             self.events.on_state(self._event_time(now, times), node.name, state, max(0, behind))
 
@@ -356,11 +361,12 @@ class ClusterModel:
         last = state.report
         raft = state.raft
         counters = state.counters
+        disk = state.health.disk
         lag_us = self._lag.lag(state.viewed_at, raft["applied"]) if raft else None
         indexes = {name: raft.get(name) for name in ("first", "last", "commit", "applied")}
         writes, reads, write_ms = last.rates if last else (None, None, None)
         # Several nodes apply each write, so count it only at its leader.
-        is_leader = (status and status.role == LEADER) or "leader_operations" in counters
+        is_leader = (status and status.role == LEADER) or state.health.regions.total is not None
         return {
             "name": node.name,
             "address": node.endpoint,
@@ -384,10 +390,10 @@ class ClusterModel:
             "write_ms": write_ms if is_leader else None,
             "lag_ms": None if lag_us is None else lag_us // 1000,
             "memory": counters.get("memory_bytes"),
-            "disk": counters.get("disk_bytes"),
-            "disk_free": counters.get("disk_free_bytes"),
-            "disk_full": bool(counters.get("disk_full")),
-            "disk_hung": bool(counters.get("disk_hung")),
+            "disk": disk.file_bytes,
+            "disk_free": disk.free_bytes,
+            "disk_full": bool(disk.is_full),
+            "disk_hung": bool(disk.is_hung),
             "problems": [problem.detail for problem in node.problems],
             "sessions": counters.get("sessions"),
             "leases": counters.get("leases"),

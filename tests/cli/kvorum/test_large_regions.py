@@ -12,6 +12,9 @@ from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.cluster.status.regions import wait_for_regions
 from kvorum.config import ConfigError, NodeAddress
+from kvorum.messages.health import (
+    health_of,
+)
 from tests.cli.kvorum.statuses import cluster_with, region
 
 MOVING = region("leaving", "voter", "voter", "joining")
@@ -78,7 +81,7 @@ def test_a_move_to_a_node_without_room_is_refused():
     ],
 )
 def test_doctor_says_what_to_do_about_disk_space(counter, fix):
-    node = NodeFacts(NodeAddress("node1", 1, "127.0.0.1", 1, 2), counters={counter: 1})
+    node = NodeFacts(NodeAddress("node1", 1, "127.0.0.1", 1, 2), health=health_of({counter: 1}))
 
     findings = diagnose(Survey([node], leader=node), 60)
 

@@ -9,6 +9,9 @@ from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
 from kvorum.host.processes import ChildState
 from kvorum.messages.client import Status
+from kvorum.messages.health import (
+    health_of,
+)
 
 VIEW = ClusterStatus(
     "kvorum",
@@ -48,7 +51,8 @@ def test_supervisors_headline_summarizes_the_regions_from_the_leaders_metrics(co
     def node(index: int, role: str, counters: dict[str, int]) -> NodeStatus:
         address = VIEW.nodes[index].address
         status = Status(1, "kvorum", address.node_id, address.name, role, 2, 3, 4, 4, 4, 0, 0, 9)
-        return NodeStatus(address, NodeReport(status, 0, (), counters), ChildState.RUNNING, 9)
+        report = NodeReport(status, 0, health=health_of(counters))
+        return NodeStatus(address, report, ChildState.RUNNING, 9)
 
     nodes = node(0, "follower", {"regions": 3}), node(1, "leader", counters), VIEW.nodes[2]
 

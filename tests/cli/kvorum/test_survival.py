@@ -12,6 +12,9 @@ from kvorum.cluster.doctor.survey import Survey
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import NodeAddress
 from kvorum.messages.client import ListedMember, Status
+from kvorum.messages.health import (
+    health_of,
+)
 
 SPREAD = {"regions": 4, "stores_reporting": 5, "regions_exposed": 0, "region_balance": 1}
 EXPOSED = SPREAD | {"regions_exposed": 2, "regions_lost_with_host q": 2}
@@ -25,7 +28,9 @@ def cluster(hosts, zones="", *, down=(), learners=(), counters=None):
         name = f"node{node}"
         role = "leader" if node == 1 else "follower"
         status = Status(0, "kvorum", node, name, role, 1, 1, 9, 9, 9, 0, 0, 1)
-        report = NodeReport(status._replace(regions=4 if counters else 0), 0.0, (), counters or {})
+        report = NodeReport(
+            status._replace(regions=4 if counters else 0), 0.0, health=health_of(counters or {})
+        )
         address = NodeAddress(name, node, f"alias{node}", 7100 + node, 0)
         nodes.append(NodeStatus(address, None if node in down else report))
         kind = "learner" if node in learners else "voter"

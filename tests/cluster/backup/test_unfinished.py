@@ -9,6 +9,9 @@ from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupWriter, Entry
 from kvorum.cli.kvorum import main as launcher
 from kvorum.gateways.readiness import readiness_problem
+from kvorum.messages.health import (
+    NOT_REPORTED,
+)
 from tests.cluster.backup.command import interrupt_restore, run
 from tests.waiting import DEADLINE_S
 
@@ -55,8 +58,8 @@ def test_an_unfinished_restore_is_visible_and_can_be_finished(make_cluster, tmp_
                 with pytest.raises(Unavailable, match=ADVICE):
                     clerk.space(name).call(request)
         status, *_ = clerk.admin.statuses().values()
-        assert ADVICE in readiness_problem(status, {})
-        assert not readiness_problem(status, {}, excluded=["restore"])
+        assert ADVICE in readiness_problem(status, NOT_REPORTED)
+        assert not readiness_problem(status, NOT_REPORTED, excluded=["restore"])
         write_backup(tmp_path / "other", [b""])
         selected = "--config", str(cluster.config_file(1)), "--data", str(cluster.directory)
         for command in (

@@ -13,6 +13,9 @@ from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
+from kvorum.messages.health import (
+    health_of,
+)
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.needs import needs_prlimit
 from tests.waiting import DEADLINE_S, pause
@@ -137,7 +140,7 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     ],
 )
 def test_regions_are_checked_if_there_are_any(counters, expected):
-    leader = NodeFacts(local_nodes(7100, 1)[0], counters=counters)
+    leader = NodeFacts(local_nodes(7100, 1)[0], health=health_of(counters))
     findings = checks.diagnose(Survey([leader], leader=leader), 60)
     assert [each.result for each in findings if each.check == "regions"] == expected
 
@@ -149,7 +152,10 @@ def test_open_access_fails_on_the_network(make_cluster, doctor, monkeypatch):
 
     def expose(survey, age_s):
         (node,) = survey.nodes
-        node.counters = {**node.counters, "on_network": 1, "web_page": 1, "etcd": 1}
+        listeners = node.health.listeners._replace(
+            is_on_network=True, has_web_page=True, has_etcd=True
+        )
+        node.health = node.health._replace(listeners=listeners)
         return checks.diagnose(survey, age_s)
 
     monkeypatch.setattr("kvorum.cli.kvorum.doctor.diagnose", expose)

@@ -10,6 +10,9 @@ from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
 from kvorum.host.processes import ChildState
 from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
 from kvorum.messages.codec import TAGS
+from kvorum.messages.health import (
+    health_of,
+)
 from kvorum.messages.peer import RequestVote, RequestVoteReply
 
 SECOND = 1_000_000
@@ -36,7 +39,8 @@ def up(number, now=SECOND, counters=None, rates=NO_RATES, applied=9, pid=7) -> N
     """Return a responding node of a cluster that node2 leads."""
     role = "leader" if number == 2 else "follower"
     status = Status(1, "kvorum", number, f"node{number}", role, 2, 1, 9, applied, 9, 0, 0, pid)
-    report = NodeReport(status, now / SECOND, (), counters or {}, rates)
+    counters = counters or {}
+    report = NodeReport(status, now / SECOND, (), counters, rates, health=health_of(counters))
     return NodeStatus(NODES[number - 1], report)
 
 
