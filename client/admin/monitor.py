@@ -3,13 +3,21 @@
 from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
-from ...host.processes import SERVING_STATES, ChildState
+from ...host.processes import (
+    SERVING_STATES,
+    ChildState,
+    Processes,
+)
 from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
+from ...messages.health import (
+    NOT_REPORTED,
+    NodeHealth,
+)
 from ...messages.hello import DAMAGED_ROLE, MemberStage
 from ...net.curve import Encryption
 from ...platforms import monotonic
@@ -39,9 +47,6 @@ NON_MEMBER = "non-member"
 """The membership of a node that is configured, but is not in the member list."""
 
 _UNNAMED = "node {}"  # a real name cannot contain a space
-
-Processes = Mapping[str, Mapping[str, Any]]
-"""The supervisor's report on each of its processes, by node name."""
 
 
 @dataclass
@@ -92,7 +97,7 @@ class NodeStatus:
         """What is known to be wrong. Most of that comes from the node's counters."""
         problems = [self.failed_entry] if self.failed_entry else []
         if self.report:
-            problems += node_problems(self.report.counters)
+            problems += node_problems(self.report.health)
         if self.has_internal_error and INTERNAL_ERRORS not in problems:
             problems.append(INTERNAL_ERRORS)
         return problems
@@ -261,9 +266,10 @@ class ClusterStatus(NamedTuple):
         """Return the `host:port` on which one of `nodes` serves clients."""
         return next(each.endpoint for each in self.nodes if each.id == node)
 
-    def counters(self, node: int) -> Mapping[str, int]:
-        """Return a node's counters. They are empty if it is down, or was not asked for them."""
-        return next((n.report.counters for n in self.nodes if n.id == node and n.report), {})
+    def health(self, node: int) -> NodeHealth:
+        """Return a node's health, or `NOT_REPORTED` if it is down or was not asked for counters."""
+        reports = (each.report for each in self.nodes if each.id == node)
+        return next((report.health for report in reports if report), NOT_REPORTED)
 
     def lag(self, node: NodeStatus) -> int | None:
         """Return how many committed entries a node has not applied, or None if it is down."""
@@ -281,7 +287,7 @@ class ClusterMonitor:
         known: The cluster's ID, and how its membership is known to differ from `nodes`.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for the requests of `poller` that need one.
-        with_counters: Whether reports include the nodes' counters, and the status has the zones.
+        with_counters: Whether reports have counters and health, and the status has the zones.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
         timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
 
@@ -340,13 +346,13 @@ class ClusterMonitor:
             node.incompatibility = versions.get(address.client, "")
             process = processes.get(address.name) if processes else None
             if process:
-                if node.pid != process["pid"]:
+                if node.pid != process.pid:
                     node.report = None  # it is from before a restart
-                node.state = ChildState(process["state"])
-                node.pid = process["pid"]
-                node.since_ms = process.get("since_ms", 0)
+                node.state = process.state
+                node.pid = process.pid
+                node.since_ms = process.since_ms
                 if node.state in {ChildState.WAITING, ChildState.REFUSED}:
-                    node.exit_reason = process["reason"]
+                    node.exit_reason = process.reason
             node.has_internal_error = self.poller.has_internal_error(address.client)
             is_reachable = self.poller.is_reachable(address.client)
             if address.client not in reports and not node.incompatibility:

@@ -5,19 +5,14 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...client.admin.monitor import (
-    ClusterMonitor,
-    ClusterStatus,
-    Processes,
-    identify,
-)
+from ...client.admin.monitor import ClusterMonitor, ClusterStatus, identify
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
 from ...client.admin.progress import ProgressWait
 from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
-from ...host.processes import ChildState
+from ...host.processes import ChildState, Processes
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
 from ..local.handle import ClusterHandle
@@ -104,7 +99,9 @@ class LocalMonitor(ClusterMonitor):
             if time.monotonic() - checked_at >= SNAPSHOT_CHECK_S:
                 checked_at = time.monotonic()
                 self._check_started(node)
-                received = snapshot.counters(node.node_id).get("snapshot_bytes", received)
+                reported = snapshot.health(node.node_id).snapshot_bytes_received
+                if reported is not None:
+                    received = reported
                 previous = self.obstacle
                 self.obstacle = self._full_disk(node, snapshot)
                 if self.obstacle and self.obstacle != previous:
@@ -121,8 +118,9 @@ class LocalMonitor(ClusterMonitor):
         problem = None
         self.read()
         for snapshot in self.poll_for(STALL_TIMEOUT_S):
-            if counters := snapshot.counters(node.node_id):  # a busy node may respond late
-                problem = gateway_problem(counters)
+            health = snapshot.health(node.node_id)
+            if health.is_reported:  # a busy node may respond late
+                problem = gateway_problem(health.gateway)
             if problem is not GATEWAY_STARTING:
                 break
         return problem.detail if problem else ""
@@ -147,23 +145,23 @@ class LocalMonitor(ClusterMonitor):
         """Return a message if the node's or the leader's disk is full, or else ""."""
         data = self._cluster.data
         reserve = self._cluster.config.storage.disk_reserve_bytes
-        counters = snapshot.counters(node.node_id)
-        if counters.get("disk_full"):
+        health = snapshot.health(node.node_id)
+        if health.disk.is_full:
             return f"the disk of {node.name} is full: free space on {node.host}"
-        if not counters and is_local(node.host):  # it may lack the space even to start
+        if not health.is_reported and is_local(node.host):  # it may lack the space even to start
             with suppress(OSError):
                 directory = data / node.name if (data / node.name).exists() else data
                 if shutil.disk_usage(directory).free < reserve:
                     return f"the disk of {node.name} is full: free space in {directory}"
         leader = snapshot.addresses.get(snapshot.leader)
-        if leader and snapshot.counters(leader.node_id).get("disk_full"):
+        if leader and snapshot.health(leader.node_id).disk.is_full:
             return f"the disk of the leader, {leader.name}, is full: delete keys or free space"
         return ""
 
     def _check_started(self, node: NodeAddress) -> None:
         report = self._cluster.reports().get(node.name)
-        if report and report["state"] == ChildState.REFUSED.value:
-            raise ConfigError(f"{node.name} refused to start: {report['reason']}")
+        if report and report.state is ChildState.REFUSED:
+            raise ConfigError(f"{node.name} refused to start: {report.reason}")
 
 
 def query_nodes(cluster: ClusterHandle) -> dict[str, NodeReport]:
