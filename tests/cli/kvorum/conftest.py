@@ -9,6 +9,7 @@ import pytest
 from kvorum.cluster.local import handle
 from kvorum.cluster.local.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
+from tests.waiting import until
 
 
 @pytest.fixture
@@ -24,6 +25,7 @@ def sandbox(tmp_path, tmp_path_factory, monkeypatch) -> Iterator[Sandbox]:
     yield created
     if has_supervisor(created.data):
         created.run("down")
+    until(lambda: not created.processes(), ok=True)  # a supervisor unlocks just before it exits
     left = created.processes()
     for pid in left:
         os.kill(pid, signal.SIGKILL)

@@ -17,7 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 
 _CONTEXT = multiprocessing.get_context("forkserver")
-_CONTEXT.set_forkserver_preload(["kvorum.actors.node", "pkgutil", __name__])
+_CONTEXT.set_forkserver_preload(
+    ["kvorum.actors.node", "kvorum.gateways.web.server", "pkgutil", __name__]
+)
 
 
 class ForkedProcess:
