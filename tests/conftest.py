@@ -29,6 +29,7 @@ from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
+from tests.workers import worker_count  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
 search_path = [str(ROOT / "build/editable"), str(ROOT), os.environ.get("PYTHONPATH")]
@@ -162,5 +163,4 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
-    """Use more workers than cores, because cluster tests often wait for timeouts."""
-    return (os.cpu_count() or 1) * 3 // 2
+    return worker_count()
