@@ -57,6 +57,7 @@ class ConnectionTracker:
 
     Attributes:
         connections_max: The connection limit.
+        buffered_bytes_max: The memory budget.
         buffered_bytes: The total size of the buffers of all connections.
         dropped: How many connections the tracker has closed, counted separately for each reason.
         is_empty: Set while no connection is open.
@@ -68,7 +69,7 @@ class ConnectionTracker:
         buffered_bytes_max: int = BUFFERED_BYTES_MAX,
         report: DropReporter | None = None,
     ) -> None:
-        self.connections_max, self._buffered_bytes_max = connections_max, buffered_bytes_max
+        self.connections_max, self.buffered_bytes_max = connections_max, buffered_bytes_max
         self._report = report
         self._buffered: dict[TrackedConnection, int] = {}
         # While a drain period runs, maps each connection to the bytes that it has yet to release.
@@ -117,9 +118,9 @@ class ConnectionTracker:
         self._buffered[connection] = size
         if growth < 0 and self._undrained and connection in self._undrained:
             self._undrained[connection] += growth
-        if size > self._buffered_bytes_max:
+        if size > self.buffered_bytes_max:
             self._drop(connection, OVER_BUDGET)
-        while self.buffered_bytes > OVERRUN_FACTOR * self._buffered_bytes_max:
+        while self.buffered_bytes > OVERRUN_FACTOR * self.buffered_bytes_max:
             self._drop(max(self._buffered, key=self._buffered.__getitem__), OVER_BUDGET)
         # Wait instead of aborting the largest: a healthy client that is reading one large response
         # may hold more than each of a thousand stalled clients.
@@ -135,7 +136,7 @@ class ConnectionTracker:
             self._report(event, {"total": self.dropped[event]})
 
     def _start_drain_period_if_over_budget(self) -> None:
-        if self._undrained is None and self.buffered_bytes > self._buffered_bytes_max:
+        if self._undrained is None and self.buffered_bytes > self.buffered_bytes_max:
             self._undrained = self._buffered.copy()
             loop = asyncio.get_running_loop()
             loop.call_later(DRAIN_S, self._end_drain_period, self._buffered.copy())
@@ -153,7 +154,7 @@ class ConnectionTracker:
             if size > 0 and connection in self._buffered
         }
         self._undrained = None
-        excess = sum(undrained.values()) - self._buffered_bytes_max
+        excess = sum(undrained.values()) - self.buffered_bytes_max
         slowest_first = sorted(
             undrained,
             key=lambda connection: (
@@ -164,7 +165,7 @@ class ConnectionTracker:
         )
         for connection in slowest_first:
             # Spare a connection that holds no more than an equal share of the budget.
-            if excess > 0 and undrained[connection] > self._buffered_bytes_max / len(undrained):
+            if excess > 0 and undrained[connection] > self.buffered_bytes_max / len(undrained):
                 excess -= undrained[connection]
                 self._drop(connection, OVER_BUDGET)
         self._start_drain_period_if_over_budget()

@@ -42,6 +42,7 @@ from .grpc import (
     read_message,
 )
 from .http2 import Headers, Http2Connection, Http2Error
+from .long_calls import LongCalls, is_long
 
 UNSENT_BYTES_MAX = 262_144
 """A call is paused while more bytes than this are waiting to be sent on its stream."""
@@ -72,6 +73,10 @@ NEVER = float("inf")
 DEADLINE_EXCEEDED = CallFailed(StatusCode.DEADLINE_EXCEEDED, "context deadline exceeded")
 MISSING_REQUEST = CallFailed(StatusCode.INTERNAL, "grpc: the request has no message")
 SERVER_STOPPED = CallFailed(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
+TOO_MANY_LONG_CALLS = CallFailed(
+    StatusCode.RESOURCE_EXHAUSTED,
+    "this gateway has too many open streams and waiting calls; close some, or use another gateway",
+)
 
 
 class OpenCall:
@@ -81,6 +86,7 @@ class OpenCall:
         unread: The request bytes not yet decoded, nor acknowledged to HTTP/2 flow control.
         requests: Consumes the requests of a streaming call.
         size: The memory of the handler and its latest request, or 0 until the call has started.
+        stream_bytes: For a long call, the memory of its HTTP/2 stream and headers.
         weight: How much of the connection's concurrency limit the call uses.
         work: The task that must be cancelled to stop the call.
     """
@@ -89,11 +95,13 @@ class OpenCall:
         "context",
         "deadline",
         "headers_sent",
+        "is_long",
         "method",
         "requests",
         "size",
         "started_ns",
         "stream",
+        "stream_bytes",
         "unread",
         "weight",
         "work",
@@ -104,7 +112,8 @@ class OpenCall:
         self.started_ns = started_ns
         self.unread = bytearray()
         self.requests: RequestStream | None = None
-        self.size = self.weight = 0
+        self.is_long = is_long(method)
+        self.size = self.stream_bytes = self.weight = 0
         self.work: Future[Any] | None = None
         self.deadline = NEVER
         self.headers_sent = False
@@ -157,6 +166,7 @@ class GrpcConnection(asyncio.Protocol):
         fair_share: Shares the gateway between the port's connections.
         message_bytes_max: Returns the current size limit for one request message.
         metrics: Counts the calls and the traffic.
+        long_calls: Limits the port's streams and blocking calls.
         has_certificate_login: Whether a client's certificate identifies a user.
     """
 
@@ -168,11 +178,13 @@ class GrpcConnection(asyncio.Protocol):
         message_bytes_max: Callable[[], int],
         metrics: CallMetrics,
         *,
+        long_calls: LongCalls,
         has_certificate_login: bool,
     ) -> None:
         self._methods, self._tracker, self._fair_share = methods, tracker, fair_share
         self._message_bytes_max = message_bytes_max
         self._metrics = metrics
+        self._long_calls = long_calls
         self._has_certificate_login = has_certificate_login
         self._loop = asyncio.get_running_loop()
         self._http2 = Http2Connection()
@@ -253,13 +265,19 @@ class GrpcConnection(asyncio.Protocol):
             return
         context, started_ns = Context(metadata, *self._identity), self._metrics.on_started(method)
         call = self._calls[stream] = OpenCall(stream, method, context, started_ns)
+        if call.is_long:
+            if not self._long_calls.has_room(method):
+                self._fail(stream, TOO_MANY_LONG_CALLS)
+                self._http2.close_after_headers(stream)
+                return
+            call.stream_bytes = self._http2.stream_bytes(stream)
+            self._long_calls.charge(method, call.stream_bytes)
         timeout = metadata.get(b"grpc-timeout")
         if timeout and (timeout_s := parse_timeout(timeout)) is not None:
             call.deadline = self._loop.time() + timeout_s
             self._set_timer(call.deadline)
         if type(method) is StreamMethod:
-            call.size = HANDLER_BYTES
-            self._calls_bytes += HANDLER_BYTES
+            self._resize(call, HANDLER_BYTES)
             call.requests = RequestStream(partial(self._pop_request, call), method.request)
             call.work = self._loop.create_task(self._run_stream(call, method, call.requests))
 
@@ -343,11 +361,16 @@ class GrpcConnection(asyncio.Protocol):
         if request is not None:
             del call.unread[:end]
             self._http2.acknowledge(call.stream, end)
-            size = HANDLER_BYTES + len(request)
-            self._calls_bytes += size - call.size
-            call.size = size
+            self._resize(call, HANDLER_BYTES + len(request))
             self._flush_soon()
         return request
+
+    def _resize(self, call: OpenCall, size: int) -> None:
+        growth = size - call.size
+        call.size = size
+        self._calls_bytes += growth
+        if call.is_long:
+            self._long_calls.charge(call.method, growth)
 
     def _submit(self, call: OpenCall, request: bytes) -> None:
         assert isinstance(call.method, UnaryMethod)
@@ -496,6 +519,8 @@ class GrpcConnection(asyncio.Protocol):
             self._http2.acknowledge(stream, len(call.unread))
             call.unread.clear()
         self._calls_bytes -= call.size
+        if call.is_long:
+            self._long_calls.charge(call.method, -(call.size + call.stream_bytes))
         self._release(call)
         call.work = call.requests = None  # they refer back to the call
         self._paused.pop(stream, None)

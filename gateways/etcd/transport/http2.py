@@ -93,6 +93,7 @@ class Http2Connection:
         self._unacknowledged_bytes = 0
         self._stream_bytes: dict[int, int] = {}
         self.streams_bytes = 0
+        self._closing: set[int] = set()
         self._authority_rewriter = AuthorityRewriter()
 
     def receive(self, data: bytes, receiver: Receiver) -> None:
@@ -125,6 +126,7 @@ class Http2Connection:
                     receiver.on_body(event.stream_id, b"", is_last=True)
             elif type(event) is ngh2.StreamClosed:
                 self.streams_bytes -= self._stream_bytes.pop(event.stream_id, 0)
+                self._closing.discard(event.stream_id)
                 receiver.on_stream_closed(event.stream_id)
             elif type(event) is ngh2.TrailersReceived:
                 receiver.on_body(event.stream_id, b"", is_last=True)
@@ -168,10 +170,18 @@ class Http2Connection:
         with suppress(ngh2.NGH2Error):
             self._connection.reset_stream(stream, ngh2.ErrorCode.INTERNAL_ERROR)
 
+    def close_after_headers(self, stream: int) -> None:
+        """Free a stream whose response has only headers, even if the client keeps its side open."""
+        self._closing.add(stream)
+
     def refuse_new_streams(self) -> None:
         """Queue a GOAWAY frame. Streams that are already open continue."""
         with suppress(ngh2.NGH2Error):
             self._connection.send_goaway()
+
+    def stream_bytes(self, stream: int) -> int:
+        """Return the memory of an open stream and its headers."""
+        return self._stream_bytes[stream]
 
     def unsent_bytes(self, stream: int) -> int:
         """Return how many response bytes are queued on a stream."""
@@ -185,11 +195,21 @@ class Http2Connection:
     def data_to_send(self, bytes_max: int) -> bytes:
         """Return up to `bytes_max` bytes to write; empty if idle or blocked by flow control."""
         try:
-            return self._connection.data_to_send(bytes_max)
+            data = self._connection.data_to_send(bytes_max)
+            if self._closing and not data:  # an earlier reset would discard the queued headers
+                self._reset_closing_streams()
+                data = self._connection.data_to_send(bytes_max)
         except ngh2.NGH2Error as error:
             raise Http2Error(str(error)) from None
+        return data
 
     @property
     def is_finished(self) -> bool:
         """Whether the connection has nothing left to read or write and can be closed."""
         return not (self._connection.want_read or self._connection.want_write)
+
+    def _reset_closing_streams(self) -> None:
+        for stream in self._closing:
+            with suppress(ngh2.NGH2Error):
+                self._connection.reset_stream(stream, ngh2.ErrorCode.NO_ERROR)
+        self._closing.clear()

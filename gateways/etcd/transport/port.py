@@ -20,6 +20,7 @@ from .fairness import PENALTY_S, FairShare, MalformedCount
 from .handshakes import ACCEPT_BATCH, HANDSHAKE_TIMEOUT_S, TlsServer
 from .http2 import PREFACE
 from .json_api import JsonApi, MalformedRequestResponse
+from .long_calls import LongCalls
 from .metrics import GatewayMetrics
 
 MESSAGE_OVERHEAD_BYTES = 524_288
@@ -61,6 +62,7 @@ class Port:
         self._metrics = CallMetrics(api.methods)
         self._json_api = JsonApi(api.methods, self._metrics, self._json_bytes_max)
         self._fair_share = FairShare()
+        self._long_calls = LongCalls(self.connections.buffered_bytes_max)
         self._servers: list[asyncio.Server | TlsServer] = []
 
     async def open(
@@ -120,6 +122,7 @@ class Port:
                 self._fair_share,
                 self._message_bytes_max,
                 self._metrics,
+                long_calls=self._long_calls,
                 has_certificate_login=access is Access.FULL,
             )
         handle = partial(self._handle_http, access, MalformedCount())

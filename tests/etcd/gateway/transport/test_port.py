@@ -171,6 +171,41 @@ def test_only_the_client_that_exceeds_the_memory_budget_is_disconnected():
     run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=10_000_000))
 
 
+LONG_REQUESTS = {"Count": Int64Value(), "Lock": BytesValue(value=b"wait")}
+
+
+async def open_until_refused(client, method):
+    """Return the streams of the calls that were admitted."""
+    streams: list[int] = []
+    while True:
+        stream = client.start_call(method, LONG_REQUESTS[method], is_last=False)
+        assert (await client.result(client.start_call("Call", BytesValue())))[1] == b"0"
+        if stream in client.trailers:
+            assert client.trailers[stream][b"grpc-status"] == b"8"
+            return streams
+        streams.append(stream)
+
+
+@pytest.mark.parametrize(("method", "other_method"), [("Count", "Lock"), ("Lock", "Count")])
+def test_long_calls_are_refused_before_they_fill_the_memory_budget(method, other_method):
+    async def scenario(_: Service, port: Port, client: GrpcClient) -> None:
+        established = await open_until_refused(client, method)
+        async with connected(client.address) as newcomer:
+            assert not await open_until_refused(newcomer, method)
+            assert await open_until_refused(newcomer, other_method)
+            for _number in range(100):  # the client leaves the refused streams open
+                assert not await open_until_refused(newcomer, method)
+            assert 450_000 <= port.connections.buffered_bytes < 475_000
+            assert not client.trailers.keys() & set(established)
+
+            for stream in established:
+                client.http2.reset_stream(stream)
+            assert len(await open_until_refused(client, method)) == len(established)
+        assert not port.connections.dropped
+
+    run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=500_000))
+
+
 def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
     """The stalled clients are dropped, although each uses less memory than the healthy one."""
 
