@@ -108,6 +108,7 @@ class Roster:
         self.disks = {number: self._new_disk() for number in range(1, timeline.swarm.voters + 1)}
         self._lost: set[int] = set()  # nodes that have ever lost their disk
         self._leaving: set[int] = set()  # nodes that the operator is removing
+        self._ever_leaving: set[int] = set()
         self._is_healed = False
         if mean_ticks := env.plan.bootstrap_fault_ticks:
             timeline.after(units_until(timeline.random, mean_ticks), self._inject_fault, mean_ticks)
@@ -211,6 +212,11 @@ class Roster:
     def set_leaving(self, number: int, *, is_leaving: bool) -> None:
         """Record whether the operator is removing a node."""
         self._leaving = self._leaving | {number} if is_leaving else self._leaving - {number}
+        self._ever_leaving |= self._leaving
+
+    def was_ever_leaving(self, number: int) -> bool:
+        """Return whether the operator has ever started to remove a node."""
+        return number in self._ever_leaving
 
     def lose_disk(self, number: int) -> None:
         """Replace the disk of a stopped node with an empty one."""

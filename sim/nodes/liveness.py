@@ -53,6 +53,9 @@ At exactly `disk_stall_ticks_max`, a leader would rightly give way at some arbit
 ROUND_TRIP_TICKS = 10, 20, 30, 30
 STALLED_TICKS = 10**9
 
+LATE_REMOVAL_TICKS = 300
+"""Enough for a healed cluster to elect a leader, and to commit or discard the requests it holds."""
+
 TIMEOUT_S = 5.0
 """The clerks' default timeout."""
 
@@ -132,10 +135,7 @@ class LastingFaults:
         return self._problems == 1
 
     def running_core(self) -> list[SimulatedNode]:
-        """Return the core's nodes, without any that the operator is reinstalling.
-
-        A removal that was requested during the random faults may take effect only afterwards.
-        """
+        """Return the core's nodes, without any that are restarting."""
         servers = self._cluster.servers
         return [servers[number] for number in self.core if number in servers]
 
@@ -261,11 +261,10 @@ class LastingFaults:
     def _choose_core(self) -> None:
         """Pick a bare majority of nodes that have their data, usually without a leader."""
         cluster = self._cluster
-        roster = self._cluster.roster
         size = len(cluster.disks) // 2 + 1
         # A bootstrap needs every node. The timeline's limit on events ends an endless wait.
         while True:
-            intact = [each for each in roster.intact() if each in cluster.servers]
+            intact = self._staying_nodes()
             if len(intact) >= size:
                 break
             self._timeline.run(TICK)
@@ -274,6 +273,16 @@ class LastingFaults:
             intact.sort(key=lambda number: cluster.servers[number].is_leader)
         self.core = sorted(intact[:size])
         self._timeline.note(0, "the core is", self.core)
+
+    def _staying_nodes(self) -> list[int]:
+        """Return the running nodes that have their data, and that no late request will remove."""
+        cluster = self._cluster
+        roster = cluster.roster
+        candidates = roster.intact()
+        if any(map(roster.was_ever_leaving, candidates)):
+            # A removal may still be committed after its call has timed out, or its clerk has died.
+            self._timeline.run(LATE_REMOVAL_TICKS * TICK)
+        return [each for each in roster.intact() if each in candidates and each in cluster.servers]
 
     def _some_nodes(self) -> list[int]:
         nodes = list(self._cluster.disks)

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from kvorum.kv.commands.members import RemoveMember
 from kvorum.sim import runner
 from kvorum.sim.nodes import liveness as nodes
 from kvorum.sim.nodes.simulation import NodeSimulation
@@ -14,6 +15,7 @@ from kvorum.sim.regions import liveness as regions
 from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.regions.swarm import draw_for_liveness
 from kvorum.sim.transcript import Transcript
+from tests.sim.member_changes import Changes, disable_faults
 
 pytestmark = pytest.mark.exhaustive
 
@@ -49,6 +51,27 @@ def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
 
     # Few seeds reach a merge that must wait, as the last two do.
     assert_progress(RegionSimulation, seeds=[0, 1, 2, 17, 22])
+
+
+def test_the_core_excludes_a_node_whose_removal_outlives_its_call(monkeypatch):
+    disable_faults(monkeypatch)
+    allow_only(monkeypatch, "crash")  # which a calm run leaves out
+    changes = Changes(seed=0)
+    cluster = changes.nodes
+    changes.lead(5)
+    changes.workload.stop()
+    cluster.roster.set_leaving(1, is_leaving=True)
+    removal = changes.workload.pick().call(RemoveMember(1, force=1))
+    changes.workload.calls.abandon(removal.clerk)
+    changes.simulation.operator.stop()
+    assert 1 in cluster.roster.intact()
+    monkeypatch.setattr(cluster.timeline.random, "shuffle", lambda _: None)  # prefers node 1
+
+    faults = nodes.LastingFaults(cluster)
+    faults.start(calm_chance=1)
+
+    changes.until(lambda: 1 in changes.removed)
+    assert 1 not in faults.core
 
 
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
