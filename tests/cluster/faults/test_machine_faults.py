@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum import Clerk, DiskFull, OutcomeUnknown, op
+from kvorum import Clerk, DiskFull, MembershipRejected, OutcomeUnknown, op
 from kvorum.cli.kvorum import main as launcher
+from kvorum.kv.clerk.op.admin import remove_member
 from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.clients import (
@@ -30,7 +31,7 @@ from tests.cluster.harness.cluster import HOST
 from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.needs import needs_proc
-from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
+from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, fill_disk, mounted
 from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -189,6 +190,29 @@ def test_a_full_disk_refuses_writes_until_space_is_freed(make_cluster, small_dis
     workload.wait_for(100)
     workload.stop()
     assert_nothing_lost(cluster, workload)
+
+
+def test_a_removal_is_refused_if_the_quorum_would_need_an_exhausted_disk(make_cluster):
+    cluster = make_cluster(3, start=False, **SMALL_DISK)
+    with ExitStack() as stack:
+        disk = stack.enter_context(mounted(cluster.directory / "node3", 4 * RESERVE_BYTES))
+        stack.callback(cluster.kill)  # a node fails if its disk is unmounted
+        cluster.start()
+        clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=30))
+        clerk.put("key", "before")
+        cluster.pause(3)
+        cluster.leader(among=[1, 2])
+        fill_disk(disk)
+        cluster.resume(3)
+        for number in range(32):  # these use up the reserve too
+            clerk.put(f"key{number}", os.urandom(RESERVE_BYTES // 32))
+
+        with pytest.raises(MembershipRejected) as refusal:
+            clerk.call(remove_member(1))
+
+        assert refusal.value.code == ErrorCode.QUORUM_AT_RISK
+        assert cluster.nodes[3].is_running()
+        clerk.put("key", "after")
 
 
 def test_reads_and_elections_work_with_no_free_space(make_cluster):
