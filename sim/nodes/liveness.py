@@ -4,10 +4,11 @@ That majority is the *core*. Its nodes run and reach each other, but their disks
 slow. Anything can be wrong with the other nodes.
 
 The guarantees cover one lasting problem, so a stall fails only a seed that has at most one. In the
-other seeds, it is counted and reported, and safety is checked as always.
+other seeds, it is counted and reported, and safety is checked as always. A minority that is down
+or cut off is one problem, however many nodes and links that involves.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import product
 from typing import Protocol, TypeVar
 
@@ -35,7 +36,11 @@ ONE_PROBLEM_CHANCE = 0.7
 SINGLE_PROBLEMS = (
     *("slow disks", "slow links", "full store"),
     *("crash", "stalled disk", "full disk", "broken link", "one-way link"),
+    *("crashed minority", "isolated minority"),
 )
+
+DIRECTIONS = "inbound", "outbound", "both ways"
+"""Which messages of an isolated minority are lost."""
 
 SLOW_DISK_CHANCE = 0.4
 SLOW_LINK_CHANCE = 0.3
@@ -102,6 +107,33 @@ def for_liveness(swarm: Swarm, plan: NodePlan) -> tuple[Swarm, NodePlan]:
     )
 
 
+def isolating_links(
+    minority: Collection[int], nodes: Collection[int], direction: str
+) -> list[Link]:
+    """Return the links that cut a minority off from the other nodes, in one of `DIRECTIONS`."""
+    majority = [each for each in nodes if each not in minority]
+    inbound = list(product(majority, minority))
+    outbound = list(product(minority, majority))
+    return {"inbound": inbound, "outbound": outbound, "both ways": inbound + outbound}[direction]
+
+
+def count_connection_problems(
+    nodes: set[int], core: set[int], down: set[int], broken: set[Link]
+) -> int:
+    """Count one problem for all nodes that are down or cut off, and one for each other link."""
+
+    def is_connected(node: int, others: set[int]) -> bool:
+        sends = any((node, other) not in broken for other in others)
+        receives = any((other, node) not in broken for other in others)
+        return sends and receives
+
+    connected = set(core)
+    while more := {each for each in nodes - down - connected if is_connected(each, connected)}:
+        connected |= more
+    other_links = {frozenset(link) for link in broken if connected.issuperset(link)}
+    return int(connected != nodes) + len(other_links)
+
+
 class LastingFaults:
     """Chooses a core, injects faults that never end, and checks that progress resumes.
 
@@ -117,7 +149,9 @@ class LastingFaults:
         self.stalled: list[int] = []
         self.is_core_full = False
         self.has_stalled = False
-        self._problems = 0
+        self._down: set[int] = set()
+        self._broken_links: set[Link] = set()
+        self._other_problems = 0
         self._cluster = cluster
         self._timeline = cluster.timeline
         self._random = cluster.timeline.random
@@ -132,7 +166,7 @@ class LastingFaults:
     @property
     def has_one_problem(self) -> bool:
         """Whether one more fault would excuse a stall that is now a failure."""
-        return self._problems == 1
+        return self._count_problems() == 1
 
     def running_core(self) -> list[SimulatedNode]:
         """Return the core's nodes, without any that are restarting."""
@@ -175,9 +209,12 @@ class LastingFaults:
         if down := [each for each in others if each in crashed or random.random() < 0.15]:
             self._keep_down(down)
 
-    def note(self, kind: str, detail: object, problems: int = 1) -> None:
-        """Count a lasting fault, and add it to the report of a violation."""
-        self._problems += problems
+    def note(self, kind: str, detail: object) -> None:
+        """Count a lasting fault as a problem, and add it to the report of a violation."""
+        self._other_problems += 1
+        self._report(kind, detail)
+
+    def _report(self, kind: str, detail: object) -> None:
         self._faults.append(f"{kind} {detail}")
         self._timeline.note(0, "from now on:", self._faults[-1])
         self._timeline.stats[f"lasting faults: {kind}"] += 1
@@ -241,9 +278,14 @@ class LastingFaults:
                 return
         timeline.stats["ticks until steady progress"] += (steady_since - started) // TICK
 
+    def _count_problems(self) -> int:
+        return self._other_problems + count_connection_problems(
+            set(self._cluster.disks), set(self.core), self._down, self._broken_links
+        )
+
     def _on_stall(self, description: str) -> None:
         faults = ", ".join(self._faults) or "no faults"
-        assert self._problems > 1, (
+        assert self._count_problems() > 1, (
             f"liveness: {description}; the core is {self.core}, with {faults}"
         )
         self.has_stalled = True
@@ -299,6 +341,12 @@ class LastingFaults:
             self._slow_down_links()
         elif problem == "full store":
             self._fill_store()
+        elif problem == "crashed minority" and victims:
+            self._keep_down(victims)
+        elif problem == "isolated minority" and victims:
+            minority = random.sample(victims, random.randint(1, len(victims)))
+            direction = random.choice(DIRECTIONS)
+            self._partition(isolating_links(minority, self._cluster.disks, direction))
         elif victims:
             self._break_one_thing(random.choice(victims), problem)
 
@@ -351,7 +399,8 @@ class LastingFaults:
         self._partition(random.choice(([], [], sends, receives, partial, partial, scattered)))
 
     def _keep_down(self, nodes: list[int]) -> None:
-        self.note("crashed nodes", nodes, problems=len(nodes))
+        self._down.update(nodes)
+        self._report("crashed nodes", nodes)
         self._cluster.keep_down(*nodes)
 
     def _stall(self, number: int) -> None:
@@ -371,8 +420,8 @@ class LastingFaults:
     def _partition(self, links: list[Link]) -> None:
         if links:
             is_two_way = all(link[::-1] in links for link in links)
-            pairs = {frozenset(link) for link in links}
-            self.note("partitions" if is_two_way else "one-way partitions", links, len(pairs))
+            self._broken_links.update(links)
+            self._report("partitions" if is_two_way else "one-way partitions", links)
             self._cluster.network.degrade(links, None)
 
 

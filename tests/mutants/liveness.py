@@ -26,6 +26,15 @@ MUTANTS = (
         f"{SLOW_TEST}[links]",
     ),
     Mutant(
+        "isolated-leader-keeps-leading",
+        "liveness",
+        "raft/election.py",
+        "quorum_active = _is_quorum_active(raft)",
+        "quorum_active = _is_quorum_active(raft) or True",
+        "A leader that receives nothing commits nothing, but its heartbeats prevent an election.",
+        f"{TESTS}test_a_majority_makes_progress_beside_an_isolated_minority[inbound]",
+    ),
+    Mutant(
         "sealed-while-waiting",
         "liveness",
         "kv/placement/change_policy.py",

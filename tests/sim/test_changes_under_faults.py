@@ -21,7 +21,7 @@ from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
 from kvorum.raft.state.record import RaftConfig
 from kvorum.sim.invariants.keys import SPACE, ShardCall
-from kvorum.sim.nodes.liveness import STALLED_TICKS
+from kvorum.sim.nodes.liveness import DIRECTIONS, STALLED_TICKS, isolating_links
 from kvorum.sim.transcript import TICK
 from tests.sim.scenario import FIRST_REGION, Scenario
 
@@ -216,6 +216,7 @@ class Change(NamedTuple):
     phases: tuple[str, ...]
     nodes: int
     replicas: int = 3
+    pairs: tuple[tuple[int, int], ...] = ()  # the minorities of two nodes that fail together
 
 
 COPY = "before", "requested", "copying", "closing", "sealing", "seal applied", "sealed"
@@ -225,18 +226,31 @@ CHANGES = {
     "split": Change(split, COPY, nodes=3),
     "merge": Change(merge, COPY, nodes=3),
     "move": Change(move, REPLACEMENT, nodes=4),
-    "repair": Change(repair, REPLACEMENT, nodes=5, replicas=5),
+    # Each pair includes the damaged replica, because the region needs three of the other four.
+    "repair": Change(repair, REPLACEMENT, nodes=5, replicas=5, pairs=((1, 3), (2, 3), (3, 4))),
     "remove": Change(remove_node, (*REPLACEMENT, "drained"), nodes=4),
     "add": Change(add_node, ("before", "listed", "learner", "promoted"), nodes=4),
 }
 
 
-def problems(nodes):
-    """Return each single problem of a cluster, by its name."""
-    numbers = range(1, nodes + 1)
+def minority_problems(minority, nodes):
+    """Return each way in which a minority can be down or cut off, by its name."""
+    subject = " with ".join(map(str, minority))
+    found = {f"{subject} is down": lambda cluster: cluster.keep_down(*minority)}
+    for direction in DIRECTIONS:
+        links = isolating_links(minority, range(1, nodes + 1), direction)
+        found[f"{subject} is isolated {direction}"] = partial(break_links, links)
+    return found
+
+
+def problems(change):
+    """Return each single problem of a change's cluster, by its name."""
+    numbers = range(1, change.nodes + 1)
     found = {}
+    for pair in change.pairs:
+        found |= minority_problems(pair, change.nodes)
     for n in numbers:
-        found[f"{n} is down"] = lambda cluster, n=n: cluster.keep_down(n)
+        found |= minority_problems([n], change.nodes)
         found[f"{n} is stalled"] = lambda cluster, n=n: cluster.disks[n].slow_down(
             STALLED_TICKS * TICK
         )
@@ -256,13 +270,29 @@ CASES = [
     (name, phase, problem)
     for name, change in CHANGES.items()
     for phase in change.phases
-    for problem in problems(change.nodes)
+    for problem in problems(change)
 ]
 
 
 @pytest.mark.parametrize(("name", "phase", "problem"), CASES)
 def test_the_keys_stay_available(monkeypatch, name, phase, problem):
-    change = CHANGES[name]
+    assert_available(monkeypatch, CHANGES[name], phase, problem)
+
+
+LEADERS = 1, 2
+"""The nodes that lead the system region, and a region that is split or merged."""
+
+
+@pytest.mark.parametrize("problem", minority_problems(LEADERS, nodes=5))
+@pytest.mark.parametrize("phase", COPY)
+@pytest.mark.parametrize("start", [split, merge])
+def test_the_keys_stay_available_without_two_of_five_nodes(monkeypatch, start, phase, problem):
+    change = Change(start, COPY, nodes=5, replicas=5, pairs=(LEADERS,))
+
+    assert_available(monkeypatch, change, phase, problem)
+
+
+def assert_available(monkeypatch, change, phase, problem):
     site = Site(monkeypatch, change.nodes, change.replicas)
     phases = change.start(site)
     site.longest_outage(lambda: True)  # the clerks open their sessions
@@ -271,7 +301,7 @@ def test_the_keys_stay_available(monkeypatch, name, phase, problem):
         next(phases)
     assert phase == change.phases[-1] or not is_done()
 
-    problems(change.nodes)[problem](site.cluster)
+    problems(change)[problem](site.cluster)
     outage_max = FULL_DISK_OUTAGE_TICKS_MAX if "full" in problem else OUTAGE_TICKS_MAX
     if phase == "before":
         assert site.longest_outage(lambda: False, LEAD_TICKS) <= outage_max

@@ -39,6 +39,34 @@ def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
     assert_progress(NodeSimulation, seeds=range(12))
 
 
+@pytest.mark.parametrize("direction", nodes.DIRECTIONS)
+def test_a_majority_makes_progress_beside_an_isolated_minority(monkeypatch, direction):
+    allow_only(monkeypatch, "isolated minority")
+    monkeypatch.setattr(nodes, "DIRECTIONS", (direction,))
+
+    assert_progress(NodeSimulation, seeds=range(8))
+
+
+FIVE = {1, 2, 3, 4, 5}
+
+
+@pytest.mark.parametrize(
+    ("down", "broken", "problems"),
+    [
+        ([], [], 0),
+        ([4, 5], [], 1),
+        ([], [(1, 5), (5, 1)], 1),
+        *(([], nodes.isolating_links([5], FIVE, each), 1) for each in nodes.DIRECTIONS),
+        *(([], nodes.isolating_links([4, 5], FIVE, each), 1) for each in nodes.DIRECTIONS),
+        ([4], nodes.isolating_links([5], FIVE, "inbound"), 1),
+        ([4], [(1, 5)], 2),
+        ([], [(1, 5), (2, 5), (3, 5)], 3),
+    ],
+)
+def test_a_minority_that_is_down_or_cut_off_is_one_problem(down, broken, problems):
+    assert nodes.count_connection_problems(FIVE, {1, 2, 3}, set(down), set(broken)) == problems
+
+
 def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
     def draw(random):
         swarm, *plans = draw_for_liveness(random)
