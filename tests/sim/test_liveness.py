@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from kvorum.kv.commands.members import RemoveMember
 from kvorum.sim import runner
 from kvorum.sim.nodes import liveness as nodes
 from kvorum.sim.nodes.simulation import NodeSimulation
@@ -14,6 +15,7 @@ from kvorum.sim.regions import liveness as regions
 from kvorum.sim.regions.simulation import RegionSimulation
 from kvorum.sim.regions.swarm import draw_for_liveness
 from kvorum.sim.transcript import Transcript
+from tests.sim.member_changes import Changes, disable_faults
 
 pytestmark = pytest.mark.exhaustive
 
@@ -37,6 +39,34 @@ def test_a_slow_majority_elects_and_keeps_a_leader(monkeypatch, cause):
     assert_progress(NodeSimulation, seeds=range(12))
 
 
+@pytest.mark.parametrize("direction", nodes.DIRECTIONS)
+def test_a_majority_makes_progress_beside_an_isolated_minority(monkeypatch, direction):
+    allow_only(monkeypatch, "isolated minority")
+    monkeypatch.setattr(nodes, "DIRECTIONS", (direction,))
+
+    assert_progress(NodeSimulation, seeds=range(8))
+
+
+FIVE = {1, 2, 3, 4, 5}
+
+
+@pytest.mark.parametrize(
+    ("down", "broken", "problems"),
+    [
+        ([], [], 0),
+        ([4, 5], [], 1),
+        ([], [(1, 5), (5, 1)], 1),
+        *(([], nodes.isolating_links([5], FIVE, each), 1) for each in nodes.DIRECTIONS),
+        *(([], nodes.isolating_links([4, 5], FIVE, each), 1) for each in nodes.DIRECTIONS),
+        ([4], nodes.isolating_links([5], FIVE, "inbound"), 1),
+        ([4], [(1, 5)], 2),
+        ([], [(1, 5), (2, 5), (3, 5)], 3),
+    ],
+)
+def test_a_minority_that_is_down_or_cut_off_is_one_problem(down, broken, problems):
+    assert nodes.count_connection_problems(FIVE, {1, 2, 3}, set(down), set(broken)) == problems
+
+
 def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
     def draw(random):
         swarm, *plans = draw_for_liveness(random)
@@ -49,6 +79,27 @@ def test_regions_serve_and_merge_beside_one_without_a_quorum(monkeypatch):
 
     # Few seeds reach a merge that must wait, as the last two do.
     assert_progress(RegionSimulation, seeds=[0, 1, 2, 17, 22])
+
+
+def test_the_core_excludes_a_node_whose_removal_outlives_its_call(monkeypatch):
+    disable_faults(monkeypatch)
+    allow_only(monkeypatch, "crash")  # which a calm run leaves out
+    changes = Changes(seed=0)
+    cluster = changes.nodes
+    changes.lead(5)
+    changes.workload.stop()
+    cluster.roster.set_leaving(1, is_leaving=True)
+    removal = changes.workload.pick().call(RemoveMember(1, force=1))
+    changes.workload.calls.abandon(removal.clerk)
+    changes.simulation.operator.stop()
+    assert 1 in cluster.roster.intact()
+    monkeypatch.setattr(cluster.timeline.random, "shuffle", lambda _: None)  # prefers node 1
+
+    faults = nodes.LastingFaults(cluster)
+    faults.start(calm_chance=1)
+
+    changes.until(lambda: 1 in changes.removed)
+    assert 1 not in faults.core
 
 
 def test_a_stall_is_reported_with_the_lasting_faults_and_a_replay_command(monkeypatch, capsys):
