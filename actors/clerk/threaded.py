@@ -12,6 +12,7 @@ inbox, and waits for the result. See docs/internals/decisions/0006-clerk-io-thre
 import logging
 import math
 import select
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterable
@@ -150,7 +151,7 @@ class Transport:
         self.is_closed = True
         own_actor = self._actors.get(current_domain())
         _stop_all(self._actors)
-        if own_actor:
+        if own_actor and not sys.is_finalizing():
             own_actor.join(CLOSE_S)
 
     def _current_actor(self, request: AnyRequest) -> "ClerkActor":
@@ -162,7 +163,8 @@ class Transport:
             new = self._new_actor(self.target, self.timeout, self._make_error)
             new.when_stopping(partial(self._actors.pop, domain))
             actor = self._actors.setdefault(domain, new)
-        if actor is None or self.is_closed:
+        # After the exit handlers, no other thread runs, so a call from `__del__` would hang.
+        if actor is None or self.is_closed or sys.is_finalizing():
             raise _error(self._make_error, Failed(ErrorCode.CLOSED), request)
         self._latest = actor
         return actor

@@ -63,6 +63,8 @@ def start_thread(function: Callable[[], object], name: str) -> None:
     Raises:
         RuntimeError: The process cannot start a thread.
     """
+    if sys.is_finalizing():
+        raise RuntimeError(f"cannot start the thread {name}, because Python is exiting")
 
     def start() -> None:
         threading.Thread(target=run, name=name, daemon=True).start()

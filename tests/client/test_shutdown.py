@@ -28,6 +28,15 @@ lock = db.lock("held")
 lock.acquire()
 watch = db.watch("exit")
 asyncio.run(async_db.get("exit"))
+
+class Late:
+    def __del__(self):  # after the exit handlers
+        try:
+            db.get("late")
+        except kvorum.ClerkClosed:
+            print("refused")
+
+late = Late()
 """
 
 INTERRUPTED_IMPORT = """
@@ -66,7 +75,7 @@ def test_an_exit_handler_can_use_clerks_locks_and_watches(cluster):
     command = [sys.executable, "-c", EXIT_HANDLER, cluster.endpoints[0]]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
 
-    assert (done.stdout, done.stderr) == ("handled\n", "")
+    assert (done.stdout, done.stderr) == ("handled\nrefused\n", "")
 
 
 def test_a_recipe_can_be_created_after_its_import_was_interrupted():
