@@ -1,5 +1,6 @@
 """The base class and the helper functions that the recipes share."""
 
+import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
@@ -113,6 +114,9 @@ async def renew_if_overdue(
 
 async def clean_up(function: Callable[[], Any], wait_s: float) -> None:
     """Run a function in the background, and wait a limited time for it."""
+    if wait_s == math.inf:
+        await function()
+        return
     group = AsyncGroup()
     group.spawn(function, "kvorum-cleanup")
     await group.join(deadline_after(wait_s))

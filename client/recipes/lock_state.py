@@ -1,7 +1,6 @@
 """The parts of a lock that never wait, and so need no blocking twin."""
 
 import secrets
-import threading
 import time
 from enum import Enum, auto
 from typing import Generic
@@ -73,7 +72,7 @@ class BaseLock(LeaseHolder[L]):
         self._holders_max = 1
         self._ttl = ttl
         self._timeout = timeout
-        self._acquiring = threading.Lock()  # nothing ever waits for it
+        self._calls: dict[str, object] = {}  # identifies the call of `acquire` in progress
         self._place: Place[L] | None = None  # the last one that has held the lock
 
     def __repr__(self) -> str:

@@ -14,6 +14,9 @@ REQUEST_S_MIN = 0.5
 LEAVE_S = 0.25
 """How long a call that gives up waits for its cleanup, which then goes on in the background."""
 
+RETRY_S = 0.1
+"""The pause before a call tries again after an error."""
+
 T = TypeVar("T")
 
 
@@ -22,15 +25,12 @@ class Patience:
 
     A positive timeout covers both. With None or 0, requests have the clerk's timeout, so that a
     wrong address is reported.
-
-    Attributes:
-        outlasts_outages: Whether requests keep trying until the deadline.
     """
 
     def __init__(self, timeout: op.Duration | None) -> None:
         self.seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         self._tries_once = not self.seconds > 0
-        self.outlasts_outages = timeout is not None and not self._tries_once
+        self._outlasts_outages = timeout is not None and not self._tries_once
         self.deadline = monotonic() + self.seconds
 
     @property
@@ -42,12 +42,23 @@ class Patience:
         """How long to wait for the cleanup once the time is up."""
         return math.inf if self._tries_once else LEAVE_S
 
+    @property
+    def may_retry(self) -> bool:
+        """Whether to try again after the cluster has been unavailable."""
+        return self._outlasts_outages and self.seconds_left > 0
+
     def on_waiting(self) -> None:
         """Let a client that has reached the cluster wait through outages, even with no timeout."""
-        self.outlasts_outages = True
+        self._outlasts_outages = True
 
     def limit(self, request: Request[T]) -> Request[T]:
         """Make a request time out at the deadline, and no earlier."""
-        if not self.outlasts_outages:
+        if not self._outlasts_outages:
             return request
         return request._replace(timeout=max(self.seconds_left, REQUEST_S_MIN))
+
+    def for_cleanup(self, request: Request[T], clerk_timeout_s: float) -> Request[T]:
+        """Make a request outlast the write that it undoes, which may wait until the deadline."""
+        if not self.may_retry:
+            return request
+        return request._replace(timeout=self.seconds_left + clerk_timeout_s)

@@ -182,6 +182,19 @@ async def test_an_async_lock_is_renewed(cluster):
         await async_until(lambda: lock.lease._state.valid_until > valid_until)
 
 
+@pytest.mark.exhaustive
+async def test_a_cancelled_acquire_is_undone_after_an_outage_longer_than_the_clerks_timeout():
+    with Cluster(nodes=1) as cluster:
+        async with cluster.async_clerk(0.1) as db:
+            cluster.pause("node1")
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(db.lock("lock", ttl=600).acquire(timeout=600), 0.1)
+            cluster.resume("node1")
+
+            await db.put("after the abandoned write", "", timeout=60)
+            assert await db.leases(timeout=60) == []
+
+
 def test_only_a_lock_from_a_bare_acquire_stays_held_without_a_reference(clerk):
     bare, entered = clerk.lock("bare"), clerk.lock("entered")
     bare.acquire()

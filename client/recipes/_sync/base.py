@@ -1,6 +1,7 @@
 # Generated from client/recipes/base.py by `make generate`. Do not edit.
 """The base class and the helper functions that the recipes share."""
 
+import math
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
@@ -107,6 +108,9 @@ def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience
 
 def clean_up(function: Callable[[], Any], wait_s: float) -> None:
     """Run a function in the background, and wait a limited time for it."""
+    if wait_s == math.inf:
+        function()
+        return
     group = Group()
     group.spawn(function, "kvorum-cleanup")
     group.join(deadline_after(wait_s))

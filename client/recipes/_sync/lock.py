@@ -11,6 +11,7 @@ A waiter holds nothing, so one that loses its place in the queue takes a new one
 
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Any, Self
 
 from ....kv.clerk import op
@@ -28,11 +29,8 @@ from ...errors import (
 from ...lease import RENEWALS_PER_TTL, Lease, Terms, state_of
 from ..common import check_count, key_prefix, random_lease_id, together
 from ..lock_state import BaseLock, Place, Stage
-from ..patience import LEAVE_S, Patience
+from ..patience import LEAVE_S, RETRY_S, Patience
 from .base import ClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
-
-RETRY_S = 0.1
-"""The pause before a waiter joins the queue again."""
 
 _PLACE_LOST = "this client has lost its place in the queue of waiters"
 
@@ -138,21 +136,26 @@ class Lock(BaseLock[Lease]):
 
     def _try_acquire(self, patience: Patience, *, is_in_block: bool) -> int:
         """Return the fencing token once this client holds the lock, or 0 at the deadline."""
-        if self._is_held or not self._acquiring.acquire(blocking=False):
-            raise UsageError(f"{self!r} is already in use; create one lock for each holder")
+        # Unlike with a threading.Lock, no signal can come between this claim and its `finally`.
         try:
-            while True:
-                try:
-                    return self._queue_once(patience, is_in_block=is_in_block)
-                except LeaseExpired:
-                    if not patience.seconds_left:
-                        return 0
-                except (OutcomeUnknown, Overloaded, Unavailable):
-                    if not (patience.outlasts_outages and patience.seconds_left):
-                        raise
-                time.sleep(RETRY_S)
+            if self._calls.setdefault("acquire", patience) is not patience or self._is_held:
+                raise UsageError(f"{self!r} is already in use; create one lock for each holder")
+            return self._queue(patience, is_in_block=is_in_block)
         finally:
-            self._acquiring.release()
+            if self._calls and self._calls["acquire"] is patience:
+                del self._calls["acquire"]
+
+    def _queue(self, patience: Patience, *, is_in_block: bool) -> int:
+        while True:
+            try:
+                return self._queue_once(patience, is_in_block=is_in_block)
+            except LeaseExpired:
+                if not patience.seconds_left:
+                    return 0
+            except (OutcomeUnknown, Overloaded, Unavailable):
+                if not patience.may_retry:
+                    raise
+            time.sleep(RETRY_S)
 
     def _queue_once(self, patience: Patience, *, is_in_block: bool) -> int:
         """Like `_try_acquire`, but raise `LeaseExpired` if this client loses its place."""
@@ -163,9 +166,9 @@ class Lock(BaseLock[Lease]):
             if token:
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
-                self._give_up(place, patience.leave_s)
+                self._give_up(place, patience, patience.leave_s)
         except BaseException as error:
-            self._give_up(place, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
+            self._give_up(place, patience, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
             raise
         return token
 
@@ -257,18 +260,22 @@ class Lock(BaseLock[Lease]):
                     raise LeaseExpired(_PLACE_LOST)
         return False
 
-    def _give_up(self, place: _Place, wait_s: float, *, was_lost: bool = False) -> None:
+    def _give_up(
+        self, place: _Place, patience: Patience, wait_s: float, *, was_lost: bool = False
+    ) -> None:
         """Leave the queue in the background, and wait a limited time for that."""
 
-        def leave() -> None:
+        def leave(lease: Lease) -> None:
+            timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
+            lease.forget()
             with suppress(KvorumError):  # the lease then expires
-                self._leave(place)
-                if was_lost:  # after a restore, the key outlives its original lease
+                self._clerk.call(patience.for_cleanup(op.revoke(lease), timeout_s))
+                if was_lost or is_sharded(self._clerk):  # the key may outlive this lease
                     self._clerk.call(op.delete(place.key))
 
         place.begin_leaving()
         if place.lease is not None:
-            clean_up(leave, wait_s)
+            clean_up(partial(leave, place.lease), wait_s)
 
     def _leave(self, place: _Place) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""

@@ -1,5 +1,6 @@
 """A durable job queue with at-least-once delivery. keys.py describes its keys."""
 
+import asyncio
 import inspect
 import logging
 import math
@@ -25,7 +26,7 @@ from ..base import (
     renew_if_overdue,
 )
 from ..common import check_count, check_limits, key_prefix
-from ..patience import LEAVE_S, Patience
+from ..patience import LEAVE_S, RETRY_S, Patience
 from ._sync.job import Job
 from .attempt import AsyncJobAttempt
 from .backoff import Backoff, default_backoff
@@ -391,10 +392,15 @@ class AsyncQueue(AttributeHints, Generic[V]):
 
     async def _wait_for_job(self, claimer: AsyncClaimer, patience: Patience) -> AsyncJob[V] | None:
         while patience.seconds_left:
-            if job := await self._claim(claimer, patience, is_waiting=True):
-                return job
-            if claimer.may_sleep:
-                await claimer.sleep(patience.deadline)
+            try:
+                if job := await self._claim(claimer, patience, is_waiting=True):
+                    return job
+                if claimer.may_sleep:
+                    await claimer.sleep(patience.deadline)
+            except (OutcomeUnknown, Overloaded, Unavailable):
+                if not patience.may_retry:
+                    raise
+                await asyncio.sleep(RETRY_S)
         await claimer.survey()
         return await self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
 

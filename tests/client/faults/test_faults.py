@@ -27,6 +27,7 @@ def _short_pauses(monkeypatch):
     for prefix in ("", "_sync."):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}lock.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}queue.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.scheduler.{prefix}runs.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}worker.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}attempt.RETRY_S", 0)

@@ -116,8 +116,12 @@ class Claimer(BaseClaimer):
     def leave(self) -> None:
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
         if cleanup := self._cleanup():
+            request = op.txn(then=cleanup)
+            if self._patience:
+                timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
+                request = self._patience.for_cleanup(request, timeout_s)
             with suppress(KvorumError):  # the lease and the idle key expire instead
-                self._clerk.txn(then=cleanup)
+                self._clerk.call(request)
                 self._idleness.on_key_gone()
                 self._unconfirmed = []
 

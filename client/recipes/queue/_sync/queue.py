@@ -4,6 +4,7 @@
 import inspect
 import logging
 import math
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
@@ -26,7 +27,7 @@ from ..._sync.base import (
     renew_if_overdue,
 )
 from ...common import check_count, check_limits, key_prefix
-from ...patience import LEAVE_S, Patience
+from ...patience import LEAVE_S, RETRY_S, Patience
 from ..backoff import Backoff, default_backoff
 from ..claims import Demand
 from ..dispatcher import GRACE_S, WorkOptions
@@ -363,10 +364,15 @@ class Queue(AttributeHints, Generic[V]):
 
     def _wait_for_job(self, claimer: Claimer, patience: Patience) -> Job[V] | None:
         while patience.seconds_left:
-            if job := self._claim(claimer, patience, is_waiting=True):
-                return job
-            if claimer.may_sleep:
-                claimer.sleep(patience.deadline)
+            try:
+                if job := self._claim(claimer, patience, is_waiting=True):
+                    return job
+                if claimer.may_sleep:
+                    claimer.sleep(patience.deadline)
+            except (OutcomeUnknown, Overloaded, Unavailable):
+                if not patience.may_retry:
+                    raise
+                time.sleep(RETRY_S)
         claimer.survey()
         return self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
 
