@@ -587,6 +587,8 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> Iterator[Item[V]]:
         """Iterate over a range in key order. It reads one page at a time, all at one revision.
 
+        In a sharded space, it reads one region after another, each at a revision of its own.
+
         Args:
             prefix: The keys with this prefix. The default is all keys.
             start: The start of an explicit range, inclusive.
@@ -604,6 +606,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         Raises:
             Compacted: The scan took so long that the revision it reads was compacted.
+            CrossShard: A revision or a revision filter was given for several shard keys.
             ValueError: Both a prefix and `start` or `end` were given.
         """
         paginator = Paginator(

@@ -6,7 +6,8 @@ In a sharded space, each region counts its own revisions, so a scan reads one re
 2. The `ShardRouter` sends that to the first region of the range, or in reverse to the last one. The
    page comes back with its *scope*: the part of the range that this region holds.
 3. The following requests are *pinned*: they ask only for the rest of that scope, at the revision of
-   its first page. If the region splits meanwhile, both halves can still serve that revision.
+   its first page. After a split or a merge, the `ShardRouter` finds the region that has that
+   revision: a new one, or its parent. If none has it any more, the scan fails with `Compacted`.
 4. Once the scope has been read, the paginator forgets it and its revision, and returns to step 1.
 """
 
@@ -47,7 +48,7 @@ class Paginator:
         self._page: Callable[..., Request[Page[Any]]] = partial(page, reverse=reverse, **options)
 
     def pin(self) -> None:
-        """Declare that `revision` is from one region, which held the whole range at that time."""
+        """Start at step 3, as a backup does: one region held the whole range at `revision`."""
         self._scope = self._unread
 
     def next(self) -> Request[Page[Any]] | None:
@@ -63,7 +64,8 @@ class Paginator:
         return request._replace(command=request.command._replace(options=options))
 
     def _pinned_range(self) -> KeyRange:
-        keys = self._unread and self._scope and intersection(self._unread, self._scope)
+        assert self._unread is not None and self._scope is not None
+        keys = intersection(self._unread, self._scope)
         assert keys
         return keys
 

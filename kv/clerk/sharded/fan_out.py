@@ -96,7 +96,10 @@ def for_each_region(command: Command) -> Command:
 
 
 def combine_results(command: Command, results: Sequence[Any]) -> object:
-    """Combine the results of a count, a scan or a deletion. Pages must be in key order."""
+    """Combine the results of a count, a sort or a deletion, or of a scan in a transaction.
+
+    The pages of such a scan must be in key order.
+    """
     if isinstance(command, Cut):
         return tuple(region for result in results for region in result)
     if isinstance(command, Count):
