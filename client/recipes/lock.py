@@ -31,6 +31,8 @@ from .common import check_count, key_prefix, random_lease_id, together
 from .lock_state import BaseLock, Place, Stage
 from .patience import LEAVE_S, RETRY_S, Patience
 
+_TEMPORARY = OutcomeUnknown, Overloaded, Unavailable
+
 _PLACE_LOST = "this client has lost its place in the queue of waiters"
 
 _Place = Place[AsyncLease]
@@ -151,7 +153,7 @@ class AsyncLock(BaseLock[AsyncLease]):
             except LeaseExpired:
                 if not patience.seconds_left:
                     return 0
-            except (OutcomeUnknown, Overloaded, Unavailable):
+            except _TEMPORARY:
                 if not patience.may_retry:
                     raise
             await asyncio.sleep(RETRY_S)
@@ -269,16 +271,26 @@ class AsyncLock(BaseLock[AsyncLease]):
         """Leave the queue in the background, and wait a limited time for that."""
 
         async def leave(lease: AsyncLease) -> None:
-            timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
-            lease.forget()
             with suppress(KvorumError):  # the lease then expires
-                await self._clerk.call(patience.for_cleanup(op.revoke(lease), timeout_s))
+                await self._revoke_patiently(lease, patience)
                 if was_lost or is_sharded(self._clerk):  # the key may outlive this lease
                     await self._clerk.call(op.delete(place.key))
 
         place.begin_leaving()
         if place.lease is not None:
             await clean_up(partial(leave, place.lease), wait_s)
+
+    async def _revoke_patiently(self, lease: AsyncLease, patience: Patience) -> None:
+        """Keep trying until the deadline, because the grant may be applied as late as that."""
+        while True:
+            try:
+                await lease.revoke()
+            except _TEMPORARY:
+                if not patience.may_retry:
+                    raise
+                await asyncio.sleep(RETRY_S)
+            else:
+                return
 
     async def _leave(self, place: _Place) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""

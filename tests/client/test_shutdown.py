@@ -22,6 +22,7 @@ def shut_down():
     print(next(watch).value.decode())
 
 import asyncio, sys, kvorum
+from kvorum import ClerkClosed
 db = kvorum.Clerk(sys.argv[1], timeout=30)
 async_db = kvorum.AsyncClerk(sys.argv[1], timeout=30)
 lock = db.lock("held")
@@ -33,7 +34,7 @@ class Late:
     def __del__(self):  # after the exit handlers
         try:
             db.get("late")
-        except kvorum.ClerkClosed:
+        except ClerkClosed:
             print("refused")
 
 late = Late()

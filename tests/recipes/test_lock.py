@@ -192,7 +192,8 @@ async def test_a_cancelled_acquire_is_undone_after_an_outage_longer_than_the_cle
             cluster.resume("node1")
 
             await db.put("after the abandoned write", "", timeout=60)
-            assert await db.leases(timeout=60) == []
+            with cluster.clerk(60) as observer:
+                await async_until(lambda: not observer.leases())
 
 
 def test_only_a_lock_from_a_bare_acquire_stays_held_without_a_reference(clerk):

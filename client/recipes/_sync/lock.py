@@ -32,6 +32,8 @@ from ..lock_state import BaseLock, Place, Stage
 from ..patience import LEAVE_S, RETRY_S, Patience
 from .base import ClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
 
+_TEMPORARY = OutcomeUnknown, Overloaded, Unavailable
+
 _PLACE_LOST = "this client has lost its place in the queue of waiters"
 
 _Place = Place[Lease]
@@ -152,7 +154,7 @@ class Lock(BaseLock[Lease]):
             except LeaseExpired:
                 if not patience.seconds_left:
                     return 0
-            except (OutcomeUnknown, Overloaded, Unavailable):
+            except _TEMPORARY:
                 if not patience.may_retry:
                     raise
             time.sleep(RETRY_S)
@@ -266,16 +268,26 @@ class Lock(BaseLock[Lease]):
         """Leave the queue in the background, and wait a limited time for that."""
 
         def leave(lease: Lease) -> None:
-            timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
-            lease.forget()
             with suppress(KvorumError):  # the lease then expires
-                self._clerk.call(patience.for_cleanup(op.revoke(lease), timeout_s))
+                self._revoke_patiently(lease, patience)
                 if was_lost or is_sharded(self._clerk):  # the key may outlive this lease
                     self._clerk.call(op.delete(place.key))
 
         place.begin_leaving()
         if place.lease is not None:
             clean_up(partial(leave, place.lease), wait_s)
+
+    def _revoke_patiently(self, lease: Lease, patience: Patience) -> None:
+        """Keep trying until the deadline, because the grant may be applied as late as that."""
+        while True:
+            try:
+                lease.revoke()
+            except _TEMPORARY:
+                if not patience.may_retry:
+                    raise
+                time.sleep(RETRY_S)
+            else:
+                return
 
     def _leave(self, place: _Place) -> bool:
         """Leave the queue of waiters, and return whether the lease was still alive."""

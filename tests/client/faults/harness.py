@@ -145,6 +145,8 @@ class Trial:
 
         def deliver_or_fail(batch, revision, offset):
             is_open.wait(WAIT_S)
+            if future.cancelled():
+                return
             if batch.changes and not future.done() and (error := self._intercept(request)[1]):
                 fail = future.complete if isinstance(future, ObservedCall) else future.set_exception
                 assert isinstance(error, Exception)
