@@ -488,6 +488,7 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
     lost = queue._claimer()
     while len(queue):
         lost.claim(Demand(limit=256, free=0))
+        lost.on_jobs_received()
     lost.revoke()
     queue.take(timeout=0).done()
     assert queue.purge() == 299
