@@ -102,7 +102,7 @@ def is_complete(operation: Operation, result: object) -> bool:
     """Return whether the server returned the whole result, so that no more reads are needed."""
     if operation[OPCODE] not in PARTIAL_OPCODES:
         return True
-    if isinstance(result, BranchResult):
+    if type(result) is BranchResult:
         _opcode, _compares, then, otherwise = operation
         branch = then if result.succeeded else otherwise
         return not result.deferred and all(map(is_complete, branch, result.results))

@@ -8,6 +8,7 @@ docs/internals/adding-an-operation.md explains how to add one.
 """
 
 from collections.abc import Iterator
+from itertools import starmap
 from typing import Any
 
 from ...messages.client import Operation
@@ -72,6 +73,8 @@ TWO_PHASE_OPCODES = opcodes_where(lambda spec: spec.is_two_phase)
 
 _HISTORICAL_OPCODES = opcodes_where(lambda spec: spec.reads_history)
 
+_PLAIN_RESULTS = frozenset({bool, int, bytes, type(None)})
+
 _new: Any = tuple.__new__  # three times as fast as calling a NamedTuple class
 
 
@@ -113,23 +116,16 @@ def decode_result(operation: Operation, result: object) -> object:
     """
     if not isinstance(result, tuple):
         return result
-    if operation[OPCODE] == TRANSACTION:
-        return _decode_branch(operation, *result)
-    convert = COMMANDS[operation[OPCODE]].decode_result
-    return convert(result) if convert else result
-
-
-def _decode_branch(
-    whole: Operation, succeeded: int, results: Fields, deferred: Fields = ()
-) -> BranchResult:
-    _, _, then, otherwise = whole
-    decoded = [
-        decode_result(operation, result) if isinstance(result, tuple) else result
-        for operation, result in zip(then if succeeded else otherwise, results, strict=True)
-    ]
-    fields = succeeded, tuple(decoded), deferred and tuple(map(DeferredRead._make, deferred))
-    branch: BranchResult = _new(BranchResult, fields)
-    return branch
+    if operation[OPCODE] != TRANSACTION:
+        convert = COMMANDS[operation[OPCODE]].decode_result
+        return convert(result) if convert else result
+    branch = BranchResult(*result)
+    if not branch.deferred and _PLAIN_RESULTS.issuperset(map(type, branch.results)):
+        return branch
+    _, _, then, otherwise = operation
+    pairs = zip(then if branch.succeeded else otherwise, branch.results, strict=True)
+    results = tuple(starmap(decode_result, pairs))
+    return BranchResult(branch.succeeded, results, tuple(map(DeferredRead._make, branch.deferred)))
 
 
 def is_write(operation: Operation) -> bool:
