@@ -42,7 +42,7 @@ from .command import Command
 from .put import Put
 from .spec import COMMANDS as COMMANDS
 from .spec import OPCODES as OPCODES
-from .spec import Cost, Fields, Kind, Scope, Spec, opcodes_where
+from .spec import Cost, Kind, Scope, Spec, opcodes_where
 from .transaction import UNCHANGED, BranchResult, Compare, DeferredRead, Transaction
 from .two_phase import Decide, Prepare
 
@@ -119,13 +119,13 @@ def decode_result(operation: Operation, result: object) -> object:
     if operation[OPCODE] != TRANSACTION:
         convert = COMMANDS[operation[OPCODE]].decode_result
         return convert(result) if convert else result
-    branch = BranchResult(*result)
-    if not branch.deferred and _PLAIN_RESULTS.issuperset(map(type, branch.results)):
-        return branch
-    _, _, then, otherwise = operation
-    pairs = zip(then if branch.succeeded else otherwise, branch.results, strict=True)
-    results = tuple(starmap(decode_result, pairs))
-    return BranchResult(branch.succeeded, results, tuple(map(DeferredRead._make, branch.deferred)))
+    succeeded, results, *optional = result
+    deferred = tuple(map(DeferredRead._make, *optional)) if optional else ()
+    if not _PLAIN_RESULTS.issuperset(map(type, results)):
+        _, _, then, otherwise = operation
+        pairs = zip(then if succeeded else otherwise, results, strict=True)
+        results = tuple(starmap(decode_result, pairs))
+    return _new(BranchResult, (succeeded, results, deferred))
 
 
 def is_write(operation: Operation) -> bool:

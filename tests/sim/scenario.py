@@ -145,5 +145,4 @@ class TwoRegions(Scenario):
         return lambda: self.cluster.network.end_region_fault(fault)
 
     def balances(self):
-        _, values = self.outcome(self.other.get_many([b"a/n", b"c/n"])).value
-        return values
+        return self.outcome(self.other.get_many([b"a/n", b"c/n"])).value.results

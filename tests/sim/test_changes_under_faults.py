@@ -7,7 +7,7 @@ phase is the time before the change. A problem is a function that begins it, and
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import combinations, permutations
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -246,7 +246,7 @@ def minority_problems(minority, nodes):
 def problems(change):
     """Return each single problem of a change's cluster, by its name."""
     numbers = range(1, change.nodes + 1)
-    found = {}
+    found: dict[str, Any] = {}
     for pair in change.pairs:
         found |= minority_problems(pair, change.nodes)
     for n in numbers:

@@ -9,6 +9,7 @@ from kvorum.kv.clerk import op
 from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.regions import MergeRegions, SetClosed, SetRegionLeader
+from kvorum.kv.commands.transaction import BranchResult
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare
 from kvorum.kv.state.sharded import two_phase_commit
 from kvorum.messages.errors import ErrorCode
@@ -56,7 +57,7 @@ def test_a_transaction_gets_its_results_after_a_split(scenario, monkeypatch, ste
     scenario.split(key)
     scenario.proceed()
 
-    assert scenario.outcome(call).value == (True, (-1, 1))
+    assert scenario.outcome(call).value == BranchResult(True, (-1, 1))
 
 
 def test_a_decision_is_kept_for_a_participant_that_is_down(scenario):
