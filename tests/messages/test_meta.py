@@ -3,6 +3,9 @@
 from kvorum.messages.meta import (
     DEFAULT_SPACE,
     QUOTA_ALARM,
+    RESTORE_SESSION_BITS,
+    BackupRecord,
+    ClosedBy,
     MemberAddress,
     Meta,
     decode_meta,
@@ -43,3 +46,16 @@ def test_index_keys_order_deadlines_by_time_and_apart_from_leases():
     keys = [expiry_key(expiry, 1, b"k") for expiry in (5, 300, -5, -300)]
 
     assert keys == sorted(keys)
+
+
+def test_only_a_restores_own_sessions_get_into_a_closed_cluster():
+    own_session = 7 << RESTORE_SESSION_BITS | 1
+    sessions = 0, 1, own_session
+
+    def kept_out(closed_by: ClosedBy) -> list[bool]:
+        record = BackupRecord(restore_fingerprint=7, closed_by=closed_by)
+        return [record.keeps_out(session) for session in sessions]
+
+    assert kept_out(ClosedBy.NOTHING) == [False, False, False]
+    assert kept_out(ClosedBy.RESTORE) == [True, True, False]
+    assert kept_out(ClosedBy.IMPORT) == [True, True, True]

@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.messages.codec import encode_membership
 from kvorum.messages.hello import NODE_IDS
+from kvorum.messages.local import LogStatus, LogStatusRequest
 from kvorum.messages.peer import (
     MEMBERSHIP,
     NOOP,
@@ -87,3 +88,18 @@ def test_a_node_with_its_own_data_keeps_running(first, compacted, second, commit
 
 def test_only_a_member_is_believed():
     store_of(1).on_remote([CommitNotice(SYSTEM_REGION, 4 + NODE_IDS, 1, 5, 1, GROWN)])
+
+
+@pytest.mark.parametrize(
+    ("later", "is_reported"),
+    [(REPLACED, True), (Membership((TWO, THREE), removed=(1,)), False)],
+    ids=["resynced", "removed"],
+)
+def test_a_node_reports_that_it_has_rejoined_with_another_directory(later, is_reported):
+    old = store_of(1, GROWN)
+    tell(store_of(TWO, GROWN, later), old)
+
+    old.on_local([LogStatusRequest(SYSTEM_REGION)])
+
+    (status,) = [each for each in old.turn().to_server if type(each) is LogStatus]
+    assert ("superseded" in dict(status.counters)) is is_reported
