@@ -45,6 +45,7 @@ class Propose(NamedTuple):
     payload: bytes
     fits_reserve: bool = False  # it frees space, so it is accepted even when the disk is full
     changes_members: bool = False  # Raft must add the voters and their health to the payload
+    removes_member: bool = False  # their health includes their disk space
 
 
 class Proposed(NamedTuple):

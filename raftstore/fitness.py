@@ -93,6 +93,10 @@ class Fitness:
                 self._differing[node] = self._heard[node]
         return was_uneven or bool(self._differing)
 
+    def full_nodes(self) -> set[int]:
+        """Return the other nodes that respond, and whose disks are full."""
+        return {node for node, each in self._differing.items() if node not in each.with_space}
+
     def less_fit(self, raft: Raft) -> set[int]:
         """Return the nodes that would be worse leaders of a group than this one."""
         own = self._own_rank(raft)

@@ -1,5 +1,8 @@
 """Checks that the voters can write, before a leader proposes a membership command."""
 
+from collections.abc import Container
+
+from ..messages.hello import node_of
 from ..messages.local import Propose
 from ..messages.payload import Voters, without_requests
 from ..raft import core, timeouts
@@ -16,15 +19,16 @@ class HealthCheck:
     voter, and `disk_stall_ticks_max` for one that responds.
 
     Attributes:
-        proposals: The proposals that wait for the result, in order.
+        proposals: The proposals that wait for the result, in order. Each comes with its argument
+            for `discount_full_disks`.
     """
 
-    def __init__(self, raft: Raft, senders: SenderFilter, proposal: Propose) -> None:
-        self.proposals = [proposal]
+    def __init__(self, raft: Raft, senders: SenderFilter, payload: bytes) -> None:
+        self.proposals: list[tuple[Propose, Container[int]]] = []
         self._raft = raft
         self._senders = senders
         self._started_at = raft.clock
-        self._probe = core.propose(raft, (without_requests(proposal.payload),))
+        self._probe = core.propose(raft, (without_requests(payload),))
 
     def result(self) -> Voters | Refusal | None:
         """Return a `(server ID, is healthy)` pair per voter, or None while the check is running.
@@ -49,3 +53,17 @@ class HealthCheck:
                 return None
             voters.append((server, is_healthy))
         return tuple(voters)
+
+
+def discount_full_disks(voters: Voters, full_nodes: Container[int]) -> Voters:
+    """Mark the voters on `full_nodes` as unhealthy, if the other healthy voters are a quorum.
+
+    A voter with a full disk passes the check, because it syncs the entry into its reserve. But
+    clients can add no data once the quorum depends on it. If the quorum does already, nothing is
+    marked, so that an operator can still replace the full nodes one by one.
+    """
+    discounted = tuple(
+        (server, is_healthy and node_of(server) not in full_nodes) for server, is_healthy in voters
+    )
+    healthy_count = sum(is_healthy for _, is_healthy in discounted)
+    return discounted if 2 * healthy_count > len(voters) else voters

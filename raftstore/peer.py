@@ -77,7 +77,7 @@ from ..raft.state.record import (
 from .catalog_steering import CatalogSteering
 from .catch_up import UPDATE_TICKS, CatchUps
 from .delayed_sends import DelayedSends
-from .health_check import HealthCheck
+from .health_check import HealthCheck, discount_full_disks
 from .open_snapshots import OpenSnapshots
 from .reconcile import admit_server, remove_servers
 from .senders import SenderFilter
@@ -247,23 +247,28 @@ class Peer:
             if joint_vote_result(membership.voters, membership.outgoing, votes) is VoteResult.LOST:
                 self._output.to_server.append(message)
 
+    def full_followers(self, now_ms: int) -> set[int]:
+        """Return the followers that have recently reported a full disk."""
+        return {server for server, until_ms in self._full_until.items() if until_ms > now_ms}
+
     def on_local(self, message: ToRaft) -> None:
         """Handle a message from another thread of this node. Proposals go to `propose` instead."""
         _HANDLERS[type(message)](self, message)
 
-    def propose(self, message: Propose, space: DiskSpace) -> None:
+    def propose(self, message: Propose, space: DiskSpace, full_nodes: Container[int] = ()) -> None:
         """Propose a log entry, and report its index or the refusal to the request-serving thread.
 
         A membership change is delayed until the leader has checked which voters are healthy. Later
-        proposals queue behind it, to preserve their order.
+        proposals queue behind it, to preserve their order. The change must not make the quorum
+        depend on `full_nodes`.
         """
-        region, number, _, fits_reserve, changes_members = message
+        region, number, _, fits_reserve, changes_members, _ = message
         if not (space.has_space or (fits_reserve and space.has_space_for_deletions)):
             self._output.to_server.append(ProposalRefused(region, number, ErrorCode.DISK_FULL))
-        elif self._health_check is not None:
-            self._health_check.proposals.append(message)
-        elif changes_members:
-            self._health_check = HealthCheck(self.raft, self.senders, message)
+        elif self._health_check is not None or changes_members:
+            if self._health_check is None:
+                self._health_check = HealthCheck(self.raft, self.senders, message.payload)
+            self._health_check.proposals.append((message, full_nodes))
         else:
             self._report(number, core.propose(self.raft, (message.payload,)))
 
@@ -271,12 +276,14 @@ class Peer:
         if (voters := check.result()) is None:
             return
         self._health_check = None
-        for _, number, payload, _, changes_members in check.proposals:
+        for proposal, full_nodes in check.proposals:
             if isinstance(voters, Refusal):
-                self._report(number, voters)
-            else:
-                data = with_voters(payload, voters) if changes_members else payload
-                self._report(number, core.propose(self.raft, (data,)))
+                self._report(proposal.number, voters)
+                continue
+            data = proposal.payload
+            if proposal.changes_members:
+                data = with_voters(data, discount_full_disks(voters, full_nodes))
+            self._report(proposal.number, core.propose(self.raft, (data,)))
         self._member_command_index = self.raft.log.last_index
 
     def _report(self, number: int, outcome: ProposedAt | Refusal) -> None:

@@ -424,11 +424,20 @@ class Store:
         for peer in self.peers.values():
             peer.limit_log(total if peer is self.system else share, self._space)
 
+    def _full_nodes(self) -> set[int]:
+        # Followers report at once, but only to the leader. A new leader has only their pings.
+        reported = self.system.full_followers(self._ticks * self._tick_ms)
+        full_nodes = set(map(node_of, reported)) | self._pace.fitness.full_nodes()
+        if not self._space.has_space:
+            full_nodes.add(node_of(self.system.raft.server_id))
+        return full_nodes
+
     def _deliver(self, peer: Peer, message: Any) -> None:  # noqa: ANN401 - any of ToRaft
         self._active[peer.region] = peer
         kind = type(message)
         if kind is Propose:
-            peer.propose(message, self._space)
+            full_nodes = self._full_nodes() if message.removes_member else ()
+            peer.propose(message, self._space, full_nodes)
             return
         if kind is LogStatusRequest:
             counters = self.reporter.counters(self._pace, self._tick_ms)

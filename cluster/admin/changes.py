@@ -57,6 +57,10 @@ _REMOVAL_RISK = (
     "without {name}, only {limit} of {others} voters are healthy, which is not a quorum: start"
     " the other voters first, or use --force to accept downtime until they are back"
 )
+_FULL_DISK_RISK = (
+    "without {name}, only {limit} of {others} voters are healthy and have disk space, which is not"
+    " a quorum: free space on {full} first, or use --force to accept that writes fail until then"
+)
 _MOVE_RISK = (
     "while {name} restarts, only {limit} of {total} voters are healthy, which is not a quorum:"
     " start or add other voters first, or use --force to accept the downtime"
@@ -399,11 +403,16 @@ class MemberChanges:
                         raise
                     raise ConfigError(_NOT_UPGRADED.format(name=name)) from None
                 except MembershipRejected as error:
-                    if time.monotonic() - started >= self._patience_s(error, risk):
+                    template = self._explanation(error, node_id, risk)
+                    if time.monotonic() - started >= self._patience_s(error, template):
                         voters = self._snapshot.voters
-                        counts = {"total": len(voters), "others": len(voters - {node_id})}
-                        text = _REJECTIONS.get(error.code, risk)
-                        message = text.format(name=name, limit=error.limit, **counts)
+                        message = template.format(
+                            name=name,
+                            limit=error.limit,
+                            total=len(voters),
+                            others=len(voters - {node_id}),
+                            full=", ".join(self._full_voters(excluding=node_id)),
+                        )
                         if silence := describe_silent(self._snapshot.members):
                             message += f". {silence}"
                         raise ConfigError(message) from None
@@ -413,14 +422,28 @@ class MemberChanges:
                     pass  # keeps the statuses current
                 self._refresh()
 
-    def _patience_s(self, rejection: MembershipRejected, risk: str) -> float:
+    def _explanation(self, rejection: MembershipRejected, node_id: int, risk: str) -> str:
+        """Return the template of the error message for a rejected change."""
+        if rejection.code in _REJECTIONS:
+            return _REJECTIONS[rejection.code]
+        all_are_running = self._snapshot.voters <= self._snapshot.active
+        if risk == _REMOVAL_RISK and all_are_running and self._full_voters(excluding=node_id):
+            return _FULL_DISK_RISK
+        return risk
+
+    def _full_voters(self, excluding: int) -> list[str]:
+        snapshot = self._snapshot
+        voters = (node for node in snapshot.nodes if node.id in snapshot.voters - {excluding})
+        return [node.name for node in voters if snapshot.health(node.id).disk.is_full]
+
+    def _patience_s(self, rejection: MembershipRejected, template: str) -> float:
         """Return for how long to repeat a change that the cluster has rejected."""
         if rejection.code not in _TRANSIENT:
             return 0
         # The leader does not count a lagging voter as healthy, but a running one will catch up.
-        needs_healthy_voters = risk in (_PROMOTION_RISK, _REMOVAL_RISK)
+        needs_healthy_voters = template in (_PROMOTION_RISK, _REMOVAL_RISK)
         is_lag = needs_healthy_voters and self._snapshot.voters <= self._snapshot.active
-        return STALL_TIMEOUT_S if is_lag and rejection.code != ErrorCode.MEMBER_BUSY else GRACE_S
+        return STALL_TIMEOUT_S if is_lag else GRACE_S
 
     def _refresh(self) -> None:
         """Read the cluster's status again. If no node answers, keep the previous one."""

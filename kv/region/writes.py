@@ -6,11 +6,12 @@ from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOp
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
-from ...messages.payload import Payload, SessionWrite, encode_payload
+from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION
-from ..commands import encode
+from ..commands import decode, encode, operations_in
 from ..commands.alarms import SetAlarm
 from ..commands.command import Signed
+from ..commands.members import RemoveMember
 from ..state.machine import Response
 from ..timers import NEVER_MS
 from .applier import EntryCost
@@ -259,8 +260,10 @@ class Writes:
             self._internal = ()
             self._internal_proposal = number
         fits_reserve = fullness.is_disk_full and all(map(fullness.accepts, requests))
+        removes_member = changes_members and any(map(_removes_member, requests))
+        data = encode_payload(payload)
         self._host.outbox.to_raft.append(
-            Propose(replica.id, number, encode_payload(payload), fits_reserve, changes_members)
+            Propose(replica.id, number, data, fits_reserve, changes_members, removes_member)
         )
 
     def _respond(self, batch: Batch, responses: list[Response]) -> None:
@@ -283,3 +286,9 @@ class Writes:
     def _refuse(self, batch: Batch, code: int) -> None:
         for pending in batch:
             self._replica.refuse(pending.client, pending.session, pending.number, code)
+
+
+def _removes_member(request: LogRequest) -> bool:
+    operations = request.operations if isinstance(request, SessionWrite) else ()
+    commands = (decode(each) for operation in operations for each in operations_in(operation))
+    return any(isinstance(command, RemoveMember) for command in commands)

@@ -12,10 +12,12 @@ from typing import Any, NamedTuple
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.outcomes import Ok
+from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.commands.command import Key, Name
+from kvorum.kv.commands.members import RemoveMember
 from kvorum.kv.commands.regions import MergeRegions, MovePeer, SetRegionLeader, SplitRegion
 from kvorum.kv.placement import change_policy
+from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import node_of
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
@@ -333,3 +335,17 @@ def test_a_merge_that_was_sealed_under_two_leaders_finishes_through_a_third_node
     child = site.record(LEFT).children[0]
     site.until(lambda: all(child in node.server.regions for node in site.cluster.servers.values()))
     site.succeed(site.user.write(op.increment("a/n")), site.other.write(op.increment("c/n")))
+
+
+@pytest.mark.slow
+def test_a_new_leader_refuses_a_removal_that_would_rely_on_a_full_disk(monkeypatch):
+    """Operators often transfer the leadership away from a node just before they remove it."""
+    site = Site(monkeypatch, nodes=3)
+    site.cluster.disks[3].fill(including_reserve=False)
+    site.longest_outage(lambda: False, OUTAGE_TICKS_MAX)
+
+    for old, new in (1, 2), (2, 1):
+        site.cluster.servers[old].transfer_leadership(new)
+        site.until(partial(site.leads, new, SYSTEM_REGION))
+        outcome = site.outcome(site.other.call(RemoveMember(old)))
+        assert outcome == Failed(ErrorCode.QUORUM_AT_RISK, 1)

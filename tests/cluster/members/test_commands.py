@@ -15,7 +15,7 @@ from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.cluster.harness.turnover import TurnoverLoad
-from tests.smalldisk import mounted
+from tests.smalldisk import RESERVE_BYTES, fill, mounted
 from tests.waiting import until
 
 pytestmark = pytest.mark.exhaustive
@@ -204,6 +204,19 @@ def test_a_reserved_outage_holds_for_commands_and_clients_on_any_machine(deploym
             clerk.txn([], [remove_member(3)])
 
     assert not (deployment.directory / "data/node3.damaged").exists()
+
+
+def test_a_voter_with_a_full_disk_can_be_replaced_but_not_relied_on(deployment):
+    """The full disk still has its reserve, so its node keeps acknowledging entries."""
+    (deployment.directory / "data").mkdir()
+    with mounted(deployment.directory / "data/node3", 4 * RESERVE_BYTES) as disk:
+        deployment.up(3, storage={"disk_reserve_bytes": RESERVE_BYTES, "flush_bytes": 65_536})
+        fill(disk / "ballast", RESERVE_BYTES // 16)
+        until(lambda: "disk is full" in deployment.run("status"))
+
+        assert "free space on node3" in deployment.run("member", "remove", "node1", code=2)
+
+        assert "replaced node3" in deployment.run("member", "replace", "node3", "node4")
 
 
 def test_adding_a_node_on_a_full_disk_says_why_it_waits(deployment, monkeypatch):
