@@ -6,8 +6,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ...host.processes import POLL_INTERVAL_S, wait_until
+from ...platforms import has_successor
 from ..local.data_directory import has_supervisor, is_attached, read_record
 from . import startup
+
+LINGER_S = 5.0
+"""How long a node outlives its last process, so that a worker's successor can still attach."""
 
 
 def after_exit_handlers(function: Callable[[], None]) -> None:
@@ -33,17 +37,21 @@ class _LastHandler:
 
 def stop_if_unused(data: Path) -> None:
     """Stop a node that only attached processes can reach, if there are none, and wait for that."""
-    if not _is_unused(data):  # without the lock, so that exiting workers do not queue for it
+    # Check without the lock first, so that exiting workers do not queue for it.
+    if not (_is_unused(data) and _is_private(data)):
         return
+    # When gunicorn reloads, the old workers exit while the new ones still import the application.
+    wait_until(lambda: not (has_successor() and _is_unused(data)), LINGER_S)
     with startup.startup_lock(data):
-        if not _is_unused(data):
-            return
-        cluster = startup.load(data)
-        has_address = any(node.client_port for node in cluster.config.nodes)
-        record = read_record(data)
-        is_daemon = record is None or record.is_daemon  # on a full disk, a daemon has no record
-        if is_daemon and not has_address:
-            cluster.stop_supervisor()
+        if _is_unused(data) and _is_private(data):
+            startup.load(data).stop_supervisor()
+
+
+def _is_private(data: Path) -> bool:
+    has_address = any(node.client_port for node in startup.load(data).config.nodes)
+    record = read_record(data)
+    is_daemon = record is None or record.is_daemon  # on a full disk, a daemon has no record
+    return is_daemon and not has_address
 
 
 def _is_unused(data: Path) -> bool:

@@ -16,10 +16,8 @@ from ..launch.supervisor import Observer
 from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
 from ..local.handle import ClusterHandle
 from .joining import VOTERS_MIN
+from .leaving import LINGER_S
 from .startup import is_installed
-
-LINGER_S = 5.0
-"""How long a node outlives its last process, so that a worker's successor can still attach."""
 
 PROMOTION_INTERVAL_S = 1.0
 

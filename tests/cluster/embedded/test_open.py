@@ -30,6 +30,7 @@ from kvorum.cluster.local.data_directory import (
 )
 from kvorum.cluster.local.logs import last_reason
 from tests.cluster.embedded.processes import run, supervisor_pid, tcp_sockets
+from tests.needs import needs_proc
 from tests.ports import reserve_base_port
 from tests.waiting import until
 
@@ -42,6 +43,7 @@ def app(environ, start_response): ...
 """
 
 HOOKS = """
+import kvorum.cluster.embedded.api  # eight imports at once can outlast the node
 def post_worker_init(worker):
     from app import db
     db.put(f"workers/{worker.pid}", str(db.admin.status("node1", timeout=60).pid))
@@ -219,6 +221,44 @@ def test_the_node_lives_as_long_as_an_attached_process(data):
     with kvorum.open(data) as db:
         assert supervisor_pid(data) != stopping
         assert db.get("k") == b"from the child"
+
+
+@pytest.mark.slow
+@needs_proc
+@pytest.mark.parametrize("attaches", [True, False])
+def test_the_last_worker_leaves_its_node_running_only_for_a_successor_that_attaches(data, attaches):
+    program = """if True:
+        import sys, kvorum.cluster.embedded.api
+        print("imported", flush=True)
+        for line in sys.stdin:
+            db = kvorum.open(sys.argv[1], timeout=60)
+            print("attached", flush=True)
+    """
+    command, pipe = [sys.executable, "-c", program, data], subprocess.PIPE
+
+    def attach(worker):
+        print(file=worker.stdin, flush=True)
+        assert worker.stdout.readline() == "attached\n"
+
+    with (
+        subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as old,
+        subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as new,
+    ):
+        assert old.stdin and old.stdout and new.stdout
+        assert old.stdout.readline() == new.stdout.readline() == "imported\n"
+        attach(old)
+        supervisor = supervisor_pid(data)
+        old.stdin.close()
+        until(lambda: not is_attached(data))
+        with pytest.raises(subprocess.TimeoutExpired):
+            old.wait(1)
+
+        if attaches:
+            attach(new)
+            assert supervisor_pid(data) == supervisor
+
+        assert old.wait(60) == 0
+        assert has_supervisor(data) == attaches
 
 
 @pytest.mark.exhaustive
