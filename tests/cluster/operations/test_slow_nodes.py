@@ -223,7 +223,11 @@ def test_bulk_commands_outlast_a_pause_of_all_nodes_and_say_that_they_wait(site)
     site.run("wipe", "--yes")
     site.run("up", "--detach")
     with site.clerk() as clerk:
-        run_with_pause(clerk.count, "kvorum", "backup", "restore", "backup")
+
+        def has_restored_keys() -> bool:  # the cluster refuses reads until the restore ends
+            return any(status.keys for status in clerk.admin.statuses().values())
+
+        run_with_pause(has_restored_keys, "kvorum", "backup", "restore", "backup")
         assert clerk.count() == keys
 
 
