@@ -279,6 +279,10 @@ def measure(row: str) -> tuple[Work, Counter[CodeType]]:
         if event == "call" and frame.f_code.co_filename not in (__file__, wiring.__file__):
             calls[frame.f_code] += 1
 
+    # A process builds each command's validator on first use, which is not work per operation.
+    with filled_cluster(clients) as cluster:
+        workload(cluster)
+
     with filled_cluster(clients) as cluster:
         bytes_before = cluster.written_bytes
         sys.setprofile(on_event)
