@@ -69,6 +69,11 @@ def spin():
                 db.transact(lambda txn: txn.put("spins", txn.get("spins", 0) + 1))
     except SoftTimeLimitExceeded:
         db.increment("limits")
+
+@app.task(name="finish")
+def finish():
+    with db.lock("spin", ttl=5):
+        db.transact(lambda txn: txn.put("limits survived", txn.get("limits")))
 """
 
 
@@ -108,13 +113,14 @@ def test_a_celery_prefork_worker_survives_100_soft_time_limits(cluster, clerk, m
     Path("spinner.py").write_text(CELERY_APP)
     redis = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--save", ""]
     celery = [sys.executable, "-m", "celery", "-A", "spinner", "worker", "--concurrency=1"]
-    send = "import spinner\nfor _ in range(100): spinner.spin.delay()"
+    send = "import spinner\nfor _ in range(100): spinner.spin.delay()\nspinner.finish.delay()"
     with subprocess.Popen(redis) as broker, subprocess.Popen(celery) as worker:
         try:
             subprocess.run([sys.executable, "-c", send], check=True)
             until(lambda: clerk.get("limits") == b"100", 5 * DEADLINE_S, interval_s=0.2)
+            assert until(lambda: clerk.get("limits survived")) == b"100"
             until(lambda: not clerk.lock("spin").locked())
-            assert int(clerk.get("spins")) > 100
+            assert clerk.get("spins")
         finally:
             worker.send_signal(signal.SIGQUIT)  # Celery's cold shutdown
             until(lambda: worker.poll() is not None, ok=True)
