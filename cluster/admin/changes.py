@@ -59,7 +59,7 @@ _REMOVAL_RISK = (
 )
 _FULL_DISK_RISK = (
     "without {name}, only {limit} of {others} voters are healthy and have disk space, which is not"
-    " a quorum: free space on {full} first, or use --force to accept that writes fail until then"
+    " a quorum: free space on {full} first, or use --force to accept downtime for writes"
 )
 _MOVE_RISK = (
     "while {name} restarts, only {limit} of {total} voters are healthy, which is not a quorum:"
