@@ -8,8 +8,8 @@ from kvorum.messages.peer import SYSTEM_REGION, FullDisk, Ping
 from kvorum.raftstore.pace import PERIOD_TICKS
 from kvorum.raftstore.peer import FULL_DISK_REPORT_MS
 from kvorum.raftstore.store import Store
-from tests.raftstore.test_peer import MEMBER_CHANGE, acknowledge, idle_leader
-from tests.raftstore.test_store import settle
+from tests.raftstore.log_writer import settle
+from tests.raftstore.peers import MEMBER_CHANGE, acknowledge, idle_leader
 
 TICK_MS = 10
 REMOVAL = MEMBER_CHANGE._replace(fits_reserve=True, removes_member=True)
@@ -26,7 +26,7 @@ def run(leader, ticks):
         leader.tick()
         acknowledge(leader.system, 2, 3)
         leader.on_local([Applied(SYSTEM_REGION, leader.system.raft.applying_index)])
-        settle(leader)
+        settle(leader.system)
 
 
 def healthy_voters(leader, proposal=REMOVAL):

@@ -1,7 +1,5 @@
 """What a Peer passes between its Raft core and the node's other actors."""
 
-from random import Random
-
 import pytest
 
 from kvorum.messages.codec import INTEGER_MAX, encode_membership
@@ -30,7 +28,7 @@ from kvorum.messages.local import (
     StateSaved,
     TransferLeadership,
 )
-from kvorum.messages.payload import Payload, decode_payload, encode_payload
+from kvorum.messages.payload import Payload, decode_payload
 from kvorum.messages.peer import (
     COMMAND,
     MEMBERSHIP,
@@ -38,7 +36,6 @@ from kvorum.messages.peer import (
     AppendEntries,
     AppendEntriesReply,
     Entry,
-    HardState,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
@@ -51,23 +48,16 @@ from kvorum.messages.peer import (
     StateHashRequest,
     TimeoutNow,
 )
-from kvorum.raft.core import Action, Change, propose_membership, start
+from kvorum.raft.core import Action, Change, propose_membership
 from kvorum.raft.state.progress import Progress, ProgressState
-from kvorum.raft.state.record import PersistentState, RaftConfig, Role
-from kvorum.raftstore.peer import REMOVE_TICKS, Peer
+from kvorum.raft.state.record import Role
+from kvorum.raftstore.peer import REMOVE_TICKS
 from kvorum.raftstore.store import idle_ticks
 from tests.raftstore.log_writer import settle
+from tests.raftstore.peers import MEMBER_CHANGE, acknowledge, idle_leader, new_peer
 
-CONFIG = RaftConfig(log_trailing_entries=0)
 HAS_SPACE = DiskSpace(has_space=True)
 THREE = Membership((1, 2, 3))
-
-
-def new_peer(voters=(1,), entries=(), applied=0):
-    """Start server 1 from a disk that contains these entries."""
-    base = Snapshot(0, 0, Membership(voters))
-    saved = PersistentState(HardState(1 if entries else 0, 0, applied), base, entries, applied)
-    return Peer(start(0, 1, CONFIG, Random(1), saved), 10)
 
 
 @pytest.fixture
@@ -96,34 +86,6 @@ def test_a_proposal_is_appended_written_and_committed(leader):
 
     assert Proposed(SYSTEM_REGION, 7, 1, 2) in output.to_server
     assert Committed(SYSTEM_REGION, 2, (Entry(1, COMMAND, b"batch"),)) in output.to_server
-
-
-MEMBER_CHANGE = Propose(
-    SYSTEM_REGION, 7, encode_payload(Payload(1, 50, 0, ())), changes_members=True
-)
-
-
-def idle_leader(voters):
-    """Return a leader whose followers have its whole log, which it has applied."""
-    peer = new_peer(voters)
-    while peer.raft.role is Role.FOLLOWER:
-        peer.tick()
-    settle(peer)
-    for reply in PreVoteReply, RequestVoteReply:
-        for server in voters[1:]:
-            peer.on_remote(reply(0, server, 1, peer.raft.current_term, vote_granted=True))
-        settle(peer)
-    acknowledge(peer, *voters[1:])
-    settle(peer)
-    peer.on_local(Applied(SYSTEM_REGION, 1))
-    return peer
-
-
-def acknowledge(leader, *servers: int):
-    for server in servers:
-        leader.on_remote(
-            AppendEntriesReply(0, server, 1, 1, True, leader.raft.log.last_index, 0, 0)
-        )
 
 
 @pytest.mark.parametrize("leader_writes", [True, False])
