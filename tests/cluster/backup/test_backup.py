@@ -191,8 +191,9 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
 
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         interrupt_restore(cluster, tmp_path, when=lambda keys: keys == 2)
+        counts = {2, 1_002}  # the next block may have been sent before the interruption
         until(
-            lambda: any(each and each.keys == 1_002 for each in clerk.admin.statuses().values()),
+            lambda: any(each and each.keys in counts for each in clerk.admin.statuses().values()),
             what="the key to expire",
         )
 
