@@ -94,9 +94,12 @@ def test_an_election_can_be_replayed_with_the_keyboard(cluster):
     names = page.locator(".steps b")
     expect(names.filter(has_text="RequestVote").first).to_be_visible()
     page.keyboard.press("Space")
-    before = page.locator(".steps .now b").inner_text()
+    number = page.locator(".steps .now .step-name span")  # two steps can have the same name
+    for _ in range(names.count()):
+        page.keyboard.press("ArrowLeft")
+    expect(number).to_have_text("1")
     page.keyboard.press("ArrowRight")
-    expect(page.locator(".steps .now b")).not_to_have_text(before)
+    expect(number).to_have_text("2")
     page.keyboard.press("Escape")
     expect(page.locator("#status")).to_contain_text("Healthy.")
     page.close()
