@@ -23,5 +23,8 @@ def torture(directory: Path, options: str, tree: Path = ROOT) -> tuple[int, dict
         stdout=subprocess.PIPE,
         timeout=TIMEOUT_S,
         check=False,
+        # Linux shares the CPU between sessions, and each node has its own. In pytest's session, the
+        # clients would share one part with all other tests, and time out on a healthy cluster.
+        start_new_session=True,
     )
     return process.returncode, json.loads(process.stdout)
