@@ -108,13 +108,15 @@ def encode(message: PeerMessage) -> bytes:
     """Serialize a message. This function is thread-safe."""
     frame = msgpack.encode((TAGS[type(message)], *message))
     # Fail here, because peers would reject an oversized message and we would resend it forever.
-    assert len(frame) <= FRAME_BYTES_MAX
+    frame_bytes = len(frame)
+    assert frame_bytes <= FRAME_BYTES_MAX
     if type(message) is AppendEntries:
         assert len(message.entries) <= ENTRIES_MAX
-        if len(frame) > ENTRY_BYTES_MAX:  # otherwise no payload can exceed the limit
+        if frame_bytes > ENTRY_BYTES_MAX:  # otherwise no payload can exceed the limit
             assert max(len(entry.payload) for entry in message.entries) <= ENTRY_BYTES_MAX
     elif type(message) is InstallSnapshot:
-        assert len(message.data) <= ENTRY_BYTES_MAX
+        chunk_bytes = len(message.data)
+        assert chunk_bytes <= ENTRY_BYTES_MAX
     return frame
 
 
