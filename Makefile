@@ -50,9 +50,9 @@ $(NODES): $(VENV) pyproject.toml
 	@$(INSTALL) etcd
 	@touch $@
 
-$(TESTERS): $(NODES)
+$(TESTERS): $(VENV) pyproject.toml
 	@$(INSTALL) etcd,test
-	@touch $@
+	@touch $(NODES) $@
 
 $(CHARTS): $(NODES)
 	@$(INSTALL) etcd,bench

@@ -119,6 +119,7 @@ def test_the_dashboards_top_row_shows_only_the_present():
     assert {target.get("instant") for target in targets} == {True}
 
 
+@pytest.mark.slow
 @needs_promtool
 def test_alerts_fire_for_degraded_and_down_clusters_only():
     promtool("check", "config", str(DEPLOY / "prometheus.yaml"))

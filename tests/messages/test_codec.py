@@ -60,6 +60,7 @@ def test_every_message_has_a_unique_tag():
     assert sorted({*TAGS.values(), HELLO}) == list(range(1, len(TAGS) + 2))
 
 
+@pytest.mark.slow
 @given(st.data())
 @pytest.mark.parametrize("message_type", TAGS, ids=lambda kind: kind.__name__)
 def test_message_round_trips(message_type, data):

@@ -70,6 +70,7 @@ async def test_paginated_list_is_counted_only_once(gateway: Gateway, monkeypatch
     assert [await count_from(b"b\0"), await count_from(b"d\0")] == [7, 5]
 
 
+@pytest.mark.slow
 def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
     monkeypatch.setattr(spool, "MEMORY_BYTES_MAX", 0)
     monkeypatch.setattr(spool, "WRITERS_MAX", 2)
@@ -89,6 +90,7 @@ def test_large_ranges_are_spooled_and_served_in_parallel(monkeypatch):
 
 
 @with_gateway
+@pytest.mark.slow
 async def test_waiting_range_reads_drop_their_first_page_and_read_it_again(
     gateway: Gateway, monkeypatch
 ):
@@ -105,6 +107,7 @@ async def test_waiting_range_reads_drop_their_first_page_and_read_it_again(
 
 
 @with_gateway
+@pytest.mark.slow
 async def test_transaction_that_repeats_large_reads_does_not_hold_them_in_memory(gateway: Gateway):
     old, new = b"o" * 300_000, b"n" * 300_000
     reads = [{"request_range": {"key": b"a", "range_end": end}} for end in (b"", b"b")] * 15
@@ -128,6 +131,7 @@ async def test_transaction_that_repeats_large_reads_does_not_hold_them_in_memory
 
 
 @with_gateway
+@pytest.mark.slow
 async def test_transaction_stops_reading_once_its_response_cannot_be_sent(
     gateway: Gateway, monkeypatch
 ):
@@ -141,6 +145,7 @@ async def test_transaction_stops_reading_once_its_response_cannot_be_sent(
 
 
 @with_gateway
+@pytest.mark.slow
 async def test_range_of_the_current_state_survives_a_compaction_between_its_pages(
     gateway: Gateway, monkeypatch
 ):
@@ -190,6 +195,7 @@ async def test_merged_range_stream_equals_the_range(gateway: Gateway):
     assert failure.value.code == StatusCode.UNIMPLEMENTED
 
 
+@pytest.mark.slow
 def test_request_size_limit_follows_the_clusters_setting(tmp_path):
     value, config = bytes(5 * 2**20), tmp_path / "config.yaml"
     config.write_text(f"limits: {{value_bytes_max: {len(value) + 100}}}")
@@ -305,6 +311,7 @@ async def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_space
     await gateway.call(put)
 
 
+@pytest.mark.slow
 def test_etcds_procedure_recovers_from_an_exceeded_quota(tmp_path):
     config = tmp_path / "config.yaml"
     config.write_text(f"storage: {{quota_bytes: {4 * 2**20}}}")

@@ -78,6 +78,7 @@ def test_a_growing_space_splits_until_every_node_leads_a_part(nodes):
 
 
 @pytest.mark.parametrize("is_appending", [False, True])
+@pytest.mark.slow
 def test_25_gib_on_three_nodes_need_at_most_a_dozen_regions(is_appending):
     space = Space(3)
     for step in range(1, 101):
@@ -147,6 +148,7 @@ def test_a_single_hot_key_splits_nothing():
 
 
 @pytest.mark.parametrize("load", [0, 50_000])
+@pytest.mark.slow
 def test_an_upgraded_space_merges_down_but_keeps_an_operators_split(load):
     space = Space(3)
     space.feature_level = SIZING_LEVEL - 1
