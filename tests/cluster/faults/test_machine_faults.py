@@ -345,7 +345,7 @@ def test_sigterm_under_load_stops_cleanly_and_loses_nothing(make_cluster):
     for node_id in cluster.ids:
         assert cluster.stop(node_id) == [0]
         workload.wait_for(20)
-        written = cluster.statuses()[cluster.leader()].last_index
+        written = cluster.status(cluster.leader()).last_index
         cluster.start(node_id)
         until(partial(has_applied, cluster, node_id, written), what=f"node {node_id} catches up")
     workload.stop()
@@ -382,6 +382,6 @@ def test_a_node_stops_whichever_thread_receives_sigterm(make_cluster):
     """The kernel may pick any thread, but Python runs handlers only in the main one."""
     cluster = make_cluster(1)
     cluster.leader()
-    threads = Path(f"/proc/{cluster.statuses()[1].pid}/task").iterdir()
+    threads = Path(f"/proc/{cluster.status(1).pid}/task").iterdir()
     os.kill(max(int(thread.name) for thread in threads), signal.SIGTERM)
     assert cluster.nodes[1].wait(20) == 0

@@ -214,6 +214,11 @@ class Cluster:
         reports = poll_once(endpoints, STATUS_TIMEOUT_S, self.target().encryption)
         return {names[name]: report.status for name, report in reports.items()}
 
+    def status(self, node_id: int) -> Status:
+        """Wait until a node responds, and return its status."""
+        statuses = until(lambda: self.statuses([node_id]), what=f"node {node_id} responds")
+        return statuses[node_id]
+
     def leader(self, among: Iterable[int] | None = None, *, not_term: int = -1) -> int:
         """Wait until one of these nodes is the leader in the latest term, and return its ID.
 
@@ -241,7 +246,7 @@ class Cluster:
 
     def term(self) -> int:
         """Return the highest term of any node."""
-        return max(status.term for status in self.statuses().values())
+        return max(status.term for status in until(self.statuses).values())
 
     def caught_up(self, *ids: int) -> int:
         """Wait until the nodes have applied the whole log, and return its last index."""

@@ -22,10 +22,10 @@ def test_restart_removed(make_cluster):
     cluster.start(removed)
 
     until(
-        lambda: cluster.has_logged(removed, "role=pre-candidate"), what="the removed node campaigns"
+        lambda: cluster.status(removed).role == "pre-candidate", what="the removed node campaigns"
     )
     assert put(cluster, b"k", b"v") == ACKNOWLEDGED
-    assert cluster.statuses([removed])[removed].term <= term
+    assert cluster.status(removed).term <= term
     assert removed not in MemberChanges(cluster).voters()
 
 

@@ -36,7 +36,7 @@ def test_re_election_3a(make_cluster):
     assert second != first
 
     cluster.heal()
-    until(lambda: cluster.statuses([first])[first].role == "follower")
+    until(lambda: cluster.status(first).role == "follower")
     leader = cluster.leader()
 
     cluster.isolate(leader, cluster.followers()[0])

@@ -111,9 +111,9 @@ def test_fail_no_agree_3b(make_cluster):
     assert append(cluster, b"10 ") == ACKNOWLEDGED
     leader, followers = cluster.leader(), cluster.followers()
     cluster.isolate(*followers[:3])
-    committed = cluster.statuses([leader])[leader].commit_index
+    committed = cluster.status(leader).commit_index
     assert append(cluster, b"20 ", [leader, followers[3]], SHORT_S) in NOT_ACKNOWLEDGED
-    assert cluster.statuses([leader])[leader].commit_index == committed
+    assert cluster.status(leader).commit_index == committed
 
     cluster.heal()
     assert append(cluster, b"30 ") == ACKNOWLEDGED

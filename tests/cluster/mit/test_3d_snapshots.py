@@ -33,7 +33,7 @@ def catch_up_by_snapshot(make_cluster, *, unreliable=False, crash=False):
         writer.write()
         for step in range(3):
             lagging = cluster.leader() if step % 2 else rng.choice(cluster.followers())
-            last_index = cluster.statuses([lagging])[lagging].last_index
+            last_index = cluster.status(lagging).last_index
             if crash:
                 cluster.kill(lagging)
             else:

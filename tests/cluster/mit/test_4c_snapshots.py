@@ -21,9 +21,7 @@ def test_snapshot_rpc_4c(make_cluster):
         lagging = cluster.followers()[0]
         rest = [node_id for node_id in cluster.ids if node_id != lagging]
         cluster.isolate(lagging)
-        write_until_truncated(
-            cluster, writer, lagging, cluster.statuses([lagging])[lagging].last_index
-        )
+        write_until_truncated(cluster, writer, lagging, cluster.status(lagging).last_index)
         assert_agreed(cluster, b"log", writer.value, *rest)
         cluster.partition([lagging, rest[0]])
         writer.write(1)

@@ -66,7 +66,7 @@ def test_a_damaged_peer_is_replaced_while_its_node_keeps_running(make_space):
     until(is_found, what="a read finds the damage")
     until(lambda: not list(state.parents[1].glob(f"{state.parent.name}*")), what="it is deleted")
     assert space.settled()[0].id == region.id
-    assert cluster.statuses([node])[node].pid == pid
+    assert cluster.status(node).pid == pid
 
 
 def test_the_peers_of_a_dead_store_are_replaced(make_cluster):

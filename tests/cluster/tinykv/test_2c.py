@@ -24,7 +24,7 @@ def test_one_snapshot_2c(make_cluster):
     assert put(cluster, b"gone", b"there") == ACKNOWLEDGED
     assert_agreed(cluster, b"k1", b"v1")
     cluster.isolate(lagging)
-    last_index = cluster.statuses([lagging])[lagging].last_index
+    last_index = cluster.status(lagging).last_index
     with Clerk(cluster.endpoints(rest), timeout=30) as clerk:
         for number in range(500):
             clerk.put(f"{number % 50}", f"{number}")
