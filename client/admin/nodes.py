@@ -129,15 +129,32 @@ def list_members(
     if node is not None:
         response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
         return list(response.members)
-    yield from call(op.spaces(timeout=timeout))  # finds the leader
-    leader = yield from _current_server()
-    listed = yield from list_members(leader, timeout=timeout)
+    listed = yield from _leaders_members(timeout)
     members = [member for member in listed if member.kind != "removed"]
     statuses = yield from read_statuses(
         one.client for one in members if one.client and not one.name
     )
     names = {status.node: status.name for status in statuses.values() if status}
     return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
+
+
+def _leaders_members(timeout: Duration | None) -> ClientSteps[list[ListedMember]]:
+    """Return the list of a node that was the leader both before and after it was asked.
+
+    A request waits while its node restarts, and a node that has lost its disk lists no members.
+    """
+    leader = yield from _find_leader(timeout)
+    while True:
+        asked = leader
+        listed = yield from list_members(asked, timeout=timeout)
+        leader = yield from _find_leader(timeout)
+        if leader == asked:
+            return listed
+
+
+def _find_leader(timeout: Duration | None) -> ClientSteps[str]:
+    yield from call(op.spaces(timeout=timeout))
+    return (yield from _current_server())
 
 
 def read_peers(
