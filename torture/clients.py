@@ -29,8 +29,11 @@ GROUPS = ("a/", "b/", "c/")
 KEYS_PER_GROUP = 5
 VALUE_PATTERN = rb"v\d{7}"
 
-TIMEOUTS_S = (5.0, 0.5)
-"""Clients alternate between retrying through a fault, and giving up with an unknown outcome."""
+LONG_TIMEOUT_S = 5.0
+"""A client with this timeout retries through a fault."""
+
+SHORT_TIMEOUT_S = 0.5
+"""A client with this timeout gives up during a fault, with an unknown outcome."""
 
 PAUSE_S_MIN, PAUSES_MAX = 0.01, 20_000
 """Clients pause longer in a long run, so that its history still fits in memory."""
@@ -38,6 +41,9 @@ PAUSE_S_MIN, PAUSES_MAX = 0.01, 20_000
 
 class Client:
     """One of a workload's clients, with a connection and a session of its own."""
+
+    timeouts_s: tuple[float, ...] = (LONG_TIMEOUT_S, SHORT_TIMEOUT_S)
+    """The clients of a workload take these in turn."""
 
     def __init__(self, workload: str, number: int, testbed: Testbed, recorder: Recorder) -> None:
         self.name = f"{workload}-{number}"
@@ -47,7 +53,7 @@ class Client:
         self.settings = testbed.settings
         self.rng = Random(f"{self.settings.seed} {self.name}")
         self.node = list(testbed.nodes)[number % len(testbed.nodes)]
-        self.timeout = TIMEOUTS_S[number % len(TIMEOUTS_S)]
+        self.timeout = self.timeouts_s[number % len(self.timeouts_s)]
         self._user = GUEST if workload == GUEST else USER
         self._seen: dict[str, str | None] = {}
         self.db = self._connect()
@@ -169,6 +175,16 @@ class Client:
                 return op.txn(when, [*reads, *map(to_request, call.writes)], reads)
             case _:
                 return to_request(call.writes[0])
+
+
+class PatientClient(Client):
+    """A client for a workload that keeps replacing its clerk.
+
+    A new clerk has to connect, log in and find its region, which takes longer than the short
+    timeout on a busy machine. Every call would fail, and the checker would report a stall.
+    """
+
+    timeouts_s = (LONG_TIMEOUT_S,)
 
 
 def to_request(write: Write) -> Request[Any]:

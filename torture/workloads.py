@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ..client import AsyncTransaction, KvorumError, op
 from .bank import transfers
-from .clients import Client, from_events, from_item
+from .clients import Client, PatientClient, from_events, from_item
 from .etcd import EtcdClient
 from .history import Operation, Version, Write
 from .recipes import TTL_S, locks, queue, scheduler, semaphores
@@ -191,7 +191,7 @@ class Workload(NamedTuple):
 
 WORKLOADS = {
     "keys": Workload(keys, 4),
-    "readers": Workload(readers, None),
+    "readers": Workload(readers, None, client_type=PatientClient),
     "transactions": Workload(transactions, 2),
     "transfers": Workload(transfers, 3, "sharded"),
     "scans": Workload(scans, 1),
