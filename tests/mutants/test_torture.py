@@ -7,7 +7,7 @@ import pytest
 from tests import ROOT
 from tests.mutants.mutant import Mutant, apply_mutant, mutate
 from tests.rules.packages import SHIPPED
-from tests.torture.command import torture
+from tests.torture.command import torture, torture_program
 
 SEEDS = 5
 """Some bugs need a fault to strike at the right moment, so a mutant gets several short runs."""
@@ -108,7 +108,7 @@ def test_torture_catches(mutant, tmp_path):
 
     def run(seed):
         options = mutant.catcher.format(minutes=FIRST_MINUTES * 2**seed)
-        return torture(tmp_path, f"{options} --seed {seed}", tree)
+        return torture(tmp_path, f"{options} --seed {seed}", torture_program(tree))
 
     runs = map(run, range(SEEDS))
 

@@ -1,6 +1,5 @@
 """`kvorum torture` on real clusters."""
 
-import json
 import os
 import shutil
 import signal
@@ -13,7 +12,7 @@ import pytest
 from kvorum.torture.faults import FAULTS
 from kvorum.torture.history import read_history
 from tests.needs import needs_proc
-from tests.torture.command import TIMEOUT_S, command, torture
+from tests.torture.command import TIMEOUT_S, start_torture, torture, wait_for_verdict
 from tests.waiting import until
 
 pytestmark = [pytest.mark.exhaustive, needs_proc]
@@ -31,15 +30,11 @@ def processes_using(directory):
 
 def disturb(directory, action):
     """Call `action(process)` after the first fault, and return the exit code and the output."""
-    arguments, pipe = command("--minutes 5 --faults pause --data data"), subprocess.PIPE
-    with subprocess.Popen(arguments, cwd=directory, stdout=pipe, stderr=pipe, text=True) as process:
-        try:
-            assert process.stderr and any("pause: " in line for line in process.stderr)
-            action(process)
-            output, _ = process.communicate(timeout=TIMEOUT_S)
-        finally:
-            process.kill()
-    return process.returncode, json.loads(output)
+    options = "--minutes 5 --faults pause --data data"
+    with start_torture(directory, options, stderr=subprocess.PIPE) as process:
+        assert process.stderr and any("pause: " in line for line in process.stderr)
+        action(process)
+        return wait_for_verdict(process)
 
 
 def test_every_guarantee_holds_under_every_fault(tmp_path):

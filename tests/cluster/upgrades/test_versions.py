@@ -1,6 +1,5 @@
 """Rolling upgrades, and downgrades onto data written by a newer version."""
 
-import json
 import subprocess
 import sys
 from contextlib import closing
@@ -20,7 +19,7 @@ from tests import ROOT
 from tests.cluster.harness.clients import ACKNOWLEDGED, get, put
 from tests.cluster.harness.cluster import ONE_NODE
 from tests.cluster.upgrades.newer import NEWER
-from tests.torture.command import TIMEOUT_S
+from tests.torture.command import torture
 
 pytestmark = pytest.mark.exhaustive
 
@@ -42,15 +41,10 @@ def old_tree(request, tmp_path):
 @pytest.mark.slow
 def test_every_guarantee_holds_during_an_upgrade_and_a_rollback(old_tree, tmp_path):
     """rolling.py has the steps, which also check when the new command becomes available."""
-    command = [sys.executable, "-m", "tests.cluster.upgrades.rolling", str(old_tree), "--json"]
-    command += ["--sharded", "--auth", "--faults=upgrade", "--rounds=1"]
-    command += [f"--report={tmp_path / 'report.html'}"]
-    process = subprocess.run(
-        command, cwd=ROOT, stdout=subprocess.PIPE, timeout=TIMEOUT_S, check=False
-    )
+    rolling = [sys.executable, "-m", "tests.cluster.upgrades.rolling", str(old_tree)]
+    code, result = torture(tmp_path, "--sharded --auth --faults upgrade --rounds 1", rolling)
 
-    result = json.loads(process.stdout)
-    assert process.returncode == 0, result
+    assert code == 0, result
     (fault,) = read_history(Path(result["history"])).faults
     assert fault.detail == f"all nodes are at feature level {NEWER}"
 
