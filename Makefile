@@ -16,6 +16,7 @@ TOOZ := build/compat/tooz
 REFERENCE := $(if $(shell command -v go),etcd-reference)
 INSTALL := sh venv.sh install
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
+SERIAL_TESTS := $(BIN)/python -m pytest --tier=serial
 
 .PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel clean
 .PHONY: always test-without-linux bench needs-go etcd-reference compat
@@ -103,9 +104,11 @@ check: test lint docs coverage
 	@$(PYTEST) --tier=slow
 
 check-all: test lint docs coverage test-without-linux $(REFERENCE)
+	@$(SERIAL_TESTS)
 	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)
 
 exhaustive: env $(REFERENCE)
+	@$(SERIAL_TESTS)
 	@$(PYTEST) --tier=exhaustive --seeds=$(SEEDS)
 
 wheel: $(NODES)

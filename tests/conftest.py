@@ -62,8 +62,8 @@ sys.dont_write_bytecode = False
 settings.register_profile("reproducible", derandomize=True, deadline=None, database=None)
 settings.load_profile("reproducible")
 
-TIERS = ("fast", "slow", "exhaustive")
-"""`make test` runs the first tier, `make check` the first two, and `make check-all` all three."""
+TIERS = ("fast", "slow", "exhaustive", "serial")
+"""`make test` runs the first tier, `make check` the first two, and `make check-all` all four."""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -121,7 +121,7 @@ def _check_no_internal_errors(file: Path) -> None:
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("kvorum")
     group.addoption("--tier", action="append", choices=TIERS, help="run only this tier; repeatable")
-    group.addoption("--slow", action="store_true", help="also run the slow and exhaustive tiers")
+    group.addoption("--slow", action="store_true", help="run every tier")
     group.addoption("--seeds", type=int, default=300, help="number of simulation seeds to run")
     group.addoption("--upgrade-from", metavar="COMMIT", help="the old version in the upgrade test")
     group.addoption("--rewrite", action="store_true", help="update the scenarios' expected output")

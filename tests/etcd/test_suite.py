@@ -9,7 +9,8 @@ import pytest
 
 from tests import ROOT
 
-pytestmark = pytest.mark.exhaustive
+# etcd's tests have fixed deadlines of a few seconds, which they miss beside other clusters.
+pytestmark = pytest.mark.serial
 
 HERE = Path(__file__).parent
 

@@ -37,7 +37,9 @@ def disturb(directory, action):
         return wait_for_verdict(process)
 
 
+@pytest.mark.serial
 def test_every_guarantee_holds_under_every_fault(tmp_path):
+    """This keeps two cores busy for minutes, which would starve other tests."""
     code, result = torture(tmp_path, "--rounds 1 --sharded --auth")
 
     assert code == 0, result
