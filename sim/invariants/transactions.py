@@ -127,7 +127,8 @@ class TransactionInvariants:
         model = self._model(region)
         trial = copy(model)
         trial.history = dict(model.history)
-        is_rejected = trial.do(_writes_of(command.part)).code != ErrorCode.OK
+        actual = Result(model.revision, *vote.rejection) if vote.rejection else None
+        is_rejected = trial.do(_writes_of(command.part), actual).code != ErrorCode.OK
         assert is_rejected == bool(vote.rejection), f"result: {vote} for {command}"
         model.deadlines_added = trial.deadlines_added
         prepared = _Prepared(

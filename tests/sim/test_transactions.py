@@ -220,3 +220,24 @@ def test_contended_transactions_commit_although_each_step_outlasts_the_usual_pat
     request = op.txn(then=[op.increment(key) for key in ("a/n", "b/n", "c/n")])
 
     scenario.succeed(scenario.user.write(request), scenario.other.write(request))
+
+
+def test_a_participant_with_a_full_disk_rejects_the_whole_transaction(scenario):
+    """The deletions get each part into the log, where its growth is rejected.
+
+    With a leased key in the region, the model needs the vote to know that nothing was borrowed.
+    """
+    scenario.succeed(scenario.other.write(op.grant(600, lease=7)))
+    scenario.succeed(scenario.other.write(op.put("c/log", "value", lease=7)))
+    increments = [op.increment("a/n", -1), op.increment("c/n")]
+    deletions = [op.delete("a/log"), op.delete("b/log")]
+    call = scenario.stop_before(Prepare, op.txn(then=increments + deletions))
+    for node in scenario.cluster.servers.values():
+        node.disk.fill(including_reserve=False)
+    scenario.cluster.timeline.run(50 * TICK)
+    scenario.proceed()
+
+    outcome = scenario.outcome(call)
+
+    assert isinstance(outcome, Failed) and outcome.code == ErrorCode.DISK_FULL
+    assert scenario.balances() == (None, None)
