@@ -49,21 +49,25 @@ class GetMany:
 
     def latest(self) -> Batches:
         if self._count_shard_keys() > 1:
-            return (yield from self._across_shards())
+            return (yield from self._without_history())
         # The reads usually share a request. If a write came between them, repeat the older ones.
         results = yield [op.with_revision(self._get(key)) for key in self._keys]
         latest = max((result.revision for result in results), default=0)
         outdated = [index for index, one in enumerate(results) if one.revision < latest]
         shard_keys = self._count_shard_keys()
         if shard_keys > 1 or (shard_keys and outdated):
-            return (yield from self._across_shards())
-        repeated = yield [self._get(self._keys[index], revision=latest) for index in outdated]
+            return (yield from self._without_history())
+        try:
+            repeated = yield [self._get(self._keys[index], revision=latest) for index in outdated]
+        except Compacted:
+            return (yield from self._without_history())
         values = [result.result for result in results]
         for index, value in zip(outdated, repeated, strict=True):
             values[index] = value
         return values
 
-    def _across_shards(self) -> Batches:
+    def _without_history(self) -> Batches:
+        """Read in one transaction if the keys fit, or else read them and check for changes."""
         keys = self._keys
         timeout = self._timeout
         if len(keys) <= LIST_LENGTH_MAX:
