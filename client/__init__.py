@@ -7,10 +7,10 @@ Read clerk.py first. It has the asyncio client, from which `make generate` write
 in _sync/. The subpackages do the same. Code that never waits is in base.py, which both share.
 
 admin/ manages the cluster, and recipes/ has the lock, election, cache, queue and scheduler.
-on_demand.py imports them on first use.
-"""
 
-from typing import TYPE_CHECKING
+Everything is imported here, and nothing on first use: a child that is forked while another thread
+imports a module would wait for that import forever.
+"""
 
 from ..actors.clerk.connections import Target
 from ..kv.clerk import op
@@ -27,9 +27,14 @@ from ..messages.meta import Alarm
 from ..messages.regions import PeerReport
 from ..net.curve import Encryption, NoPublicKey
 from ..net.keys import follow_key
-from . import on_demand
 from ._sync.clerk import Clerk, Pipeline
 from ._sync.txn import Transaction
+from .admin._sync.admin import Admin
+from .admin.admin import AsyncAdmin
+from .admin.auth import Access, UserInfo
+from .admin.region_info import PeerInfo, RegionInfo
+from .admin.status import NodeReport, StatusPoller, leadership, poll_once
+from .clerk import AsyncClerk, AsyncPipeline
 from .errors import (
     BatchFailed,
     ClerkClosed,
@@ -62,15 +67,5 @@ from .errors import (
 )
 from .lease import AsyncLease, Lease
 from .target import load_target, operator_target, resolve_target
+from .txn import AsyncTransaction
 from .watch import AsyncWatch, Watch
-
-if TYPE_CHECKING:
-    from .admin._sync.admin import Admin
-    from .admin.admin import AsyncAdmin
-    from .admin.auth import Access, UserInfo
-    from .admin.region_info import PeerInfo, RegionInfo
-    from .admin.status import NodeReport, StatusPoller, leadership, poll_once
-    from .clerk import AsyncClerk, AsyncPipeline
-    from .txn import AsyncTransaction
-else:
-    __getattr__ = on_demand.load

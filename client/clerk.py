@@ -35,7 +35,8 @@ from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from . import hints, on_demand
+from . import hints
+from .admin.admin import AsyncAdmin
 from .base import BaseClerk, BasePipeline, default_links
 from .codecs import are_equal, resolve_codec
 from .errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
@@ -45,7 +46,12 @@ from .lease import AsyncLease
 from .link import AsyncLink, drive, perform
 from .opening import Opening
 from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
+from .recipes.cache import AsyncCache
+from .recipes.election import AsyncElection
+from .recipes.lock import AsyncLock, AsyncSemaphore
 from .recipes.queue.backoff import Backoff, default_backoff
+from .recipes.queue.queue import AsyncQueue
+from .recipes.scheduler.scheduler import AsyncScheduler
 from .spaces import create_space, drop_space
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import AsyncTransaction
@@ -512,7 +518,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             TypeError: `keys` is a single key.
             CrossShard: A `revision` was given for several shard keys.
-            Conflict: The keys are in a sharded space, and kept changing.
+            Conflict: The keys kept changing, in a space that is sharded or has no history.
         """
         if isinstance(keys, str | bytes):
             raise TypeError("get_many takes a list of keys; use get for a single key")
@@ -675,7 +681,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             consistency=consistency,
             timeout=timeout,
         )
-        return await self._call(request)
+        return await (self._call(request) if revision else self._read_latest(request))
 
     async def count(
         self,
@@ -700,7 +706,18 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             consistency=consistency,
             timeout=timeout,
         )
-        return await self._call(request)
+        return await (self._call(request) if revision else self._read_latest(request))
+
+    async def _read_latest(self, request: Request[T]) -> T:
+        """Repeat a long read as a log entry if writes have overtaken it, as `txn` does."""
+        try:
+            return await self._call(request)
+        except Compacted:
+            with suppress(KvorumError):  # such as `TooLarge`, if the result needs several pages
+                transaction = await self._call(op.txn(then=[request], timeout=request.timeout))
+                result: T = transaction.results[0]
+                return result
+            raise
 
     # Transactions
 
@@ -956,7 +973,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     def lock(
         self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> "on_demand.AsyncLock":
+    ) -> AsyncLock:
         """Return a distributed lock, which an `async with` block acquires and releases.
 
         Example:
@@ -971,11 +988,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.AsyncLock(self, name, ttl=ttl, timeout=timeout)
+        return AsyncLock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
         self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> "on_demand.AsyncSemaphore":
+    ) -> AsyncSemaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
         The other arguments are those of `lock`.
@@ -987,7 +1004,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return on_demand.AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
 
     def election(
         self,
@@ -996,7 +1013,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         *,
         ttl: Duration = 10.0,
         timeout: Duration | None = None,
-    ) -> "on_demand.AsyncElection[V]":
+    ) -> AsyncElection[V]:
         """Return a candidate for a leader election, for use in an `async with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1011,7 +1028,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
+        return AsyncElection(self, name, value, ttl=ttl, timeout=timeout)
 
     def queue(
         self,
@@ -1021,7 +1038,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         max_attempts: int | None = 10,
         backoff: Backoff = default_backoff,
         time_limit: Duration | None = None,
-    ) -> "on_demand.AsyncQueue[V]":
+    ) -> AsyncQueue[V]:
         """Return a durable job queue. The options matter only in the processes that take jobs.
 
         Example:
@@ -1042,13 +1059,11 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: An option is out of range, or the name contains `//` or ends with `/`.
         """
-        return on_demand.AsyncQueue(
+        return AsyncQueue(
             self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
         )
 
-    def scheduler(
-        self, name: Text = "scheduler", *, ttl: Duration = 10.0
-    ) -> "on_demand.AsyncScheduler":
+    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> AsyncScheduler:
         """Return a scheduler, which runs each firing of a job in one of the processes that have it.
 
         Example:
@@ -1065,16 +1080,16 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.AsyncScheduler(self, name, ttl=ttl)
+        return AsyncScheduler(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> "on_demand.AsyncCache[V]":
+    def cache(self, prefix: Text = "") -> AsyncCache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> async with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        return on_demand.AsyncCache(self, prefix)
+        return AsyncCache(self, prefix)
 
     # Spaces
 
@@ -1240,9 +1255,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Properties and lifecycle
 
     @property
-    def admin(self) -> "on_demand.AsyncAdmin":
+    def admin(self) -> AsyncAdmin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return on_demand.AsyncAdmin(self._link, self._chosen_space)
+        return AsyncAdmin(self._link, self._chosen_space)
 
     # async-only: begin
 

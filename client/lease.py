@@ -1,18 +1,19 @@
 """Leases that the clerk renews in the background until they are revoked."""
 
-import logging
+import asyncio
 import math
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import NamedTuple, Self
 from weakref import WeakSet, ref
 
-from ..actors.clerk import lazy_asyncio as asyncio
+from ..actors.clerk.aio import AsyncTransport
+from ..actors.clerk.calls import ObservedCall
 from ..actors.clerk.forks import Process, current_process
+from ..actors.clerk.relay import logger
 from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import (
@@ -28,11 +29,6 @@ from ..platforms import monotonic
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 from .opening import Opening
-
-if TYPE_CHECKING:
-    from ..actors.clerk.aio import AsyncTransport
-
-logger = logging.getLogger("kvorum")
 
 RENEWALS_PER_TTL = 3
 """How often a lease is renewed within its TTL, so that one lost renewal does not end it."""
@@ -249,8 +245,8 @@ class RenewalSchedule:
             if not self._is_renewing(lease):
                 continue
             if not is_alive:
-                logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
                 self.remove(lease)
+                logger.warning("lease %d is lost: it has expired or was revoked", lease.id)
             elif lease.was_reported_lost:
                 logger.warning("lease %d is lost: it was not renewed in time", lease.id)
                 del self._renew_at[lease]
@@ -305,7 +301,7 @@ class _Renewer:
     Only that thread or task uses the schedule. Others post their changes to its inbox.
     """
 
-    def __init__(self, transport: "Transport | AsyncTransport") -> None:
+    def __init__(self, transport: Transport | AsyncTransport) -> None:
         self._transport = transport
         self._schedule = RenewalSchedule()
         self._inbox = deque[Callable[[], None]]()
@@ -340,7 +336,7 @@ class _Renewer:
         leases, request = self._schedule.due(now)
         if leases:
             try:
-                future = self._transport.submit(request)
+                future = self._transport.observe(request)
             except (KvorumError, RuntimeError) as error:  # closed meanwhile, or out of threads
                 self._schedule.on_failed(leases, error, now)
             else:
@@ -351,7 +347,7 @@ class _Renewer:
         self,
         leases: list[RenewalState],
         requested_at: float,
-        future: "Future[list[bool]] | asyncio.Future[list[bool]]",
+        future: ObservedCall[list[bool]] | asyncio.Future[list[bool]],
     ) -> None:
         if error := future.exception():
             self._post(partial(self._schedule.on_failed, leases, error, requested_at))
@@ -514,7 +510,7 @@ class AsyncLease(BaseLease):
 class AsyncLeaseKeeper:
     """Renews an AsyncClerk's leases, using one background task per event loop that has leases."""
 
-    def __init__(self, transport: "AsyncTransport") -> None:
+    def __init__(self, transport: AsyncTransport) -> None:
         self._transport = transport
         self._renewers: dict[tuple[Process, asyncio.AbstractEventLoop], _TaskRenewer] = {}
 
@@ -542,9 +538,9 @@ class AsyncLeaseKeeper:
 
 
 class _TaskRenewer(_Renewer):
-    _transport: "AsyncTransport"
+    _transport: AsyncTransport
 
-    def __init__(self, transport: "AsyncTransport") -> None:
+    def __init__(self, transport: AsyncTransport) -> None:
         super().__init__(transport)
         self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()

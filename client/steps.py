@@ -5,19 +5,17 @@ takes each step, and sends the result or throws the error into the generator.
 """
 
 from collections.abc import Generator
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Union
+from typing import Any, NamedTuple, TypeVar
 
+from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.threaded import Transport
 from ..kv.clerk.admin import NodeRequest
 from ..kv.clerk.op import Request
 from .errors import NotApplied
 
-if TYPE_CHECKING:
-    from ..actors.clerk.aio import AsyncTransport
-
 T = TypeVar("T")
 
-AnyTransport = Union[Transport, "AsyncTransport"]
+AnyTransport = Transport | AsyncTransport
 
 POLL_S = 0.05
 """The polling interval when waiting for a change, such as a split."""

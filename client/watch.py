@@ -3,6 +3,7 @@
 They do the I/O for the sans-IO logic in kv/clerk/watch.py.
 """
 
+import asyncio
 import inspect
 import logging
 import math
@@ -13,11 +14,11 @@ from collections import deque
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeAlias
+from typing import Any, Generic, Self, TypeAlias
 
-from ..actors.clerk import lazy_asyncio as asyncio
+from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.calls import ObservedCall
-from ..actors.clerk.forks import after_fork, current_process, is_forked_by_subprocess
+from ..actors.clerk.forks import after_fork, current_process
 from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
 from ..actors.clerk.threads import (
@@ -38,9 +39,6 @@ from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
 from .steps import POLL_S, AnyTransport
 
-if TYPE_CHECKING:
-    from ..actors.clerk.aio import AsyncTransport
-
 logger = logging.getLogger("kvorum")
 
 THREAD_NAME = "kvorum-watch"
@@ -52,7 +50,7 @@ The delay gives the child time to call `exec`, or to close its inherited file de
 becoming a daemon.
 """
 
-_AnyFuture: TypeAlias = "ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]"
+_AnyFuture: TypeAlias = ObservedCall[WatchResponse] | asyncio.Future[WatchResponse]
 
 
 class _Calls:
@@ -161,7 +159,7 @@ class _ThreadCalls(_Calls):
 
 
 class _TaskCalls(_Calls):
-    def __init__(self, transport: "AsyncTransport", loop: WatchLoop, space: bytes) -> None:
+    def __init__(self, transport: AsyncTransport, loop: WatchLoop, space: bytes) -> None:
         super().__init__(transport, loop, space)
         self.event_loop = asyncio.get_running_loop()
         self.is_due = True  # whether `advance` may have anything to do
@@ -176,7 +174,7 @@ class _TaskCalls(_Calls):
         if not (self._wakeup.done() or self.event_loop.is_closed()):
             self._wakeup.set_result(None)
 
-    def sleep(self, deadline: float) -> "asyncio.Future[None]":
+    def sleep(self, deadline: float) -> asyncio.Future[None]:
         """Return a future that completes when the watch should check again for new events."""
         if self._wakeup.done():
             self._wakeup = self.event_loop.create_future()
@@ -333,7 +331,6 @@ class Watch(BaseWatch[V]):
         self._checkpoint: list[Position] = []  # where a forked child process resumes the watch
         self._connect()
         while not self._loop.has_started:
-            self._transport.check_may_block()
             self._calls.advance()
             if not self._loop.has_started:
                 self._calls.sleep(math.inf)
@@ -366,8 +363,7 @@ class Watch(BaseWatch[V]):
 
         If the process forks, as with `gunicorn --preload` or `multiprocessing`, the callback runs
         in both the parent and the child. The child may receive again the events that were being
-        handled during the fork. Children that are started with `subprocess`, or forked by a watch
-        callback, do not run the callback.
+        handled during the fork. Children that a watch callback has forked do not run the callback.
 
         Args:
             callback: Called with each event. If it raises, the exception goes to the `kvorum`
@@ -441,7 +437,6 @@ class Watch(BaseWatch[V]):
             self._calls.advance()
             if not self._events:
                 self._checkpoint = self._loop.positions
-                self._transport.check_may_block()
                 if monotonic() >= deadline:
                     return False
                 self._calls.sleep(deadline)
@@ -458,7 +453,7 @@ _resume_in_child: dict[Watch[Any], Callable[[], None]] = {}
 
 def _after_fork() -> None:
     # If a callback forks a worker for each event, the workers must not fork their own.
-    if is_forked_by_subprocess() or threading.current_thread().name == THREAD_NAME:
+    if threading.current_thread().name == THREAD_NAME:
         _resume_in_child.clear()
     for resume in list(_resume_in_child.values()):
         resume()
@@ -476,7 +471,7 @@ class AsyncWatch(BaseWatch[V]):
     """
 
     _calls: _TaskCalls
-    _transport: "AsyncTransport"
+    _transport: AsyncTransport
 
     def _start(self) -> None:
         self._connect()

@@ -1,6 +1,5 @@
-"""Griffe extensions that keep internal names out of the signatures in the API reference."""
+"""A Griffe extension that keeps internal names out of the signatures in the API reference."""
 
-import re
 from importlib import import_module
 
 from griffe import ExprAttribute, ExprName, Extension, Function
@@ -19,12 +18,3 @@ class DefaultValues(Extension):
                     value = getattr(value, name, None)
                 if type(value) in {int, float, str, bytes}:
                     parameter.default = "2**63 - 1" if value == INTEGER_MAX else repr(value)
-
-
-class PublicReturnTypes(Extension):
-    """Shows a type that is imported on demand, such as `on_demand.Lock`, by its public name."""
-
-    def on_function_instance(self, *, func: Function, **_: object) -> None:
-        public, replacements = re.subn(r"\b(on_demand|client)\.", "", str(func.returns))
-        if replacements:
-            func.returns = public

@@ -1,5 +1,6 @@
 """Looks up and binds IPv4 and IPv6 addresses. These functions block while a name is resolved."""
 
+import encodings.idna  # noqa: F401 - otherwise a clerk's first lookup would import it
 import errno
 import socket
 from contextlib import ExitStack

@@ -5,12 +5,10 @@ import subprocess
 import sys
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import get_type_hints
 
 import pytest
 
 import kvorum
-from kvorum.client import on_demand
 from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import startup
 from kvorum.gateways.web.security import page_token
@@ -42,9 +40,9 @@ def test_clerk_get_loads_few_modules(endpoint):
     )
     modules = imported(done.stderr)
     assert "kvorum.cli.clerk.reads" in modules
-    assert len(ours(modules)) <= 165
-    assert not modules & {"asyncio", "cronsim", "lmdb", "rich", "yaml"}
-    assert not modules & {"kvorum.client.admin", "kvorum.cluster", "kvorum.raft"}
+    assert len(ours(modules)) <= 240
+    assert not modules & {"lmdb", "prometheus_client", "rich"}
+    assert not modules & {"kvorum.cluster", "kvorum.raft"}
 
 
 def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monkeypatch):
@@ -55,9 +53,8 @@ def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monke
 
     before, after = (tmp_path / "launcher.log").read_text().split("node1 started")
     modules = imported(before)
-    assert len(ours(modules)) <= 230
-    assert not modules & {"asyncio", "cronsim", "rich", "kvorum.kv.state.machine"}
-    assert "kvorum.client.admin._sync.admin" in modules  # a promotion may come months later
+    assert len(ours(modules)) <= 290
+    assert not modules & {"rich", "kvorum.kv.state.machine"}
     assert not ours(imported(after))
     before, after = (tmp_path / "node1.log").read_text().split("node1 starting")
     assert "kvorum.gateways.web.server" not in imported(before)  # the node has no web port
@@ -83,45 +80,45 @@ def test_a_node_loads_its_web_gateway_at_the_start(monkeypatch):
 
 
 APPLICATION = """
-import gc, sys, threading
+import asyncio, gc, sys, threading
 gc.disable = gc.freeze = None
 import kvorum
+from kvorum import Clerk
 
-db = kvorum.Clerk(sys.argv[1], timeout=60)
+loaded = set(sys.modules)
+db = Clerk(sys.argv[1], codec="json", timeout=60)
 called = threading.Event()
+db.admin.members()
+"db.example".encode("idna")  # as the lookup of a host name does
+db.submit(kvorum.op.get("missing")).result()
 
-def created(recipe):
-    global loaded
-    loaded = ours()
-    return recipe
-
-def ours():
-    return {name for name in sys.modules if name.startswith("kvorum")}
-
-for create in db.cache, db.lock, db.election:
-    with created(create("name")):
+for create in db.cache, db.lock, db.election, db.watch:
+    with create("name"):
         pass
-    assert ours() == loaded
 
-queue = created(db.queue("name"))
+queue = db.queue("name")
 with queue.work(lambda job: called.set(), background=True):
     queue.put("job")
     assert called.wait(60)
-assert ours() == loaded
 
 called.clear()
-with created(db.scheduler()) as scheduler:
+with db.scheduler() as scheduler:
+    scheduler.cron("0 0 * * *", timezone="Europe/Oslo", name="daily")(called.set)
     scheduler.every(0.1)(called.set)
     assert called.wait(60)
-assert ours() == loaded
+
+async def use_asyncio():
+    async with kvorum.AsyncClerk(sys.argv[1], timeout=60) as db:
+        called.clear()
+        async with db.scheduler() as scheduler:
+            scheduler.every(0.1)(called.set)
+            while not called.is_set():
+                await asyncio.sleep(0.01)
+
+asyncio.run(use_asyncio())
+assert set(sys.modules) == loaded, set(sys.modules) - loaded
 """
 
 
-def test_a_recipe_loads_its_code_when_it_is_created_and_leaves_the_collector_alone(endpoint):
-    subprocess.run([sys.executable, "-c", APPLICATION, endpoint], check=True)
-
-
-def test_names_that_are_loaded_on_demand_keep_their_types():
-    on_demand.preload(*on_demand.MODULES, *on_demand.__all__)
-    assert get_type_hints(kvorum.Clerk.lock)["return"] is kvorum.Lock
-    assert get_type_hints(kvorum.AsyncClerk.scheduler)["return"] is kvorum.AsyncScheduler
+def test_a_clerk_imports_nothing_and_leaves_the_collector_alone(endpoint):
+    subprocess.run([sys.executable, "-c", APPLICATION, endpoint], check=True, timeout=120)

@@ -15,6 +15,7 @@ from typing import Any, Generic, Self, TypeVar
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import Ok
+from .relay import Relay
 from .threads import start_thread
 
 FUTURE_LOCK_S = 0.1
@@ -60,7 +61,7 @@ class PendingCall(Generic[T]):
 
 
 class ObservedCall(PendingCall[T]):
-    """A call of a watch, with those methods of a Future that the watch needs.
+    """A call of a watch or a lease, with those methods of a Future that they need.
 
     A real Future takes a lock in each method, and swallows an exception that interrupts a callback.
     """
@@ -103,12 +104,18 @@ class ObservedCall(PendingCall[T]):
 class FutureCall(Future[T]):
     """The future that `Clerk.submit` returns. It cannot be cancelled."""
 
-    def __init__(self, request: Request[T]) -> None:
+    def __init__(self, request: Request[T], relay: Relay) -> None:
         super().__init__()
+        self._relay = relay
         self.request = request
         self.set_running_or_notify_cancel()
 
     def complete(self, outcome: Ok | Exception) -> None:
+        self._relay.post(partial(self._complete_on_relay, outcome))
+
+    def _complete_on_relay(self, outcome: Ok | Exception) -> None:
+        # A signal handler's exception, such as Celery's soft time limit, can leave this lock held
+        # forever. That must not block the other futures.
         if self._condition.acquire(timeout=FUTURE_LOCK_S):
             self._condition.release()  # the callbacks must run without it
             self._set_outcome(outcome)
@@ -122,7 +129,7 @@ class FutureCall(Future[T]):
                 return
             try:
                 result = self.request.returns(*outcome)
-            except ValueError as error:
+            except Exception as error:  # noqa: BLE001 - raised by `result`
                 self.set_exception(error)
             else:
                 self.set_result(result)

@@ -5,7 +5,6 @@ The blocking client and the asyncio client run the same I/O loop. Each iteration
 that arrived meanwhile (`recheck`).
 """
 
-import logging
 import threading
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
@@ -63,9 +62,8 @@ from ...platforms import monotonic
 from .acceptance import AcceptanceMonitor
 from .diagnosis import NO_DIRECTORY, Diagnosis
 from .forks import PerProcess
+from .relay import logger
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
-
-logger = logging.getLogger("kvorum")
 
 RECEIVE_FRAMES_MAX = 1_024
 """The maximum number of frames received from one connection per loop iteration."""

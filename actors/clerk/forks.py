@@ -8,7 +8,6 @@ ID rather than by a hook.
 """
 
 import os
-import sys
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
@@ -63,15 +62,6 @@ def abandon(inherited: object) -> None:
 def after_fork(callback: Callable[[], object]) -> None:
     """Call a function in each child whose fork runs Python's hooks."""
     os.register_at_fork(after_in_child=callback)
-
-
-def is_forked_by_subprocess() -> bool:
-    """Return whether `subprocess` has made the fork. Call this directly from an `after_fork` hook.
-
-    `subprocess` runs the hooks if it has a `preexec_fn`, which may need to be the only thread.
-    """
-    forker = sys._getframe(1).f_back  # noqa: SLF001 - documented, despite its name
-    return forker is not None and forker.f_globals.get("__name__") == "subprocess"
 
 
 def around_fork(

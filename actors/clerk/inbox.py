@@ -6,7 +6,24 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
+from .forks import Process, current_process
+
 M = TypeVar("M")
+
+
+class _Pipe:
+    """Closed when its last user drops it, so that no late sender writes to a reused descriptor."""
+
+    def __init__(self) -> None:
+        self.reader, self.writer = os.pipe()
+        for descriptor in self.reader, self.writer:
+            os.set_blocking(descriptor, False)
+            weakref.finalize(self, _close, descriptor, current_process()).atexit = False
+
+
+def _close(descriptor: int, owner: Process) -> None:
+    if owner.is_current:  # a child that has become a daemon may have reused the number
+        os.close(descriptor)
 
 
 class Inbox(Generic[M]):
@@ -18,6 +35,7 @@ class Inbox(Generic[M]):
 
     def __init__(self) -> None:
         self.messages = deque[M]()
+        self._pipe: _Pipe | None = None
         self._sleep_number = 0  # assigned by the receiver
         self._woken_number = 0  # the last sleep that a sender has ended
 
@@ -27,8 +45,9 @@ class Inbox(Generic[M]):
 
     def wake(self) -> None:
         number = self._sleep_number
-        if number != self._woken_number:
-            os.write(self._writer, b"\0")
+        pipe = self._pipe
+        if pipe and number != self._woken_number:
+            os.write(pipe.writer, b"\0")
             # Last, so that the next sender wakes the receiver if this one is interrupted.
             self._woken_number = number
 
@@ -44,16 +63,16 @@ class Inbox(Generic[M]):
 
     def open(self) -> int:
         """Create the pipe, and return the descriptor to poll."""
-        self._reader, self._writer = os.pipe()
-        for descriptor in self._reader, self._writer:
-            os.set_blocking(descriptor, False)
-            # Closing it any earlier could make a late sender write to a reused descriptor.
-            weakref.finalize(self, os.close, descriptor).atexit = False
-        return self._reader
+        self._pipe = _Pipe()
+        return self._pipe.reader
 
     def expect_wakeup(self) -> None:
         """Make the next sender write to the pipe. Check for messages after this, and then sleep."""
         self._sleep_number += 1
 
     def on_wakeup(self) -> None:
-        os.read(self._reader, 4096)
+        assert self._pipe
+        os.read(self._pipe.reader, 4096)
+
+    def close(self) -> None:
+        self._pipe = None

@@ -1,17 +1,16 @@
 """The background tasks of the asyncio client, which run on the application's event loop."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from . import lazy_asyncio as asyncio
-
 T = TypeVar("T")
 
-_tasks: set["asyncio.Task[Any]"] = set()
+_tasks: set[asyncio.Task[Any]] = set()
 """Keeps tasks alive, because an event loop holds only weak references."""
 
 
-def start_task(function: Callable[[], Awaitable[T]], name: str) -> "asyncio.Task[T]":
+def start_task(function: Callable[[], Awaitable[T]], name: str) -> asyncio.Task[T]:
     """Run a function in a new task, but not before the caller has yielded to the event loop.
 
     With `asyncio.eager_task_factory`, `create_task` alone would run it at once, before the caller

@@ -9,7 +9,6 @@ of its own. That thread therefore takes no lock and touches no socket: it append
 inbox, and waits for the result. See docs/internals/decisions/0006-clerk-io-thread.md.
 """
 
-import logging
 import math
 import select
 import sys
@@ -45,9 +44,8 @@ from .connections import (
 )
 from .forks import abandon
 from .inbox import Inbox
+from .relay import Relay, logger
 from .threads import Domain, current_domain, new_poll, park_if_forked, start_thread
-
-logger = logging.getLogger("kvorum")
 
 CLOSE_S = 5.0
 """How long `close` waits for the actor's thread."""
@@ -114,12 +112,13 @@ class Transport:
 
     def submit(self, request: Request[T]) -> Future[T]:
         """Send a request, and return a future for its result."""
-        future = FutureCall(request)
-        self._current_actor(request).submit(future)
+        actor = self._current_actor(request)
+        future = FutureCall(request, actor.futures)
+        actor.submit(future)
         return future
 
     def observe(self, request: Request[T]) -> ObservedCall[T]:
-        """Send a watch's read, and return a call that can report its completion."""
+        """Send a request, and return a call that reports its completion on the actor's thread."""
         actor = self._current_actor(request)
         call = ObservedCall(request, actor.cancel)
         actor.submit(call)
@@ -137,14 +136,6 @@ class Transport:
         except BaseException:  # the interrupted caller has no means to close the stream
             call.cancel()
             raise
-
-    def check_may_block(self) -> None:
-        """Raise RuntimeError if called from a future's callback.
-
-        Callbacks run on the actor's thread, so a blocking request there would deadlock.
-        """
-        if actor := self._actors.get(current_domain()):
-            actor.check_may_block()
 
     def close(self) -> None:
         """Fail all pending calls, and close the connections."""
@@ -175,10 +166,12 @@ class ClerkActor:
 
     Attributes:
         router: The actor's core, once its thread has started. Other threads may only read it.
+        futures: Completes the futures of `Clerk.submit`.
     """
 
     def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
         self.router: Router | None = None
+        self.futures = Relay("kvorum-futures")
         self._target = target
         self._timeout = timeout
         self._make_error = make_error
@@ -224,8 +217,8 @@ class ClerkActor:
     def check_may_block(self) -> None:
         if self._get_ident() == self._thread_id:
             raise RuntimeError(
-                "a future's callback must not wait for the same clerk, which would deadlock;"
-                " use clerk.submit instead"
+                "a finalizer or signal handler that runs on the clerk's own thread cannot wait for"
+                " a request; use clerk.submit instead"
             )
 
     def stop(self) -> None:
@@ -237,10 +230,11 @@ class ClerkActor:
             abandon(self)
 
     def join(self, timeout: float) -> None:
-        """After `stop`, wait until the connections are closed."""
+        """After `stop`, wait until the connections are closed and the futures are complete."""
         is_own_thread = self._get_ident() == self._thread_id
         if not is_own_thread and self._is_started and self._stopped.acquire(timeout=timeout):
             self._stopped.release()
+            self.futures.join(timeout)
 
     def _post(self, handler: Callable[..., None], call: Call, *arguments: Any) -> None:  # noqa: ANN401
         self._inbox.put((handler, call, arguments))
@@ -257,13 +251,14 @@ class ClerkActor:
         reason = ErrorCode.INTERNAL
         try:
             reason = self._serve()
-        except BaseException:
+        except Exception:  # noqa: BLE001 - the callers get an error
             logger.exception("the clerk's thread has failed, and the next call starts a new one")
         finally:
             self._on_stopping()
             self._stop_reason = reason
             self._fail_pending(reason)
             self._fail_inbox(reason)
+            self._inbox.close()
             self._thread_id = None  # another thread may get the same ID
             self._stopped.release()
 

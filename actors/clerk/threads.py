@@ -1,7 +1,8 @@
 """The threads of the blocking client, which are greenlets once gevent has patched `threading`.
 
-The patch may come at any time, so nothing here is chosen at import. Locks and queues work only in
-the *domain* that created them: a process, or under gevent one of its native threads.
+`gunicorn --preload -k gevent` patches a worker after the application has used its clerk, so nothing
+here is chosen at import. Locks and queues work only in the *domain* that created them: a process,
+or under gevent one of its native threads.
 """
 
 import _thread
@@ -17,9 +18,11 @@ from contextvars import ContextVar, copy_context
 from functools import partial
 from importlib import import_module
 from types import BuiltinFunctionType
-from typing import Any
+from typing import Any, TypeVar
 
 from .forks import Process, after_fork, current_process
+
+T = TypeVar("T")
 
 Domain = tuple[Process, int]
 """A process, and under gevent a native thread ID."""
@@ -63,8 +66,7 @@ def start_thread(function: Callable[[], object], name: str) -> None:
     Raises:
         RuntimeError: The process cannot start a thread.
     """
-    if sys.is_finalizing():
-        raise RuntimeError(f"cannot start the thread {name}, because Python is exiting")
+    _check_can_start(name)
 
     def start() -> None:
         threading.Thread(target=run, name=name, daemon=True).start()
@@ -77,6 +79,12 @@ def start_thread(function: Callable[[], object], name: str) -> None:
             _native_threads.add(ident)
         try:
             function()
+        except (KeyboardInterrupt, SystemExit) as error:
+            if is_native:
+                raise
+            # A signal handler runs in whichever greenlet is current. gevent would pass its exit on
+            # to the main greenlet, but `threading` would swallow it first.
+            sys.modules["gevent"].get_hub().handle_system_error(type(error), error)
         finally:
             if is_native and is_green():
                 _freeze()  # gevent cannot end a thread that it has not started
@@ -93,7 +101,17 @@ def start_thread(function: Callable[[], object], name: str) -> None:
     elif is_native:
         _call_uninterrupted(start_in_context)
     else:  # `Thread.start` switches greenlets, which must not run between `fork` and `exec`
-        import_module("gevent").spawn(start_in_context)
+        sys.modules["gevent"].spawn(start_in_context)
+
+
+def _check_can_start(name: str) -> None:
+    if sys.is_finalizing():
+        raise RuntimeError(f"cannot start the thread {name}, because Python is exiting")
+    if is_green() and "gevent.monkey" not in sys.modules:
+        raise RuntimeError(
+            "`threading` has been patched in a way that Kvorum does not support;"
+            " use gevent.monkey.patch_all(), or no patch"
+        )
 
 
 def _call_uninterrupted(start: Callable[[], None]) -> None:
@@ -133,23 +151,28 @@ def new_wakeups() -> "queue.SimpleQueue[None]":
     return wakeups
 
 
-def wait_for_wakeup(wakeups: "queue.SimpleQueue[None]", timeout: float | None) -> None:
-    """Take one item from a queue, or give up after `timeout` seconds."""
+def wait_for_wakeup(wakeups: "queue.SimpleQueue[T]", timeout: float | None) -> T | None:
+    """Take one item from a queue, or return None after `timeout` seconds."""
+    item = None
     # In Python 3.11, `get` can block forever if its timeout passes before it has begun to wait.
     # That does not happen once another `get` has found the queue empty.
     try:
-        wakeups.get_nowait()
+        item = wakeups.get_nowait()
     except queue.Empty:
         with suppress(queue.Empty):
-            wakeups.get(timeout=timeout)
+            item = wakeups.get(timeout=timeout)
     park_if_forked()
+    return item
 
 
 @atexit.register
 def _freeze_native_threads() -> None:
-    """Stop the threads from before a patch: greenlet crashes if they wake up during shutdown."""
+    """Stop the threads from before a patch: greenlet crashes if they wake up during shutdown.
+
+    Workers of `gunicorn --preload -k gevent` need this. gevent keeps no list of its hubs.
+    """
     if _native_threads and is_green():
-        hub_type = import_module("gevent.hub").Hub
+        hub_type = sys.modules["gevent.hub"].Hub
         frozen = _native(queue, "SimpleQueue")()
         others = _native_threads - {_native(_thread, "get_ident")()}
         for hub in gc.get_objects():

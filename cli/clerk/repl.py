@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import click
 
-from ...client import Clerk, KvorumError, on_demand
+from ...client import Clerk, KvorumError
 from ...host.signals import Terminated
 from ..commands import Command, CommandError, describe_error
 from ..output import ExitCode, warn
@@ -62,7 +62,6 @@ def _load_all_commands() -> None:
     assert isinstance(root.command, click.Group)
     for name in root.command.list_commands(root):
         root.command.get_command(root, name)
-    on_demand.preload(*on_demand.MODULES)
 
 
 def _run_line(session: CliSession, line: str) -> int:

@@ -35,7 +35,8 @@ from ...kv.commands.scan import SortOrder
 from ...kv.commands.transaction import Compare
 from ...messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
-from .. import hints, on_demand
+from .. import hints
+from ..admin._sync.admin import Admin
 from ..base import BaseClerk, BasePipeline, default_links
 from ..codecs import are_equal, resolve_codec
 from ..errors import BatchFailed, Compacted, Conflict, DecodeError, KvorumError
@@ -43,7 +44,12 @@ from ..functions import check_has_run, check_not_generator
 from ..get_many import GetMany
 from ..lease import Lease
 from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
+from ..recipes._sync.cache import Cache
+from ..recipes._sync.election import Election
+from ..recipes._sync.lock import Lock, Semaphore
+from ..recipes.queue._sync.queue import Queue
 from ..recipes.queue.backoff import Backoff, default_backoff
+from ..recipes.scheduler._sync.scheduler import Scheduler
 from ..spaces import create_space, drop_space
 from ..target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from ..watch import Watch
@@ -507,7 +513,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             TypeError: `keys` is a single key.
             CrossShard: A `revision` was given for several shard keys.
-            Conflict: The keys are in a sharded space, and kept changing.
+            Conflict: The keys kept changing, in a space that is sharded or has no history.
         """
         if isinstance(keys, str | bytes):
             raise TypeError("get_many takes a list of keys; use get for a single key")
@@ -669,7 +675,7 @@ class Clerk(BaseClerk[Transport, V]):
             consistency=consistency,
             timeout=timeout,
         )
-        return self._call(request)
+        return self._call(request) if revision else self._read_latest(request)
 
     def count(
         self,
@@ -694,7 +700,18 @@ class Clerk(BaseClerk[Transport, V]):
             consistency=consistency,
             timeout=timeout,
         )
-        return self._call(request)
+        return self._call(request) if revision else self._read_latest(request)
+
+    def _read_latest(self, request: Request[T]) -> T:
+        """Repeat a long read as a log entry if writes have overtaken it, as `txn` does."""
+        try:
+            return self._call(request)
+        except Compacted:
+            with suppress(KvorumError):  # such as `TooLarge`, if the result needs several pages
+                transaction = self._call(op.txn(then=[request], timeout=request.timeout))
+                result: T = transaction.results[0]
+                return result
+            raise
 
     # Transactions
 
@@ -944,9 +961,7 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Recipes
 
-    def lock(
-        self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> "on_demand.Lock":
+    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None) -> Lock:
         """Return a distributed lock, which a `with` block acquires and releases.
 
         Example:
@@ -961,11 +976,11 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.Lock(self, name, ttl=ttl, timeout=timeout)
+        return Lock(self, name, ttl=ttl, timeout=timeout)
 
     def semaphore(
         self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
-    ) -> "on_demand.Semaphore":
+    ) -> Semaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
         The other arguments are those of `lock`.
@@ -977,7 +992,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return on_demand.Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
 
     def election(
         self,
@@ -986,7 +1001,7 @@ class Clerk(BaseClerk[Transport, V]):
         *,
         ttl: Duration = 10.0,
         timeout: Duration | None = None,
-    ) -> "on_demand.Election[V]":
+    ) -> Election[V]:
         """Return a candidate for a leader election, for use in a `with` block.
 
         Entering the block waits until the candidate is elected, and leaving it resigns.
@@ -1001,7 +1016,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.Election(self, name, value, ttl=ttl, timeout=timeout)
+        return Election(self, name, value, ttl=ttl, timeout=timeout)
 
     def queue(
         self,
@@ -1011,7 +1026,7 @@ class Clerk(BaseClerk[Transport, V]):
         max_attempts: int | None = 10,
         backoff: Backoff = default_backoff,
         time_limit: Duration | None = None,
-    ) -> "on_demand.Queue[V]":
+    ) -> Queue[V]:
         """Return a durable job queue. The options matter only in the processes that take jobs.
 
         Example:
@@ -1032,11 +1047,11 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: An option is out of range, or the name contains `//` or ends with `/`.
         """
-        return on_demand.Queue(
+        return Queue(
             self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
         )
 
-    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> "on_demand.Scheduler":
+    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> Scheduler:
         """Return a scheduler, which runs each firing of a job in one of the processes that have it.
 
         Example:
@@ -1053,16 +1068,16 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return on_demand.Scheduler(self, name, ttl=ttl)
+        return Scheduler(self, name, ttl=ttl)
 
-    def cache(self, prefix: Text = "") -> "on_demand.Cache[V]":
+    def cache(self, prefix: Text = "") -> Cache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
         Example:
             >>> with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
-        return on_demand.Cache(self, prefix)
+        return Cache(self, prefix)
 
     # Spaces
 
@@ -1228,9 +1243,9 @@ class Clerk(BaseClerk[Transport, V]):
     # Properties and lifecycle
 
     @property
-    def admin(self) -> "on_demand.Admin":
+    def admin(self) -> Admin:
         """The administrative API: node status, membership, compaction, alarms, users and roles."""
-        return on_demand.Admin(self._link, self._chosen_space)
+        return Admin(self._link, self._chosen_space)
 
     def __enter__(self) -> Self:
         return self

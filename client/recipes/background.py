@@ -1,5 +1,6 @@
 """Runs a recipe's background work in tasks or on threads."""
 
+import asyncio
 import math
 import threading
 from collections.abc import Callable, Coroutine
@@ -7,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ...actors.clerk import lazy_asyncio as asyncio
 from ...actors.clerk.tasks import start_task
 from ...actors.clerk.threads import new_wakeups, park_if_forked, start_thread, wait_for_wakeup
 from ...platforms import monotonic

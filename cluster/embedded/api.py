@@ -1,5 +1,6 @@
 """`kvorum.open` and `kvorum.open_async`."""
 
+import asyncio
 import os
 import re
 from collections.abc import Callable, Iterable
@@ -7,9 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar, Unpack, overload
 
-from ... import client
-from ...actors.clerk import lazy_asyncio as asyncio
-from ...client import Clerk, Target
+from ...client import AsyncClerk, Clerk, Target
 from ...client.base import default_links
 from ...client.codecs import resolve_codec
 from ...client.opening import Opening
@@ -26,7 +25,7 @@ TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 _URL_OR_LOGIN = re.compile(r"[A-Za-z][\w+.-]*:/|file:|[^/:]+:.*@")
 """A URL may have only one slash, because `Path` removes the second."""
 
-C = TypeVar("C", Clerk[Any], "client.AsyncClerk[Any]")
+C = TypeVar("C", Clerk[Any], AsyncClerk[Any])
 
 
 @overload
@@ -102,22 +101,22 @@ def open_async(
     *,
     codec: Literal["bytes"] = "bytes",
     **options: Unpack[OpenOptions],
-) -> "Opening[client.AsyncClerk[bytes]]": ...
+) -> Opening[AsyncClerk[bytes]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Literal["text"], **options: Unpack[OpenOptions]
-) -> "Opening[client.AsyncClerk[str]]": ...
+) -> Opening[AsyncClerk[str]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str],
     *,
     codec: Literal["json", "msgpack"],
     **options: Unpack[OpenOptions],
-) -> "Opening[client.AsyncClerk[Any]]": ...
+) -> Opening[AsyncClerk[Any]]: ...
 @overload
 def open_async(
     path: str | os.PathLike[str], *, codec: Codec[V], **options: Unpack[OpenOptions]
-) -> "Opening[client.AsyncClerk[V]]": ...
+) -> Opening[AsyncClerk[V]]: ...
 def open_async(
     path: str | os.PathLike[str],
     *,
@@ -126,7 +125,7 @@ def open_async(
     key: str | None = None,
     codec: str | Codec[Any] = "bytes",
     timeout: Duration | None = TIMEOUT_S,
-) -> "Opening[client.AsyncClerk[Any]]":
+) -> Opening[AsyncClerk[Any]]:
     """Like `open`, but return an `AsyncClerk` without blocking the event loop.
 
     Example:
@@ -136,8 +135,7 @@ def open_async(
     """
     # If the caller is cancelled, the thread still opens the clerk. Nothing refers to that clerk,
     # so it is garbage-collected, which detaches it from the node.
-    clerk_type = client.AsyncClerk
-    return Opening(asyncio.to_thread(_open, clerk_type, path, address, join, key, codec, timeout))
+    return Opening(asyncio.to_thread(_open, AsyncClerk, path, address, join, key, codec, timeout))
 
 
 def _open(

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...client import Clerk, KvorumError, on_demand
+from ...client import Clerk, KvorumError
 from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config.raft import LAG_MAX
@@ -34,7 +34,6 @@ class Steward:
     wants_counters = False
 
     def __init__(self, cluster: ClusterHandle, log: Observer, stop: Callable[[], None]) -> None:
-        on_demand.preload("Admin")  # for a promotion
         self._cluster = cluster
         self._log = log
         self._stop = stop

@@ -7,7 +7,7 @@ cannot supply either.
 import asyncio
 from contextlib import suppress
 
-from ...client import AsyncClerk, InternalError, NotApplied, Status, Target, on_demand
+from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ...messages.health import (
@@ -26,8 +26,6 @@ REGIONS_TIMEOUT_S = 0.4
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
 PROMETHEUS_TEXT = "text/plain; version=0.0.4; charset=utf-8"
-
-on_demand.preload("AsyncAdmin")
 
 
 class Monitoring:

@@ -1,4 +1,8 @@
-"""Recognizes the exceptions that signal handlers raise, such as Celery's soft time limit."""
+"""Recognizes the exceptions that signal handlers raise, such as Celery's soft time limit.
+
+This inspects frames because Celery needs it: its `SoftTimeLimitExceeded` is an ordinary
+`Exception`, and must reach the task even if it interrupts a codec or a transaction.
+"""
 
 from inspect import getargvalues
 from traceback import walk_tb

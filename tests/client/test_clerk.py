@@ -1,11 +1,13 @@
 """The blocking Clerk against a real node."""
 
 import gc
+import logging
 import threading
 import time
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from datetime import timedelta
+from queue import SimpleQueue
 from typing import assert_type
 
 import pytest
@@ -15,9 +17,11 @@ from kvorum import (
     Clerk,
     ClerkClosed,
     Cluster,
+    Codec,
     Conflict,
     InternalError,
     InvalidRequest,
+    KvorumError,
     LeaseExpired,
     NotANumber,
     NotApplied,
@@ -29,7 +33,7 @@ from kvorum import (
 )
 from kvorum.kv.clerk.op import Item
 from tests.client.conftest import actor_of, results_kept, run_in_fork
-from tests.waiting import until
+from tests.waiting import DEADLINE_S, until
 
 NO_SERVER = ["127.0.0.1:1"]
 
@@ -316,21 +320,66 @@ def test_a_closed_clerk_refuses_calls(cluster):
     assert cluster.endpoints
 
 
-def test_a_callback_may_submit_a_call_but_not_wait_for_one(clerk):
-    errors: list[object] = []
-    done = threading.Event()
+def test_a_blocked_codec_or_callback_of_a_future_delays_no_call_and_no_renewal(clerk):
+    may_decode = threading.Event()
+    seen = SimpleQueue[bytes]()
+    clerk.put("k", "v")
+    slow = clerk.with_codec(Codec(clerk.codec.encode, lambda _: may_decode.wait(DEADLINE_S)))
+    future = slow.submit(op.get("k"))
+    future.add_done_callback(lambda _: seen.put(clerk.get("k")))
 
-    def callback(_: Future[int]) -> None:
+    with clerk.lease(2) as lease:
+        granted_until = lease._state.valid_until
+        until(lambda: lease._state.valid_until > granted_until)
+    assert not future.done()
+    may_decode.set()
+
+    assert seen.get(timeout=DEADLINE_S) == b"v"
+
+
+def test_closing_a_clerk_waits_for_the_callbacks_of_its_futures():
+    order = list[Future[int]]()
+    with Clerk(NO_SERVER, timeout=None) as clerk:
+        futures = [clerk.submit(op.put("k", "v")) for _ in range(1_000)]
+        for future in futures:
+            future.add_done_callback(order.append)
+
+    assert order == futures
+
+
+def test_a_log_handler_may_use_the_clerk_that_logs(cluster, caplog, monkeypatch):
+    class StoringHandler(logging.Handler):
+        def emit(self, record):
+            with suppress(KvorumError):  # the test may close the clerk meanwhile
+                clerk.append("logged", record.getMessage())
+
+    caplog.set_level(logging.DEBUG, "kvorum")
+    monkeypatch.setattr(logging.getLogger("kvorum"), "handlers", [StoringHandler()])
+    with Clerk([*NO_SERVER, *cluster.endpoints], timeout=DEADLINE_S) as clerk:
+        until(lambda: b"retrying the requests" in clerk.get("logged"))
+
+
+def test_reads_that_name_no_revision_work_beside_a_writer_without_history(clerk):
+    def write():
+        while not has_finished.is_set():
+            space.put_many(dict.fromkeys([keys[0], keys[-1]], str(space.revision)))
+
+    clerk.create_space("forgetful", history=0)
+    space = clerk.space("forgetful")
+    keys = [f"{number:04}" for number in range(1_000)]
+    space.put_many(dict.fromkeys(keys, ""))
+    has_finished = threading.Event()
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
         try:
-            clerk.get("k")
-        except RuntimeError as error:
-            errors.append(error)
-        clerk.submit(op.put("k", "w")).add_done_callback(lambda _: done.set())
-
-    clerk.submit(op.put("k", "v")).add_done_callback(callback)
-
-    assert done.wait(30)
-    assert len(errors) == 1
+            for _ in range(10):
+                first, *_, last = space.get_many(keys)
+                assert first == last
+                assert len(space.sort(by="value")) == len(keys)
+        finally:
+            has_finished.set()
+        writer.result()
+    clerk.drop_space("forgetful")
 
 
 def test_a_forked_child_gets_its_own_session_and_leaves_the_parents_leases_alone(clerk):

@@ -38,6 +38,17 @@ def post_fork(server, worker):  # gunicorn patches after this hook
     scheduler.start()
 """
 
+EXIT_IN_A_GREENLET = """
+from gevent import monkey; monkey.patch_all()
+import signal, sys, kvorum
+from kvorum.actors.clerk.threaded import ClerkActor
+
+db = kvorum.open("data", timeout=60)
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
+ClerkActor._on_submit = lambda *_: signal.raise_signal(signal.SIGTERM)
+db.get("key")
+"""
+
 
 @pytest.fixture(scope="module")
 def db():
@@ -63,6 +74,12 @@ def test_calls_block_only_their_own_greenlet(steps):
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("db")
+def test_a_signal_handler_that_interrupts_the_clerks_greenlet_exits_the_process():
+    assert subprocess.call([sys.executable, "-c", EXIT_IN_A_GREENLET], timeout=120) == 7
 
 
 @pytest.mark.slow

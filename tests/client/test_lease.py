@@ -11,6 +11,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from kvorum import OutcomeUnknown, Unavailable
+from kvorum.actors.clerk.relay import logger
 from kvorum.client.lease import BaseLease, LeaseKeeper, RenewalSchedule, Terms, state_of
 from kvorum.kv.clerk.op import Request, keep_alive
 from tests.client.faults.harness import Fault, Trial
@@ -53,6 +54,7 @@ def test_a_slow_grant_is_not_blamed_on_a_blocked_process(caplog):
 
     leases, _request = schedule.due(time.monotonic())
 
+    logger.flush(timeout=30)
     assert (leases, caplog.messages) == ([state_of(lease)], [])
 
 
@@ -105,7 +107,7 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
         response.set_result([False] * len(request.command.leases))  # which ends the thread
         return response
 
-    keeper = LeaseKeeper(Mock(submit=renew, is_closed=False))
+    keeper = LeaseKeeper(Mock(observe=renew, is_closed=False))
     due = Terms(TTL_S, time.monotonic() - TTL_S / 2, math.inf)
     no_threads = patch.object(threading.Thread, "start", side_effect=RuntimeError)
     with no_threads, pytest.raises(RuntimeError):

@@ -40,19 +40,18 @@ class Late:
 late = Late()
 """
 
-INTERRUPTED_IMPORT = """
-import sys, kvorum
-db = kvorum.Clerk("127.0.0.1:1")
-
-def interrupt(frame, *_):
-    if frame.f_globals["__name__"] == "asyncio.queues":
-        raise KeyboardInterrupt
-
-try:
-    sys.setprofile(interrupt)
-    db.queue("first")
-except KeyboardInterrupt:
-    print(db.queue("second"))
+DAEMON = """
+import gc, os, sys, kvorum
+with kvorum.Clerk(sys.argv[1], timeout=30) as db:
+    db.get("key")
+if os.fork():
+    sys.exit(os.wait()[1] != 0)
+os.closerange(3, 100)
+files = [os.open(os.devnull, os.O_WRONLY) for _ in range(3, 100)]
+del db
+gc.collect()
+for file in files:
+    os.fstat(file)
 """
 
 CELERY_APP = """
@@ -84,10 +83,8 @@ def test_an_exit_handler_can_use_clerks_locks_and_watches(cluster):
     assert (done.stdout, done.stderr) == ("handled\nrefused\n", "")
 
 
-def test_a_recipe_can_be_created_after_its_import_was_interrupted():
-    output = subprocess.check_output([sys.executable, "-c", INTERRUPTED_IMPORT], text=True)
-
-    assert output == "<Queue 'second'>\n"
+def test_a_closed_clerk_leaves_the_files_of_a_daemon_open(cluster):
+    subprocess.run([sys.executable, "-c", DAEMON, cluster.endpoints[0]], check=True)
 
 
 def test_the_exception_of_a_signal_handler_is_not_blamed_on_the_codec(clerk):

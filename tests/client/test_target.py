@@ -159,7 +159,7 @@ def test_reprs_logs_and_connection_errors_hide_the_password(caplog):
         with pytest.raises(Unavailable) as caught:
             clerk.get("k", timeout=0.3)
         texts = map(repr, (clerk, clerk.target, clerk._credentials, clerk.admin, caught.value))
-        assert "retrying the requests sent to 127.0.0.1:1: unreachable" in caplog.text
+        until(lambda: "retrying the requests sent to 127.0.0.1:1: unreachable" in caplog.text)
         assert "sesame" not in "".join([*texts, caplog.text])
 
 
@@ -214,7 +214,7 @@ def test_a_missing_login_and_a_missing_quorum_name_the_addresses(caplog):
         first = cluster.leader()
         cluster.kill(first)
         operator.put("k", "v")
-        assert "leader or node changed from" in caplog.text
+        until(lambda: "leader or node changed from" in caplog.text)
         cluster.kill(cluster.leader())
         error = wait_for_error(operator, ErrorCode.UNAVAILABLE)
 

@@ -4,7 +4,6 @@ import asyncio
 import multiprocessing
 import os
 import pickle
-import subprocess
 import threading
 from queue import SimpleQueue
 
@@ -249,7 +248,6 @@ def test_some_children_do_not_run_callbacks(clerk):
     with clerk.watch("parent only").each(print, in_children=False):
         assert run_in_fork(exit_with_thread_count) == 0
     with clerk.watch("spawn").each(lambda _: codes.put(run_in_fork(exit_with_thread_count))):
-        assert subprocess.call(["/bin/false"], preexec_fn=exit_with_thread_count) == 0
         clerk.put("spawn", "")
         assert codes.get(timeout=DEADLINE_S) == 1  # only the thread that forked
 

@@ -418,7 +418,7 @@ def test_the_block_of_an_overdue_coroutine_does_not_requeue_its_job(cluster, cle
 def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
     with clerk.lease(0.5):
         handlers.hold_the_gil(2)
-    (warning,) = [message for message in caplog.messages if "processes=True" in message]
+    (warning,) = until(lambda: [each for each in caplog.messages if "processes=True" in each])
     assert float(warning.partition("at least ")[2].split()[0]) > 1.5
 
 
