@@ -67,9 +67,10 @@ class AsyncLock(BaseLock[AsyncLease]):
         Args:
             blocking: If False, return 0 at once when another client holds the lock. A token is
                 never 0, so `if lock.acquire(blocking=False):` works as with `threading.Lock`.
-            timeout: How long to wait for other holders, or for an unavailable cluster. Defaults to
-                the timeout set on the lock. 0 tries once, and None waits forever; with those, the
-                first request has the clerk's timeout.
+            timeout: How long to wait for other holders. Defaults to the timeout set on the lock.
+                Each request gets at least two seconds, so an outage can overrun it by that much.
+                0 tries once, and None waits forever; with those, the first request has the clerk's
+                timeout.
 
         Raises:
             TimeoutError: Another client held the lock for the whole timeout. If the cluster did not

@@ -8,11 +8,11 @@ from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
 from ...platforms import monotonic
 
-REQUEST_S_MIN = 0.5
+REQUEST_S_MIN = 2.0
 """A request gets this long even near the deadline, so that a short timeout can get a free lock."""
 
 LEAVE_S = 0.25
-"""How long a call that gives up waits for its cleanup, which then goes on in the background."""
+"""How long a failed or interrupted call waits for its cleanup, which goes on in the background."""
 
 RETRY_S = 0.1
 """The pause before a call tries again after an error."""
@@ -21,10 +21,10 @@ T = TypeVar("T")
 
 
 class Patience:
-    """How long one call of `acquire` or `take` waits, for others and for an unavailable cluster.
+    """How long one call of `acquire` or `take` waits for another holder, or for a job.
 
-    A positive timeout covers both. With None or 0, requests have the clerk's timeout, so that a
-    wrong address is reported.
+    With a positive timeout, a request may take until the deadline, and at least `REQUEST_S_MIN`.
+    With None or 0, requests have the clerk's timeout, so that a wrong address is reported.
     """
 
     def __init__(self, timeout: op.Duration | None) -> None:
@@ -40,7 +40,7 @@ class Patience:
     @property
     def leave_s(self) -> float:
         """How long to wait for the cleanup once the time is up."""
-        return math.inf if self._tries_once else LEAVE_S
+        return math.inf if self._tries_once else REQUEST_S_MIN
 
     @property
     def may_retry(self) -> bool:

@@ -174,6 +174,21 @@ async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
                 await async_until(lambda: observer.count("short") + observer.count("cancel") == 0)
 
 
+@pytest.mark.slow
+async def test_a_short_timeout_gets_a_free_lock_and_a_ready_job_from_a_slow_cluster():
+    with Cluster(nodes=1) as cluster:
+        async with cluster.async_clerk(30) as db:
+            await db.queue("jobs").put("job")
+            cluster.pause("node1")
+            asyncio.get_running_loop().call_later(0.7, cluster.resume, "node1")
+
+            token, job = await asyncio.gather(
+                db.lock("free").acquire(timeout=0.01), db.queue("jobs").take(timeout=0.01)
+            )
+
+            assert token and job.value == b"job"
+
+
 async def test_an_async_lock_is_renewed(cluster):
     async with cluster.async_clerk(30) as db:
         lock = db.lock("renewed", ttl=2)
