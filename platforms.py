@@ -437,6 +437,11 @@ def continuous_clock() -> int:
     return getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the latter does so on macOS
 
 
+def continuous_time() -> float:
+    """Read the `continuous_clock`. The cluster expires a lease even while its holder sleeps."""
+    return time.clock_gettime(continuous_clock())
+
+
 # Memory
 
 

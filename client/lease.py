@@ -25,7 +25,7 @@ from ..actors.clerk.threads import (
 )
 from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
-from ..platforms import monotonic
+from ..platforms import continuous_time
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 from .opening import Opening
@@ -37,13 +37,19 @@ RENEWAL_BATCH_MAX = 1_000
 
 BLOCKED_WARNING = (
     "lease %d was not renewed in time, because this process was blocked for at least %.1f s."
-    " The likely cause is code that holds the GIL or blocks the event loop."
+    " Unless the machine was suspended,"
+    " the likely cause is code that holds the GIL or blocks the event loop."
     " Run such jobs with processes=True, or use a longer ttl than %g s"
+)
+
+DROPPED_WARNING = (
+    "lease %d was garbage-collected while it was held, and expires within %g s."
+    " Keep a reference to the lease, or to its lock or job, until you release it"
 )
 
 
 class Terms(NamedTuple):
-    """A lease's TTL, and the times on the monotonic clock between which it is renewed."""
+    """A lease's TTL, and the times on the continuous clock between which it is renewed."""
 
     ttl: float
     requested_at: float
@@ -53,7 +59,7 @@ class Terms(NamedTuple):
     def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
         """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
         limit = math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
-        now = monotonic()
+        now = continuous_time()
         ttl_s = min(to_milliseconds(ttl) / 1000, limit)
         return cls(ttl_s, requested_at=now, last_renewal_at=now + (limit - ttl_s))
 
@@ -88,13 +94,17 @@ class RenewalState:
     @property
     def is_held(self) -> bool:
         """Whether the lease belongs to this process, which has not given it up."""
-        is_dropped = self._needs_handle and self._handle() is None
-        return not (self._is_invalidated or is_dropped) and self.process.is_current
+        return not (self._is_invalidated or self.is_dropped) and self.process.is_current
+
+    @property
+    def is_dropped(self) -> bool:
+        """Whether the lease was given up only because its handle was garbage-collected."""
+        return self._needs_handle and self._handle() is None and not self._is_invalidated
 
     @property
     def is_valid(self) -> bool:
         """Whether the lease is held, and was granted or renewed within its TTL."""
-        return self.is_held and monotonic() < self.valid_until
+        return self.is_held and continuous_time() < self.valid_until
 
     def describe(self) -> str:
         """Return "held" or "lost", without giving up a lease that may still be renewed."""
@@ -211,7 +221,7 @@ class RenewalSchedule:
 
     def delay(self) -> float:
         """Return the seconds until the next lease is due for renewal."""
-        return max(0.0, min(self._renew_at.values(), default=math.inf) - monotonic())
+        return max(0.0, min(self._renew_at.values(), default=math.inf) - continuous_time())
 
     def due(self, now: float) -> tuple[list[RenewalState], op.Request[list[bool]]]:
         """Return the leases to renew now, and the request that renews them."""
@@ -219,8 +229,7 @@ class RenewalSchedule:
         leases = []
         for lease in due[:RENEWAL_BATCH_MAX]:
             self._warn_if_blocked(lease)
-            if not lease.is_held:
-                del self._renew_at[lease]
+            if not self._is_renewing(lease):
                 continue
             leases.append(lease)
             if now < lease.last_renewal_at:
@@ -274,17 +283,19 @@ class RenewalSchedule:
             elif requested_at >= lease.last_renewal_at:
                 del self._renew_at[lease]
             elif self._renew_at[lease] < math.inf:
-                self._plan(lease, min(self._renew_at[lease], monotonic() + lease.ttl / 10))
+                self._plan(lease, min(self._renew_at[lease], continuous_time() + lease.ttl / 10))
 
     def _is_renewing(self, lease: RenewalState) -> bool:
-        """Return whether a response still matters. Forget a lease that was given up meanwhile."""
-        if not lease.is_held:
-            self._renew_at.pop(lease, None)
+        """Return whether a lease is still renewed. Forget one that was given up meanwhile."""
+        if lease in self._renew_at and not lease.is_held:
+            del self._renew_at[lease]
+            if lease.is_dropped:
+                logger.warning(DROPPED_WARNING, lease.id, lease.ttl)
         return lease in self._renew_at
 
     def _warn_if_blocked(self, lease: RenewalState) -> None:
         """Warn once about a lease that has expired because this process was blocked."""
-        now = monotonic()
+        now = continuous_time()
         blocked_s = now - self._renew_at.get(lease, math.inf)
         is_to_blame = blocked_s >= lease.ttl / RENEWALS_PER_TTL and now >= lease.valid_until
         if is_to_blame and lease not in self._explained:
@@ -309,7 +320,7 @@ class _Renewer:
     def add(self, lease: RenewalState, requested_at: float) -> None:
         """Start renewing a lease whose grant was sent at `requested_at`."""
         try:
-            self._post(partial(self._schedule.add, lease, requested_at, monotonic()))
+            self._post(partial(self._schedule.add, lease, requested_at, continuous_time()))
             self._ensure_running()
         except BaseException:  # the caller never receives the lease, so it must expire
             lease.invalidate()
@@ -332,7 +343,7 @@ class _Renewer:
             change()
         if self._transport.is_closed:
             return False
-        now = monotonic()
+        now = continuous_time()
         leases, request = self._schedule.due(now)
         if leases:
             try:

@@ -11,7 +11,7 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
-from ...platforms import monotonic
+from ...platforms import continuous_time
 from ..errors import Compacted, KvorumError, LeaseExpired
 from ..lease import AsyncLease, BaseLease, state_of
 from ..link import AsyncLink
@@ -105,7 +105,7 @@ async def renew_if_overdue(
     state = state_of(lease)
     if state.is_valid:
         return
-    requested_at = monotonic()
+    requested_at = continuous_time()
     (is_alive,) = await clerk.call(patience.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")

@@ -14,6 +14,7 @@ from kvorum import OutcomeUnknown, Unavailable
 from kvorum.actors.clerk.relay import logger
 from kvorum.client.lease import BaseLease, LeaseKeeper, RenewalSchedule, Terms, state_of
 from kvorum.kv.clerk.op import Request, keep_alive
+from kvorum.platforms import continuous_clock, continuous_time
 from tests.client.faults.harness import Fault, Trial
 
 TTL_S = 60
@@ -21,47 +22,47 @@ TTL_S = 60
 
 @pytest.mark.parametrize("is_checked", [False, True])
 def test_an_overdue_lease_is_renewed_unless_the_application_saw_it_lost(is_checked):
-    granted_at = time.monotonic() - 2 * TTL_S
+    granted_at = continuous_time() - 2 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), granted_at, time.monotonic())
+    schedule.add(state_of(lease), granted_at, continuous_time())
     assert not is_checked or lease.is_lost
 
     schedule.on_failed(
         [state_of(lease)], OutcomeUnknown("a long command is being applied"), granted_at
     )
-    schedule.on_renewed([state_of(lease)], [True], time.monotonic())
+    schedule.on_renewed([state_of(lease)], [True], continuous_time())
 
     assert (lease.is_lost, bool(schedule)) == (is_checked, not is_checked)
 
 
 def test_a_late_renewal_does_not_revive_a_lease_that_the_application_saw_lost():
     lease, schedule = (
-        BaseLease(1, Terms(TTL_S, time.monotonic() - 2 * TTL_S, math.inf)),
+        BaseLease(1, Terms(TTL_S, continuous_time() - 2 * TTL_S, math.inf)),
         RenewalSchedule(),
     )
-    schedule.add(state_of(lease), 0, time.monotonic())
+    schedule.add(state_of(lease), 0, continuous_time())
     assert lease.is_lost
 
-    schedule.on_renewed([state_of(lease)], [True], time.monotonic())
+    schedule.on_renewed([state_of(lease)], [True], continuous_time())
 
     assert (lease.is_lost, bool(schedule)) == (True, False)
 
 
 def test_a_slow_grant_is_not_blamed_on_a_blocked_process(caplog):
-    requested_at = time.monotonic() - 2 * TTL_S
+    requested_at = continuous_time() - 2 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, requested_at, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), requested_at, time.monotonic())
+    schedule.add(state_of(lease), requested_at, continuous_time())
 
-    leases, _request = schedule.due(time.monotonic())
+    leases, _request = schedule.due(continuous_time())
 
     logger.flush(timeout=30)
     assert (leases, caplog.messages) == ([state_of(lease)], [])
 
 
 def test_a_late_renewal_does_not_extend_the_time_limit():
-    granted_at = time.monotonic() - 1.5 * TTL_S
+    granted_at = continuous_time() - 1.5 * TTL_S
     lease, schedule = BaseLease(1, Terms(TTL_S, granted_at, granted_at + 1)), RenewalSchedule()
-    schedule.add(state_of(lease), granted_at, time.monotonic())
+    schedule.add(state_of(lease), granted_at, continuous_time())
 
     schedule.on_renewed([state_of(lease)], [True], granted_at + TTL_S - 1)
 
@@ -108,7 +109,7 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
         return response
 
     keeper = LeaseKeeper(Mock(observe=renew, is_closed=False))
-    due = Terms(TTL_S, time.monotonic() - TTL_S / 2, math.inf)
+    due = Terms(TTL_S, continuous_time() - TTL_S / 2, math.inf)
     no_threads = patch.object(threading.Thread, "start", side_effect=RuntimeError)
     with no_threads, pytest.raises(RuntimeError):
         keeper.hold(1, due)
@@ -119,10 +120,38 @@ def test_a_renewal_thread_that_failed_to_start_is_started_for_the_next_lease():
 
 
 def test_a_lease_is_renewed_again_in_time_although_a_renewal_gets_no_response():
-    now = time.monotonic()
+    now = continuous_time()
     lease, schedule = BaseLease(1, Terms(TTL_S, now, math.inf)), RenewalSchedule()
-    schedule.add(state_of(lease), now, time.monotonic())
+    schedule.add(state_of(lease), now, continuous_time())
 
     renewals = [second for second in range(TTL_S) if schedule.due(now + second)[0]]
 
     assert len(renewals) == 2 and renewals[-1] < 0.75 * TTL_S
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_a_collected_lease_is_reported_once_unless_it_was_released(caplog, is_released):
+    now = continuous_time()
+    state = state_of(BaseLease(1, Terms(TTL_S, now, math.inf)))
+    schedule = RenewalSchedule()
+    schedule.add(state, now, now)
+    if is_released:
+        state.invalidate()
+
+    leases, _request = schedule.due(now + TTL_S / 2)
+    schedule.on_renewed([state], [True], now)
+
+    assert not leases
+    assert caplog.text.count("lease 1 was garbage-collected") == (0 if is_released else 1)
+
+
+def test_a_lease_is_lost_after_a_suspend_as_long_as_its_ttl():
+    lease = BaseLease(1, Terms.starting_now(TTL_S, None))
+    read = time.clock_gettime
+
+    def read_after_suspend(clock: int) -> float:
+        return read(clock) + (TTL_S if clock == continuous_clock() else 0)
+
+    assert not lease.is_lost
+    with patch("time.clock_gettime", read_after_suspend):
+        assert lease.is_lost

@@ -23,6 +23,7 @@ from kvorum import (
     op,
 )
 from kvorum.kv.commands.transaction import Transaction
+from kvorum.platforms import continuous_time
 from tests.client.faults.harness import Fault, Trial
 from tests.waiting import async_until, until
 
@@ -229,7 +230,7 @@ def test_repr_does_not_give_up_a_lock_or_a_job_whose_renewal_is_overdue(clerk):
         for holder, lease in (lock, lock.lease), (job, job._claim.lease):
             lease._state.valid_until = 0
             assert "lost" in repr(holder)
-            lease._state.on_renewed(time.monotonic())
+            lease._state.on_renewed(continuous_time())
             assert not holder.is_lost
 
 

@@ -12,7 +12,7 @@ from ....kv.clerk.op import Request, Text
 from ....kv.clerk.op.values import Codec, V
 from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
-from ....platforms import monotonic
+from ....platforms import continuous_time
 from ..._sync.link import Link
 from ...errors import Compacted, KvorumError, LeaseExpired
 from ...lease import BaseLease, Lease, state_of
@@ -99,7 +99,7 @@ def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience
     state = state_of(lease)
     if state.is_valid:
         return
-    requested_at = monotonic()
+    requested_at = continuous_time()
     (is_alive,) = clerk.call(patience.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")

@@ -20,7 +20,7 @@ from ....kv.clerk.op.values import key_range
 from ....kv.commands.command import Bound, Key
 from ....kv.commands.sequences import MoveFirst
 from ....kv.commands.transaction import COUNT, Compare
-from ....platforms import monotonic
+from ....platforms import continuous_time, monotonic
 from ...lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms, state_of
 from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
@@ -156,7 +156,7 @@ class _Spare(NamedTuple):
 
     @property
     def is_usable(self) -> bool:
-        return monotonic() < self.terms.requested_at + self.terms.ttl / 2
+        return continuous_time() < self.terms.requested_at + self.terms.ttl / 2
 
 
 _spares = WeakKeyDictionary[object, dict[object, list[_Spare]]]()
@@ -204,7 +204,7 @@ class BaseClaimer:
         """Let the lease of the only claim expire after a time limit."""
         if seconds == math.inf:
             return claim
-        last_renewal_at = monotonic() + seconds - self._ttl
+        last_renewal_at = continuous_time() + seconds - self._ttl
         terms = state_of(claim.lease).terms._replace(last_renewal_at=last_renewal_at)
         self._lease = self._keeper.hold(claim.lease.id, terms)
         claim.lease.forget()
