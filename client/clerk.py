@@ -972,7 +972,12 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     # Recipes
 
     def lock(
-        self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None
+        self,
+        name: Text,
+        *,
+        ttl: Duration = 10.0,
+        timeout: Duration | None = None,
+        time_limit: Duration | None = None,
     ) -> AsyncLock:
         """Return a distributed lock, which an `async with` block acquires and releases.
 
@@ -984,14 +989,22 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
             timeout: Raise `TimeoutError` after waiting this long; see `AsyncLock.acquire`.
+            time_limit: The lock expires this long after each acquisition, even if its holder
+                hangs. The holder is not interrupted, so it should fence its writes.
 
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return AsyncLock(self, name, ttl=ttl, timeout=timeout)
+        return AsyncLock(self, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
 
     def semaphore(
-        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
+        self,
+        name: Text,
+        limit: int,
+        *,
+        ttl: Duration = 10.0,
+        timeout: Duration | None = None,
+        time_limit: Duration | None = None,
     ) -> AsyncSemaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
@@ -1004,7 +1017,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout, time_limit=time_limit)
 
     def election(
         self,

@@ -48,6 +48,11 @@ DROPPED_WARNING = (
 )
 
 
+def limit_in_seconds(time_limit: op.Duration | None) -> float:
+    """Check a `time_limit` argument, and convert it. None is an infinite limit."""
+    return math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
+
+
 class Terms(NamedTuple):
     """A lease's TTL, and the times on the continuous clock between which it is renewed."""
 
@@ -58,7 +63,7 @@ class Terms(NamedTuple):
     @classmethod
     def starting_now(cls, ttl: op.Duration, time_limit: op.Duration | None) -> Self:
         """Stop renewing one TTL before the time limit, so that the cluster enforces it."""
-        limit = math.inf if time_limit is None else to_milliseconds(time_limit, "time_limit") / 1000
+        limit = limit_in_seconds(time_limit)
         now = continuous_time()
         ttl_s = min(to_milliseconds(ttl) / 1000, limit)
         return cls(ttl_s, requested_at=now, last_renewal_at=now + (limit - ttl_s))
@@ -86,10 +91,13 @@ class RenewalState:
         self._handle = ref(handle)
         self._needs_handle = True
 
-    @property
-    def terms(self) -> Terms:
-        """The terms under which a keeper can hold this lease again, without a time limit."""
-        return Terms(self.ttl, requested_at=self.valid_until - self.ttl, last_renewal_at=math.inf)
+    def terms(self, time_limit: float = math.inf) -> Terms:
+        """Return the terms for holding this lease again, with a time limit that starts now."""
+        return Terms(
+            self.ttl,
+            requested_at=self.valid_until - self.ttl,
+            last_renewal_at=continuous_time() + time_limit - self.ttl,
+        )
 
     @property
     def is_held(self) -> bool:

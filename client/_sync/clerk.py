@@ -961,7 +961,14 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Recipes
 
-    def lock(self, name: Text, *, ttl: Duration = 10.0, timeout: Duration | None = None) -> Lock:
+    def lock(
+        self,
+        name: Text,
+        *,
+        ttl: Duration = 10.0,
+        timeout: Duration | None = None,
+        time_limit: Duration | None = None,
+    ) -> Lock:
         """Return a distributed lock, which a `with` block acquires and releases.
 
         Example:
@@ -972,14 +979,22 @@ class Clerk(BaseClerk[Transport, V]):
             name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
             timeout: Raise `TimeoutError` after waiting this long; see `Lock.acquire`.
+            time_limit: The lock expires this long after each acquisition, even if its holder
+                hangs. The holder is not interrupted, so it should fence its writes.
 
         Raises:
             ValueError: The name contains `//` or ends with `/`.
         """
-        return Lock(self, name, ttl=ttl, timeout=timeout)
+        return Lock(self, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
 
     def semaphore(
-        self, name: Text, limit: int, *, ttl: Duration = 10.0, timeout: Duration | None = None
+        self,
+        name: Text,
+        limit: int,
+        *,
+        ttl: Duration = 10.0,
+        timeout: Duration | None = None,
+        time_limit: Duration | None = None,
     ) -> Semaphore:
         """Return a lock that up to `limit` clients can hold at once.
 
@@ -992,7 +1007,7 @@ class Clerk(BaseClerk[Transport, V]):
         Raises:
             ValueError: `limit` is not positive, or the name contains `//` or ends with `/`.
         """
-        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout)
+        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout, time_limit=time_limit)
 
     def election(
         self,

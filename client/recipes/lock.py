@@ -9,6 +9,7 @@ A waiter holds nothing, so one that loses its place in the queue takes a new one
 """
 
 import asyncio
+import math
 from contextlib import suppress
 from functools import partial
 from typing import Any, Self
@@ -57,9 +58,10 @@ class AsyncLock(BaseLock[AsyncLease]):
         *,
         ttl: op.Duration = 10.0,
         timeout: op.Duration | None = None,
+        time_limit: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "lock")
-        super().__init__(clerk.with_codec("bytes"), name, ttl, timeout)
+        super().__init__(clerk.with_codec("bytes"), name, ttl, timeout, time_limit)
 
     async def acquire(self, *, blocking: bool = True, timeout: op.Duration | None = None) -> int:
         """Wait for the lock, and return the fencing token.
@@ -166,6 +168,8 @@ class AsyncLock(BaseLock[AsyncLease]):
             revision, queue = await self._join(place, patience)
             token = await self._wait_for_turn(place, revision, queue, patience)
             if token:
+                if self._time_limit < math.inf:
+                    self._start_time_limit(place)
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
                 await self._give_up(place, patience, patience.leave_s)
@@ -266,6 +270,13 @@ class AsyncLock(BaseLock[AsyncLease]):
                     raise LeaseExpired(_PLACE_LOST)
         return False
 
+    def _start_time_limit(self, place: _Place) -> None:
+        unlimited = place.lease
+        assert unlimited is not None
+        keeper = self._clerk._link.lease_keeper  # noqa: SLF001 - not for applications
+        place.attach(keeper.hold(unlimited.id, state_of(unlimited).terms(self._time_limit)))
+        unlimited.forget()
+
     async def _give_up(
         self, place: _Place, patience: Patience, wait_s: float, *, was_lost: bool = False
     ) -> None:
@@ -318,8 +329,9 @@ class AsyncSemaphore(AsyncLock):
         *,
         ttl: op.Duration = 10.0,
         timeout: op.Duration | None = None,
+        time_limit: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "semaphore")
-        super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        super().__init__(clerk, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

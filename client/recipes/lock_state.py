@@ -7,7 +7,8 @@ from typing import Generic
 
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
-from ..lease import state_of
+from ...kv.clerk.op.values import to_milliseconds
+from ..lease import limit_in_seconds, state_of
 from .common import L, LeaseHolder, key_prefix
 
 
@@ -62,7 +63,12 @@ class BaseLock(LeaseHolder[L]):
     """The state of a lock, a semaphore or an election."""
 
     def __init__(
-        self, clerk: object, name: Text, ttl: op.Duration, timeout: op.Duration | None
+        self,
+        clerk: object,
+        name: Text,
+        ttl: op.Duration,
+        timeout: op.Duration | None,
+        time_limit: op.Duration | None,
     ) -> None:
         super().__init__(clerk)
         self.token = 0
@@ -70,7 +76,8 @@ class BaseLock(LeaseHolder[L]):
         self._prefix = key_prefix(name, b"lock")
         self._value = b""  # the value of this client's key, which an election publishes
         self._holders_max = 1
-        self._ttl = ttl
+        self._time_limit = limit_in_seconds(time_limit)
+        self._ttl = min(to_milliseconds(ttl) / 1000, self._time_limit)
         self._timeout = timeout
         self._calls: dict[str, object] = {}  # identifies the call of `acquire` in progress
         self._place: Place[L] | None = None  # the last one that has held the lock

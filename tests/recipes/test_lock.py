@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from datetime import timedelta
+from functools import partial
 from random import Random
 
 import pytest
@@ -16,6 +17,7 @@ from kvorum import (
     AsyncLock,
     Clerk,
     Cluster,
+    LeaseExpired,
     Lock,
     OutcomeUnknown,
     Unavailable,
@@ -188,6 +190,24 @@ async def test_a_short_timeout_gets_a_free_lock_and_a_ready_job_from_a_slow_clus
             )
 
             assert token and job.value == b"job"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recipe", [Clerk.lock, partial(Clerk.semaphore, limit=1)])
+def test_the_time_limit_counts_from_the_acquisition(clerk, recipe):
+    first = recipe(clerk, "hung", ttl=600, time_limit=1)
+    second = recipe(clerk, "hung", ttl=2, time_limit=3)
+    started_at = time.monotonic()
+    first.acquire()
+    second.acquire(timeout=30)
+
+    with recipe(clerk, "hung", timeout=30):
+        assert time.monotonic() - started_at >= 1 + 3
+        assert first.is_lost and second.is_lost
+    with pytest.raises(LeaseExpired):
+        second.release()
+    with pytest.raises(ValueError, match="time_limit"):
+        recipe(clerk, "hung", time_limit=0)
 
 
 async def test_an_async_lock_is_renewed(cluster):

@@ -9,6 +9,7 @@ One write grants the lease and creates the key, and another revokes the lease. W
 A waiter holds nothing, so one that loses its place in the queue takes a new one at the end.
 """
 
+import math
 import time
 from contextlib import suppress
 from functools import partial
@@ -58,9 +59,10 @@ class Lock(BaseLock[Lease]):
         *,
         ttl: op.Duration = 10.0,
         timeout: op.Duration | None = None,
+        time_limit: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "lock")
-        super().__init__(clerk.with_codec("bytes"), name, ttl, timeout)
+        super().__init__(clerk.with_codec("bytes"), name, ttl, timeout, time_limit)
 
     def acquire(self, *, blocking: bool = True, timeout: op.Duration | None = None) -> int:
         """Wait for the lock, and return the fencing token.
@@ -167,6 +169,8 @@ class Lock(BaseLock[Lease]):
             revision, queue = self._join(place, patience)
             token = self._wait_for_turn(place, revision, queue, patience)
             if token:
+                if self._time_limit < math.inf:
+                    self._start_time_limit(place)
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
                 self._give_up(place, patience, patience.leave_s)
@@ -263,6 +267,13 @@ class Lock(BaseLock[Lease]):
                     raise LeaseExpired(_PLACE_LOST)
         return False
 
+    def _start_time_limit(self, place: _Place) -> None:
+        unlimited = place.lease
+        assert unlimited is not None
+        keeper = self._clerk._link.lease_keeper  # noqa: SLF001 - not for applications
+        place.attach(keeper.hold(unlimited.id, state_of(unlimited).terms(self._time_limit)))
+        unlimited.forget()
+
     def _give_up(
         self, place: _Place, patience: Patience, wait_s: float, *, was_lost: bool = False
     ) -> None:
@@ -315,8 +326,9 @@ class Semaphore(Lock):
         *,
         ttl: op.Duration = 10.0,
         timeout: op.Duration | None = None,
+        time_limit: op.Duration | None = None,
     ) -> None:
         check_clerk(clerk, "semaphore")
-        super().__init__(clerk, name, ttl=ttl, timeout=timeout)
+        super().__init__(clerk, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

@@ -204,9 +204,7 @@ class BaseClaimer:
         """Let the lease of the only claim expire after a time limit."""
         if seconds == math.inf:
             return claim
-        last_renewal_at = continuous_time() + seconds - self._ttl
-        terms = state_of(claim.lease).terms._replace(last_renewal_at=last_renewal_at)
-        self._lease = self._keeper.hold(claim.lease.id, terms)
+        self._lease = self._keeper.hold(claim.lease.id, state_of(claim.lease).terms(seconds))
         claim.lease.forget()
         return claim._replace(lease=self._lease)
 
@@ -226,7 +224,7 @@ class BaseClaimer:
         for queue, spares in list(by_queue.items()):
             if not any(newest.is_usable for newest in spares[-1:]):
                 by_queue.pop(queue, None)
-        spare = _Spare(lease.id, state_of(lease).terms, self.look, self._surveys, self._noted)
+        spare = _Spare(lease.id, state_of(lease).terms(), self.look, self._surveys, self._noted)
         by_queue.setdefault(self._spare_key, []).append(spare)
 
     # Claiming
