@@ -59,6 +59,7 @@ _DAEMON_NAME = "kvorum-embedded"
 
 _STAT_PARENT, _STAT_START_TIME = 1, 19  # in /proc/PID/stat, counted from the field after the name
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
+_PR_SET_CHILD_SUBREAPER = 36
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _MADV_POPULATE_READ = 22
 _PROC_PIDTASKINFO = 4
@@ -378,15 +379,47 @@ def has_successor() -> bool:
     return any(command_line(each.pid) == command_line(own.pid) for each in newer)
 
 
-def descendants(pid: int) -> list[int]:
-    """Return a process's children, their children and so on. Without /proc, return none."""
+def _parents() -> dict[int, int]:
+    """Return the parent of each process, or nothing if that is unknown."""
+    if (PROC / "self").exists():
+        return {process.pid: process.parent for process in _processes()}
+    with suppress(OSError, subprocess.CalledProcessError):
+        command = ["/bin/ps", "-A", "-o", "pid=", "-o", "ppid="]
+        output = subprocess.check_output(command, stderr=subprocess.DEVNULL)  # noqa: S603 - no shell
+        return {int(pid): int(parent) for pid, parent in map(bytes.split, output.splitlines())}
+    return {}
+
+
+def descendants(*pids: int) -> list[int]:
+    """Return the children of these processes, then their children, and so on."""
     children: dict[int, list[int]] = {}
-    for process in _processes():
-        children.setdefault(process.parent, []).append(process.pid)
-    found = children.pop(pid, [])
+    for pid, parent in _parents().items():
+        children.setdefault(parent, []).append(pid)
+    found = [child for pid in pids for child in children.pop(pid, [])]
     for each in found:
         found += children.pop(each, [])
     return found
+
+
+@contextmanager
+def adopting_orphans() -> Iterator[None]:
+    """On Linux, become the parent of each descendant whose own parent exits during the block."""
+    with ExitStack() as stack:
+        if prctl := _libc("prctl"):
+            prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
+            stack.callback(prctl, _PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(0))
+        yield
+
+
+def reap_orphans(own_child: int) -> None:
+    """Reap the children that have exited, but leave `own_child` for the caller to wait for."""
+    if not hasattr(os, "waitid"):
+        return
+    with suppress(ChildProcessError):
+        while exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            if exited.si_pid == own_child:
+                return
+            os.waitpid(exited.si_pid, 0)
 
 
 def pid_namespace() -> str:

@@ -1,7 +1,7 @@
 """`clerk lock` and `clerk elect`: hold a lock or a leadership from a shell."""
 
 import os
-import subprocess
+import signal
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -11,14 +11,19 @@ import click
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
 from ...host.signals import raise_terminated
+from ...platforms import adopting_orphans
 from ..commands import Command, CommandError
 from ..output import ExitCode
 from ..termination import on_termination
 from .output import Result, json_field
+from .process_tree import ProcessTree
 from .session import BYTES, CliSession, pass_session
 
 CHECK_S = 0.1
 """How often the holder checks whether its lease has been lost."""
+
+GRACE_S = 2.0
+"""How long a command may take to exit once the lock is lost. The next holder may be working."""
 
 ttl_option = click.option(
     "--ttl",
@@ -54,7 +59,9 @@ def lock(
 ) -> None:
     """Acquire a lock, and hold it while a command runs.
 
-    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN, and receives SIGTERM if the lock is lost.
+    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If the lock is lost or clerk is
+    interrupted, COMMAND and the programs that it has started receive SIGTERM.
+
     Put -- before a COMMAND that has options. Without COMMAND, clerk prints the token and holds the
     lock until Ctrl-C or SIGTERM.
     """
@@ -141,18 +148,32 @@ def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
         LeaseExpired: The lock was lost, so the command was terminated.
     """
     environment = os.environ | {"KVORUM_LOCK_TOKEN": str(holder.token)}
-    process = subprocess.Popen(command, env=environment)  # noqa: S603 - the user's own command
-    try:
-        while process.poll() is None:
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(CHECK_S)
-            holder.check()
-    finally:
-        process.terminate()
+    with adopting_orphans():
+        tree = ProcessTree(command, environment)
         try:
-            process.wait()
-        except KeyboardInterrupt:  # the command ignores SIGTERM, and the user insists
-            process.kill()
-            process.wait()
+            code = None
+            while code is None:
+                code = tree.wait_for_command(CHECK_S)
+                holder.check()
+        except BaseException:
+            _stop(tree, holder)
             raise
-    return process.returncode if process.returncode >= 0 else 128 - process.returncode
+        if code >= 0:
+            return code
+        _stop(tree, holder)  # a signal has killed the command, but perhaps not its programs
+        return 128 - code
+
+
+def _stop(tree: ProcessTree, holder: Lock) -> None:
+    """Terminate the processes and wait. Kill them after a lost lock, or another interruption."""
+    try:
+        tree.send_signal(signal.SIGTERM)
+        while tree.running() and not holder.is_lost:
+            time.sleep(CHECK_S)
+        kill_at = time.monotonic() + GRACE_S
+        while tree.running() and time.monotonic() < kill_at:
+            time.sleep(CHECK_S)
+    finally:
+        while tree.running():
+            tree.send_signal(signal.SIGKILL)
+            time.sleep(CHECK_S)

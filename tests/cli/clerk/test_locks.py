@@ -1,5 +1,6 @@
 """`clerk lock` and `clerk elect`."""
 
+import os
 import signal
 import subprocess
 import sys
@@ -9,7 +10,8 @@ import pytest
 
 from kvorum import Election
 from kvorum.cli.output import ExitCode
-from tests.waiting import until
+from tests.needs import needs_proc
+from tests.waiting import stays, until
 
 
 def test_lock_runs_a_command_and_passes_on_its_exit_code(run, clerk):
@@ -32,6 +34,58 @@ def test_command_is_terminated_when_the_lock_is_lost(run, clerk):
         pool.submit(revoke)
         code, _, error = run("lock", "lost", "--ttl", "2", "sleep", "600")
     assert (code, b"has expired" in error) == (ExitCode.FAILED, True)
+
+
+STUBBORN_PROGRAM = """
+import os, signal
+signal.signal(signal.SIGINT, signal.SIG_IGN)
+signal.signal(signal.SIGTERM, lambda *_: os.write(1, b"terminated\\n"))
+print(os.getpid(), os.getppid(), flush=True)
+os.read(0, 1)
+"""
+
+
+@needs_proc
+@pytest.mark.parametrize(
+    ("cause", "code"),
+    [
+        pytest.param("sigterm", ExitCode.INTERRUPTED, marks=pytest.mark.slow),
+        pytest.param("ctrl-c", ExitCode.INTERRUPTED, marks=pytest.mark.slow),
+        pytest.param("killed shell", 128 + signal.SIGKILL, marks=pytest.mark.exhaustive),
+        pytest.param("lost lease", ExitCode.FAILED, marks=pytest.mark.exhaustive),
+    ],
+)
+def test_the_program_of_a_script_does_not_outlive_the_lock(cluster, clerk, cause, code):
+    command = [sys.executable, "-m", "kvorum.cli.clerk.main", "lock", cause]
+    command += ["--endpoints", cluster.endpoints[0], "--timeout", "30", "--"]
+    command += ["sh", "-c", '"$@"; echo next line', "sh", sys.executable, "-c", STUBBORN_PROGRAM]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+    ) as holder:
+        assert holder.stdin and holder.stdout
+        program, shell = map(int, holder.stdout.readline().split())
+        if cause == "sigterm":
+            holder.terminate()
+        elif cause == "ctrl-c":
+            os.killpg(holder.pid, signal.SIGINT)
+        elif cause == "killed shell":
+            os.kill(shell, signal.SIGKILL)
+        else:
+            clerk.revoke(next(clerk.scan(f"{cause}//")).lease)
+        assert holder.stdout.readline() == b"terminated\n"
+
+        if cause != "lost lease":
+            stays(clerk.lock(cause).locked, seconds=0.5)
+        if cause == "ctrl-c":
+            os.killpg(holder.pid, signal.SIGINT)
+        elif cause != "lost lease":
+            holder.stdin.close()
+
+        assert holder.wait(30) == code
+        with pytest.raises(ProcessLookupError):
+            os.kill(program, 0)
+        assert holder.stdout.read() == b""
+    assert not clerk.lock(cause).locked()
 
 
 @pytest.mark.slow
