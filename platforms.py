@@ -24,7 +24,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 try:
     import fcntl
@@ -57,7 +57,6 @@ _NOT_WRITABLE = {errno.EROFS, errno.EPERM, *_UNSUPPORTED}
 
 _DAEMON_NAME = "kvorum-embedded"
 
-_STAT_PARENT, _STAT_START_TIME = 1, 19  # in /proc/PID/stat, counted from the field after the name
 _PR_SET_PDEATHSIG, _PR_GET_PDEATHSIG = 1, 2
 _PR_SET_CHILD_SUBREAPER = 36
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
@@ -343,46 +342,20 @@ def _poll_parent(parent: int) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-class _Process(NamedTuple):
-    """Processes sort in the order in which they were started."""
-
-    started_at: int  # in clock ticks
-    pid: int
-    parent: int
-
-
-def _processes() -> Iterator[_Process]:
-    with suppress(OSError):
-        if (PROC / "self").readlink().name != str(os.getpid()):
-            return  # /proc shows the IDs of an outer namespace
+def _parents_in_proc() -> Iterator[tuple[int, int]]:
+    if (PROC / "self").resolve().name != str(os.getpid()):
+        return  # /proc shows the IDs of an outer namespace
     for directory in PROC.glob("[0-9]*"):
-        with suppress(OSError, IndexError):  # the process has exited
+        with suppress(OSError, ValueError):  # the process has exited
             _, _, after_name = (directory / "stat").read_bytes().rpartition(b")")
-            fields = after_name.split()
-            yield _Process(
-                started_at=int(fields[_STAT_START_TIME]),
-                pid=int(directory.name),
-                parent=int(fields[_STAT_PARENT]),
-            )
-
-
-def has_successor() -> bool:
-    """Return whether a newer process has the same parent and command line as this one.
-
-    Without /proc, return False.
-    """
-    siblings = {each.pid: each for each in _processes() if each.parent == os.getppid()}
-    own = siblings.get(os.getpid())
-    if own is None:
-        return False
-    newer = (each for each in siblings.values() if each > own)
-    return any(command_line(each.pid) == command_line(own.pid) for each in newer)
+            _state, parent, *_ = after_name.split()
+            yield int(directory.name), int(parent)
 
 
 def _parents() -> dict[int, int]:
     """Return the parent of each process, or nothing if that is unknown."""
     if (PROC / "self").exists():
-        return {process.pid: process.parent for process in _processes()}
+        return dict(_parents_in_proc())
     with suppress(OSError, subprocess.CalledProcessError):
         command = ["/bin/ps", "-A", "-o", "pid=", "-o", "ppid="]
         output = subprocess.check_output(command, stderr=subprocess.DEVNULL)  # noqa: S603 - no shell

@@ -6,12 +6,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ...host.processes import POLL_INTERVAL_S, wait_until
-from ...platforms import has_successor
 from ..local.data_directory import has_supervisor, is_attached, read_record
 from . import startup
-
-LINGER_S = 5.0
-"""How long a node outlives its last process, so that a worker's successor can still attach."""
 
 
 def after_exit_handlers(function: Callable[[], None]) -> None:
@@ -40,8 +36,6 @@ def stop_if_unused(data: Path) -> None:
     # Check without the lock first, so that exiting workers do not queue for it.
     if not (_is_unused(data) and _is_private(data)):
         return
-    # When gunicorn reloads, the old workers exit while the new ones still import the application.
-    wait_until(lambda: not (has_successor() and _is_unused(data)), LINGER_S)
     with startup.startup_lock(data):
         if _is_unused(data) and _is_private(data):
             startup.load(data).stop_supervisor()

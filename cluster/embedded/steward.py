@@ -16,8 +16,10 @@ from ..launch.supervisor import Observer
 from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
 from ..local.handle import ClusterHandle
 from .joining import VOTERS_MIN
-from .leaving import LINGER_S
 from .startup import is_installed
+
+LINGER_S = 5.0
+"""How long a node keeps running once no process is attached, unless the last one stops it."""
 
 PROMOTION_INTERVAL_S = 1.0
 

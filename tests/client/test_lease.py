@@ -142,6 +142,7 @@ def test_a_collected_lease_is_reported_once_unless_it_was_released(caplog, is_re
     schedule.on_renewed([state], [True], now)
 
     assert not leases
+    logger.flush(timeout=30)
     assert caplog.text.count("lease 1 was garbage-collected") == (0 if is_released else 1)
 
 

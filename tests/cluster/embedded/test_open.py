@@ -3,6 +3,7 @@
 import asyncio
 import fcntl
 import gc
+import itertools
 import os
 import shutil
 import signal
@@ -10,7 +11,8 @@ import stat
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, assert_type
 
@@ -30,23 +32,29 @@ from kvorum.cluster.local.data_directory import (
 )
 from kvorum.cluster.local.logs import last_reason
 from tests.cluster.embedded.processes import run, supervisor_pid, tcp_sockets
-from tests.needs import needs_proc
 from tests.ports import reserve_base_port
 from tests.waiting import until
 
 OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
 
 APP = """
-import os, kvorum
-db = kvorum.open("data", timeout=60)
-def app(environ, start_response): ...
+import os, pathlib, kvorum
+from kvorum.cluster.local.data_directory import has_supervisor, wait_until
+data = pathlib.Path("data")
+if os.path.exists("reloading"):  # an import that takes until the old workers have stopped the node
+    assert wait_until(lambda: os.path.exists("stopped") or not has_supervisor(data), 60)
+    open("stopped", "w").close()
+db = kvorum.open(data, timeout=60)
+def app(environ, start_response):
+    count = db.increment("requests")
+    start_response("200 OK", [])
+    return [f"{count} {os.environ['WORKER_AGE']}".encode()]
 """
 
 HOOKS = """
-import kvorum.cluster.embedded.api  # eight imports at once can outlast the node
+import os
 def post_worker_init(worker):
-    from app import db
-    db.put(f"workers/{worker.pid}", str(db.admin.status("node1", timeout=60).pid))
+    os.environ["WORKER_AGE"] = str(worker.age)
     open(f"{worker.pid}.ready", "w").close()
 """
 
@@ -224,59 +232,36 @@ def test_the_node_lives_as_long_as_an_attached_process(data):
 
 
 @pytest.mark.slow
-@needs_proc
-@pytest.mark.parametrize("attaches", [True, False])
-def test_the_last_worker_leaves_its_node_running_only_for_a_successor_that_attaches(data, attaches):
-    program = """if True:
-        import sys, kvorum.cluster.embedded.api
-        print("imported", flush=True)
-        for line in sys.stdin:
-            db = kvorum.open(sys.argv[1], timeout=60)
-            print("attached", flush=True)
-    """
-    command, pipe = [sys.executable, "-c", program, data], subprocess.PIPE
-
-    def attach(worker):
-        print(file=worker.stdin, flush=True)
-        assert worker.stdout.readline() == "attached\n"
-
-    with (
-        subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as old,
-        subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as new,
-    ):
-        assert old.stdin and old.stdout and new.stdout
-        assert old.stdout.readline() == new.stdout.readline() == "imported\n"
-        attach(old)
-        supervisor = supervisor_pid(data)
-        old.stdin.close()
-        until(lambda: not is_attached(data))
-        with pytest.raises(subprocess.TimeoutExpired):
-            old.wait(1)
-
-        if attaches:
-            attach(new)
-            assert supervisor_pid(data) == supervisor
-
-        assert old.wait(60) == 0
-        assert has_supervisor(data) == attaches
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("options", [[], ["--preload"]], ids=["plain", "preload"])
-def test_gunicorn_workers_share_one_node_across_a_reload(data, tmp_path, options):
+@pytest.mark.parametrize("preload", [False, pytest.param(True, marks=pytest.mark.exhaustive)])
+def test_a_gunicorn_reload_fails_no_request(data, tmp_path, preload):
+    pytest.importorskip("gunicorn")
+    workers = 2
+    port = reserve_base_port() + 1
     (tmp_path / "app.py").write_text(APP)
-    (tmp_path / "gunicorn.conf.py").write_text(HOOKS)
-    command = [sys.executable, "-m", "gunicorn", "app:app", "-w8", "-b127.0.0.1:0", *options]
+    (tmp_path / "gunicorn.conf.py").write_text(f"{HOOKS}preload_app = {preload}")
+    command = [sys.executable, "-m", "gunicorn", "app:app", f"-w{workers}", f"-b127.0.0.1:{port}"]
+    expected_counts = itertools.count(1)
+
+    def is_served_by_new_worker() -> bool:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+            connection.request("GET", "/")
+            response = connection.getresponse()
+            assert response.status == 200
+            count, age = map(int, response.read().split())
+        assert count == next(expected_counts)
+        return age > workers
+
     with subprocess.Popen(command, cwd=tmp_path, start_new_session=True) as master:
         try:
-            until(lambda: len(list(tmp_path.glob("*.ready"))) == 8)
+            until(lambda: len(list(tmp_path.glob("*.ready"))) == workers)
+            assert not is_served_by_new_worker()
+            (tmp_path / "reloading").touch()
             master.send_signal(signal.SIGHUP)
-            until(lambda: len(list(tmp_path.glob("*.ready"))) == 16)
-            with kvorum.open(data) as db:
-                assert len({item.value for item in db.scan("workers/")}) == 1
+            until(is_served_by_new_worker)
         finally:
             os.killpg(master.pid, signal.SIGKILL)
-    until(lambda: not is_attached(data))
+    starts = (data / "launcher.log").read_text().count("kvorum is up")
+    assert starts == (1 if preload else 2)
 
 
 @pytest.mark.slow
