@@ -14,10 +14,14 @@ from ...client.codecs import resolve_codec
 from ...client.opening import Opening
 from ...client.options import OpenOptions
 from ...client.target import TIMEOUT_S, parse_endpoints
-from ...config import is_ip_address
+from ...config import (
+    is_ip_address,
+    strict_yaml,  # noqa: F401 - or `open` would import it, to read the settings
+)
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
 from ...platforms import check_platform
+from .opening import attach
 
 TEST_ENDPOINTS = "PYTEST_KVORUM_ENDPOINTS"
 """The variable by which the pytest fixtures redirect `open`, also in subprocesses."""
@@ -190,7 +194,5 @@ def _names_hosts(text: str) -> bool:
 def _attach(
     data: Path, address: str | None, join: str | list[str] | None, key: str | None
 ) -> tuple[Target, Callable[[], None]]:
-    from .opening import attach  # noqa: PLC0415 - it needs POSIX
-
     attachment = attach(data, address, join, key)
     return attachment.target, attachment.close

@@ -11,7 +11,12 @@ from . import startup
 
 
 def after_exit_handlers(function: Callable[[], None]) -> None:
-    """Call a function at exit, after every `atexit` handler, whenever that was registered."""
+    """Call a function at exit, after every `atexit` handler, whenever that was registered.
+
+    An ordinary handler would run before those that were registered earlier, and two supported
+    setups need the node in these. An application's own handler may use its clerk, and that of
+    `multiprocessing` waits for the workers of a pool, which are attached until then.
+    """
     atexit.register(_LastHandler(function))
 
 

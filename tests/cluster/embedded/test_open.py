@@ -372,9 +372,11 @@ def test_the_directory_is_at_rest_once_the_last_process_has_exited(data, tmp_pat
     program = """if True:
         import atexit, sys
         atexit.register(lambda: print(db.increment("exits")))
-        import kvorum
-        kvorum.open(sys.argv[1]).close()
-        db = kvorum.open(sys.argv[1], timeout=60)
+        from kvorum import open
+        modules = set(sys.modules)
+        open(sys.argv[1]).close()
+        db = open(sys.argv[1], timeout=60)
+        assert set(sys.modules) == modules  # a fork during an import could hang
     """
     assert run_application(data, program) == "1"
     assert not has_supervisor(data) and not has_running_node(data, "node1")

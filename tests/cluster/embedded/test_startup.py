@@ -9,6 +9,7 @@ import pytest
 import kvorum
 from kvorum.cluster.admin.rotation import advance_unchecked
 from kvorum.cluster.embedded import directory, joining, startup
+from kvorum.cluster.embedded.attachment import Attachment
 from kvorum.cluster.local.data_directory import is_same_file
 from kvorum.host.first_start import end_first_start, mark_first_start
 from kvorum.net.keys import export_key, make_key, read_key
@@ -112,3 +113,13 @@ def test_a_clerk_for_a_directory_points_to_open(data, monkeypatch, argument):
     monkeypatch.chdir(data.parent)
     with pytest.raises(kvorum.ConfigError, match=r"kvorum\.open"):
         kvorum.Clerk(argument)
+
+
+def test_detaching_leaves_a_descriptor_alone_that_a_daemon_has_reused(data, tmp_path, monkeypatch):
+    monkeypatch.setattr(Attachment, "watch", Mock())  # it would replace the lock
+    attachment = Attachment(data)
+    with (tmp_path / "own").open("w") as file:
+        reused = os.dup2(file.fileno(), attachment._lock._descriptor)
+        attachment.close()
+        assert os.path.sameopenfile(reused, file.fileno())
+    os.close(reused)
