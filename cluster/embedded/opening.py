@@ -54,6 +54,8 @@ def _parse_key(text: str) -> ClusterKey:
 
 def _attach(data: Path, endpoint: str, others: list[str], key: ClusterKey | None) -> Attachment:
     directory.check(data, key)
+    if not has_supervisor(data):
+        startup.check_installed(data)
     must_join = bool(endpoint or key) and directory.is_empty(data)
     remote = _find_cluster(data, endpoint, others, key) if must_join else None
     make_directory(data)
@@ -115,6 +117,7 @@ def _move(cluster: ClusterHandle, endpoint: str, others: list[str]) -> None:
             " use it"
         )
     key, new = read_key(data), directory.node_at(endpoint, old.node_id, old.name)
+    startup.check_installed(data)
     startup.check_can_listen(new)
     if cluster.known_members().updated:
         members = [node.client for node in nodes if node != old]

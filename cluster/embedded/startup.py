@@ -89,6 +89,17 @@ def is_installed() -> bool:
     return all(map(os.path.exists, (interpreter(), LAUNCHER, Path(zmq.__file__))))
 
 
+def check_installed(data: Path) -> None:
+    if getattr(sys, "frozen", False):
+        raise OpenError(
+            "a frozen application, such as a PyInstaller build, cannot start a node: install Kvorum"
+            f" with pip, and run `kvorum up --data {data}` first. Create a new directory with"
+            f" `kvorum bootstrap --embedded --data {data}`"
+        )
+    if not is_installed():
+        raise OpenError("this process's installation of Kvorum has been deleted: restart it")
+
+
 def should_take_over(data: Path) -> bool:
     return (data / UNINSTALLED_MARKER).exists() and is_installed()
 
@@ -96,8 +107,7 @@ def should_take_over(data: Path) -> bool:
 def restart(cluster: ClusterHandle) -> None:
     """Replace any supervisor with this process's version. The caller must hold `startup_lock`."""
     data = cluster.data
-    if not is_installed():
-        raise OpenError("this process's installation of Kvorum has been deleted: restart it")
+    check_installed(data)
     cluster.check_embedded_settings()  # before a node that works is stopped
     if has_supervisor(data):
         cluster.stop_supervisor()

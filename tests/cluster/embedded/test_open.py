@@ -118,6 +118,11 @@ def test_bad_arguments_and_directories_change_nothing(data, monkeypatch):
         assert_refused(kvorum.DirectoryLocked, "kvorum up", data)
 
 
+def test_a_frozen_application_is_told_how_to_start_a_node(data, monkeypatch):
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    assert_refused(kvorum.OpenError, "PyInstaller.*kvorum up --data", data)
+
+
 @pytest.mark.slow
 def test_a_single_node_is_private_and_survives_crashes(data, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
