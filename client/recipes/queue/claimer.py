@@ -157,12 +157,13 @@ class AsyncClaimer(BaseClaimer):
             watch.close()
 
     async def survey(self) -> None:
-        """Update `look`, recover dead workers' jobs, and restart delays set by a wrong clock."""
+        """Update `look`, free the stranded claims, and restart delays set by a wrong clock."""
         tickets = self.tickets
         self._surveys.begin()
         while True:
+            held = self._held_keys()  # first, or a job that ends during the read would look unknown
             revision, (workers, latest_start, *look) = await self._read(
-                self._surveys.read(),
+                self._surveys.read(self._own_prefix),
                 op.sort(tickets.starts, limit=1, reverse=True),
                 *self._look_at(self._idleness.key or tickets.idle),
             )
@@ -171,8 +172,8 @@ class AsyncClaimer(BaseClaimer):
             future_start, _ = tickets.future_starts(self.look.wall_ms)
             if listing is None:
                 continue
-            if listing.orphans:
-                await self._recover(listing.orphans)
+            if repairs := self._repairs(listing, held):
+                await self._apply_in_batches(repairs)
             elif latest_start and latest_start[0].key >= future_start:
                 await self._restart_delays()
             else:
@@ -183,10 +184,10 @@ class AsyncClaimer(BaseClaimer):
     def _is_idle(self) -> bool:
         return self._idleness.state is State.IDLE and not self.look.next
 
-    async def _recover(self, orphans: list[bytes]) -> None:
+    async def _apply_in_batches(self, steps: list[Step]) -> None:
         size = self.tickets.batch_max
-        for start in range(0, len(orphans), size):
-            await self.apply([self.tickets.recover(key) for key in orphans[start : start + size]])
+        for start in range(0, len(steps), size):
+            await self.apply(steps[start : start + size])
 
     async def _restart_delays(self) -> None:
         """Restart one batch of the delays that began while the clock was ahead."""

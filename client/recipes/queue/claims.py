@@ -4,7 +4,7 @@ import logging
 import math
 import secrets
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from itertools import count, groupby
 from operator import attrgetter
@@ -21,11 +21,19 @@ from ....kv.commands.command import Bound, Key
 from ....kv.commands.sequences import MoveFirst
 from ....kv.commands.transaction import COUNT, Compare
 from ....platforms import continuous_time, monotonic
-from ...lease import AsyncLease, AsyncLeaseKeeper, Lease, LeaseKeeper, Terms, state_of
+from ...lease import (
+    RENEWALS_PER_TTL,
+    AsyncLease,
+    AsyncLeaseKeeper,
+    Lease,
+    LeaseKeeper,
+    Terms,
+    state_of,
+)
 from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
 from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
-from .surveys import IDLE_SURVEY_S, Surveys
+from .surveys import IDLE_SURVEY_S, Listing, Surveys
 
 logger = logging.getLogger("kvorum")
 
@@ -176,7 +184,8 @@ class BaseClaimer:
         self._keeper = keeper
         self._spare_key = current_process(), space, tickets.root, ttl
         self._lease: Lease | AsyncLease | None = None
-        self._surveys = Surveys(tickets)
+        self._surveys = Surveys(tickets, interval_s=min(ttl / RENEWALS_PER_TTL, CLOCK_CHECK_S))
+        self._held_keys: Callable[[], Collection[bytes]] = tuple
         self._noted: ClaimTime | None = None  # the latest entry of the stored `WorkerNote`
         self._idleness = Idleness()
         self._unconfirmed: list[bytes] = []  # the prefixes of claims whose jobs nobody has received
@@ -185,6 +194,14 @@ class BaseClaimer:
     def may_sleep(self) -> bool:
         """Whether the last claim has left nothing to do until this worker is woken."""
         return self._idleness.state in (State.IDLE, State.POLLING)
+
+    @property
+    def periodic_survey_at(self) -> float:
+        return self._surveys.periodic_at
+
+    def set_holder(self, held_keys: Callable[[], Collection[bytes]]) -> None:
+        """Set the function that lists the received jobs which a survey must not release."""
+        self._held_keys = held_keys
 
     def reuse_lease(self) -> None:
         """Continue with the lease and the look of an earlier claimer, if one is spare."""
@@ -402,6 +419,20 @@ class BaseClaimer:
         else:
             self._idleness.on_key_gone()
 
+    @property
+    def _own_prefix(self) -> bytes:
+        return self.tickets.taken_by(self._lease.id if self._lease else 0)
+
+    def _repairs(self, listing: Listing, held: Collection[bytes]) -> list[Step]:
+        """Return the steps that recover dead workers' jobs, or else release unknown claims."""
+        if listing.orphans:
+            return [self.tickets.recover(key) for key in listing.orphans]
+        own_prefix = self._own_prefix
+        own = [claim.key for claim in listing.claims if claim.key.startswith(own_prefix)]
+        on_their_way = tuple(self._unconfirmed)
+        unknown = [key for key in own if key not in held and not key.startswith(on_their_way)]
+        return [self.tickets.requeue(key) for key in unknown]
+
     def _alarm_at(self) -> float:
         """Return when an idle worker claims the next delayed job."""
         look = self.look
@@ -415,7 +446,7 @@ class BaseClaimer:
         Its watch cannot report a worker that died between the last survey and the start of the
         watch, or a jump of the cluster's clock.
         """
-        surveyed_at = self._surveys.surveyed_at
-        if surveyed_at < self.look.seen_at:
-            return self.look.seen_at + IDLE_SURVEY_S
-        return surveyed_at + CLOCK_CHECK_S if self.look.delayed else math.inf
+        surveys = self._surveys
+        if surveys.surveyed_at < self.look.seen_at:
+            return min(self.look.seen_at + IDLE_SURVEY_S, surveys.periodic_at)
+        return surveys.periodic_at

@@ -81,6 +81,9 @@ class Dispatcher:
     def __len__(self) -> int:
         return sum(map(len, self._in.values()))
 
+    def held_keys(self) -> set[bytes]:
+        return {key for claims in self._in.values() for key in claims}
+
     def state_of(self, key: bytes) -> ClaimState | None:
         return next((state for state, claims in self._in.items() if key in claims), None)
 

@@ -250,6 +250,10 @@ class Tickets:
     def claim_prefix(self, lease: int, number: int) -> bytes:
         return self.root + _TAKEN % (lease, number)
 
+    def taken_by(self, lease: int) -> bytes:
+        """Return the prefix of all jobs that are taken under a lease."""
+        return self.taken + b"%016x" % lease
+
     def claim_of(self, key: bytes) -> tuple[int, int]:
         """Return the lease and the claim number of a taken job."""
         claim = key[len(self.taken) : len(self.waiting) - 1]

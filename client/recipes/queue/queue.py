@@ -396,6 +396,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
                 if job := await self._claim(claimer, patience, is_waiting=True):
                     return job
                 if claimer.may_sleep:
+                    patience.on_waiting()
                     await claimer.sleep(patience.deadline)
             except (OutcomeUnknown, Overloaded, Unavailable):
                 if not patience.may_retry:

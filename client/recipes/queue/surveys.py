@@ -1,22 +1,26 @@
-"""When and how a worker looks for the jobs of dead workers. This module sends no requests.
+"""When and how a worker looks for claims that nobody works on. This module sends no requests.
 
 A *survey* lists the claims and the live workers, and recovers each claim that has no worker. A
 worker surveys before it claims jobs, at most once a second. An idle one surveys when a worker's key
 is deleted.
 
-That is too expensive in a *crowded* queue, where hundreds of workers would list thousands of
+Every worker also surveys as often as it renews its lease, because a restore or an import can add
+jobs without waking anybody. It can even bring back a claim that the worker has already finished, so
+a survey releases those of the worker's own claims that the worker does not know.
+
+Listing is too expensive in a *crowded* queue, where hundreds of workers would list thousands of
 claims. Two keys keep the cost there constant:
 
-- The *turn* expires after a second. Only the worker that creates it surveys.
+- The *turn* expires after a second. Only the worker that creates it surveys before a claim.
 - The *census* holds the number of workers at the last listing, and each new worker deletes it. So
-  while it equals the number of workers, none has died, and a survey need not list anything.
+  while it equals the number of workers, none has died, and a worker lists only its own claims.
 """
 
 import math
 from typing import Any, NamedTuple
 
 from ....kv.clerk import op
-from ....kv.clerk.op import Request
+from ....kv.clerk.op import Item, Request
 from ....kv.clerk.op.values import key_range
 from ....platforms import monotonic
 from .keys import Tickets
@@ -42,6 +46,7 @@ class Listing(NamedTuple):
 
     workers: int
     orphans: list[bytes]  # the keys of the jobs whose workers are gone
+    claims: list[Item]  # the taken jobs, or at least those of this worker
     is_from_census: bool
 
 
@@ -53,17 +58,25 @@ class Surveys:
         is_crowded: Whether the last one found the queue crowded.
     """
 
-    def __init__(self, tickets: Tickets) -> None:
+    def __init__(self, tickets: Tickets, interval_s: float) -> None:
         self.surveyed_at = -math.inf
         self.is_crowded = False
         self._tickets = tickets
+        self._interval_s = interval_s
         self._is_unfinished = False
         self._trusts_census = True
 
     @property
+    def periodic_at(self) -> float:
+        """When the worker must survey, even if it is idle or all of its runners are busy."""
+        return self.surveyed_at + self._interval_s
+
+    @property
     def is_due(self) -> bool:
         """Whether the worker must survey before its next claim."""
-        return self._is_unfinished or (self._is_stale and not self.is_crowded)
+        if self._is_unfinished or monotonic() >= self.periodic_at:
+            return True
+        return self._is_stale and not self.is_crowded
 
     @property
     def wants_turn(self) -> bool:
@@ -96,13 +109,17 @@ class Surveys:
         """List the claims in the next survey, whatever the census says."""
         self._trusts_census = False
 
-    def read(self) -> Request[op.TxnResult]:
+    def read(self, own_prefix: bytes) -> Request[op.TxnResult]:
         """Return a read that checks the census, or lists the claims if there is none to trust."""
         tickets = self._tickets
         return op.txn(
             when=[op.missing(tickets.census)] if self._trusts_census else [],
             then=tickets.read_taken(),
-            otherwise=[op.get(tickets.census), op.count(tickets.workers)],
+            otherwise=[
+                op.get(tickets.census),
+                op.count(tickets.workers),
+                op.sort(own_prefix, keys_only=True),
+            ],
         )
 
     def on_read(self, result: op.TxnResult) -> Listing | None:
@@ -110,10 +127,10 @@ class Surveys:
         if result.succeeded:
             taken, workers = result.results
             orphans = self._tickets.orphans(taken, workers)
-            return Listing(len(workers), orphans, is_from_census=False)
-        census, alive = result.results
+            return Listing(len(workers), orphans, taken, is_from_census=False)
+        census, alive, own_claims = result.results
         if census == b"%d" % alive:
-            return Listing(alive, [], is_from_census=True)
+            return Listing(alive, [], own_claims, is_from_census=True)
         self.distrust_census()
         return None
 

@@ -3,7 +3,8 @@
 The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the
 waiting and the I/O, and hold one lock whenever they change its state:
 
-- The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write.
+- The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write. It
+  also makes the surveys, so none of them can overtake the response to a claim.
 - A *run loop* for each runner passes one job at a time to the handler.
 - The *send loop* ends the attempts that cannot wait for the next claim.
 - The *timer loop* enforces the time limit and the grace period, and shuts the worker down.
@@ -112,6 +113,7 @@ class AsyncWorkerLoops:
         self._lock = threading.Lock()  # only the loops take it, and never the application's code
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
         self._running: dict[bytes, _Running] = {}  # what the timer loop needs to abort each job
+        claimer.set_holder(self._held_keys)
 
         # Once the loops have started, only the timer loop changes these.
         self._runners: set[AsyncRunner] = set()
@@ -181,16 +183,27 @@ class AsyncWorkerLoops:
         while self.is_running:
             with self._lock:
                 demand = self._dispatcher.next_demand()
-            if demand is None:
-                await self._for_claims.wait()
-                continue
             try:
-                await self._claim(demand)
+                if demand is None:
+                    await self._wait_for_runner()
+                else:
+                    await self._claim(demand)
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
                 self._on_error("claim", error)
                 await self._claimer.leave()
                 await self._for_claims.wait(RETRY_S)
         await self._claimer.leave()
+
+    async def _wait_for_runner(self) -> None:
+        seconds = self._claimer.periodic_survey_at - monotonic()
+        if seconds > 0:
+            await self._for_claims.wait(seconds)
+        else:
+            await self._claimer.survey()
+
+    def _held_keys(self) -> set[bytes]:
+        with self._lock:
+            return self._dispatcher.held_keys()
 
     async def _claim(self, demand: Demand) -> None:
         try:

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
 from kvorum.client.recipes.monitoring.queues import QueueReader
-from kvorum.client.recipes.queue.claims import Demand, Ending
+from kvorum.client.recipes.queue.claims import ClaimedJob, Demand, Ending
 from kvorum.client.recipes.queue.keys import Ticket
 from tests.client.conftest import run_in_fork
 from tests.waiting import until
@@ -308,7 +308,8 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     claimer, tickets = queue._claimer(), queue._tickets
 
     def claim_all():
-        claims = []
+        claims: list[ClaimedJob] = []
+        claimer.set_holder(lambda: [each.key for each in claims])
         for _ in ids:
             claims += claimer.claim(Demand(256, 0))
             claimer.on_jobs_received()

@@ -486,8 +486,10 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
     for _ in range(3):
         queue.put_many(["job"] * 100)
     lost = queue._claimer()
+    held: list[bytes] = []
+    lost.set_holder(held.copy)
     while len(queue):
-        lost.claim(Demand(limit=256, free=0))
+        held += [job.key for job in lost.claim(Demand(limit=256, free=0))]
         lost.on_jobs_received()
     lost.revoke()
     queue.take(timeout=0).done()

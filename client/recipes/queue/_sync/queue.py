@@ -368,6 +368,7 @@ class Queue(AttributeHints, Generic[V]):
                 if job := self._claim(claimer, patience, is_waiting=True):
                     return job
                 if claimer.may_sleep:
+                    patience.on_waiting()
                     claimer.sleep(patience.deadline)
             except (OutcomeUnknown, Overloaded, Unavailable):
                 if not patience.may_retry:

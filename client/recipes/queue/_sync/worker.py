@@ -4,7 +4,8 @@
 The `Dispatcher` owns the state of the claims and makes the decisions. The loops here do the
 waiting and the I/O, and hold one lock whenever they change its state:
 
-- The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write.
+- The *claim loop* claims jobs whenever a runner is free, and ends attempts in the same write. It
+  also makes the surveys, so none of them can overtake the response to a claim.
 - A *run loop* for each runner passes one job at a time to the handler.
 - The *send loop* ends the attempts that cannot wait for the next claim.
 - The *timer loop* enforces the time limit and the grace period, and shuts the worker down.
@@ -111,6 +112,7 @@ class WorkerLoops:
         self._lock = threading.Lock()  # only the loops take it, and never the application's code
         self._dispatcher = Dispatcher(claimer.tickets.batch_max, options.time_limit)
         self._running: dict[bytes, _Running] = {}  # what the timer loop needs to abort each job
+        claimer.set_holder(self._held_keys)
 
         # Once the loops have started, only the timer loop changes these.
         self._runners: set[Runner] = set()
@@ -180,16 +182,27 @@ class WorkerLoops:
         while self.is_running:
             with self._lock:
                 demand = self._dispatcher.next_demand()
-            if demand is None:
-                self._for_claims.wait()
-                continue
             try:
-                self._claim(demand)
+                if demand is None:
+                    self._wait_for_runner()
+                else:
+                    self._claim(demand)
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
                 self._on_error("claim", error)
                 self._claimer.leave()
                 self._for_claims.wait(RETRY_S)
         self._claimer.leave()
+
+    def _wait_for_runner(self) -> None:
+        seconds = self._claimer.periodic_survey_at - monotonic()
+        if seconds > 0:
+            self._for_claims.wait(seconds)
+        else:
+            self._claimer.survey()
+
+    def _held_keys(self) -> set[bytes]:
+        with self._lock:
+            return self._dispatcher.held_keys()
 
     def _claim(self, demand: Demand) -> None:
         try:
