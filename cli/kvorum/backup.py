@@ -3,20 +3,18 @@
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
 import click
 
 from ...backup.create import Backup
 from ...backup.directory import BackupDirectory
-from ...backup.file import BackupError, BackupHeader, BackupReader, BackupSummary, SpaceSummary
-from ...backup.restore import Restore, restore_target
-from ...backup.selective import KeyState, Selection, SelectiveRestore
+from ...backup.file import BackupError, BackupSummary
 from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
@@ -32,27 +30,20 @@ from ..files import (
     STANDARD_STREAM,
     atomic_output,
     is_standard_output,
-    seekable_input,
 )
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
-from ..progress import KeyCounter, spinner
+from ..progress import KeyCounter
 from ..termination import if_interrupted, on_termination
+from .backup_files import backup_fields, display_name, open_backup, report_backup, verify_backup
 from .connection import client_target, keep_node_running
+from .restore import restore
 from .selection import cluster_options
 
 RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 """The delay before a failed backup is retried. It doubles after each consecutive failure."""
 
 RUN_STOPPED = "only complete backups were kept. Repeat the command to take another"
-
-RESTORE_UNFINISHED = (
-    "the restore has not finished: repeat the same `kvorum backup restore` command. If it has begun"
-    " to write, the cluster serves no keys until then, and `kvorum status` says how to abandon it"
-)
-MERGE_UNFINISHED = (
-    "only some keys may have been restored: repeat the same `kvorum backup restore` command"
-)
 
 _fast_option = click.option(
     "--fast", is_flag=True, help="Read ahead even while clients are writing."
@@ -97,7 +88,7 @@ def create(
         job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
         summary = _write(job, atomic_output(file), file)
         _record(job, clerk)
-    _report("backed up", job.header, summary, started, stderr=is_standard_output(file))
+    report_backup("backed up", job.header, summary, started, stderr=is_standard_output(file))
     _warn_of_limitations(job)
 
 
@@ -168,85 +159,14 @@ def run(
             _repeat(back_up_again, every)
 
 
-@backup.command(
-    examples=[
-        "kvorum backup restore monday.kvorum --data /srv/new",
-        "kvorum backup restore monday.kvorum --prefix users/ --dry-run",
-        "kvorum backup restore monday.kvorum --space orders",
-        "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
-    ]
-)
-@click.argument("file", type=FILE)
-@click.option("--space", metavar="NAME", help="Only add the missing keys of this space.")
-@click.option(
-    "--prefix",
-    metavar="PREFIX",
-    help="Only add the missing keys with this prefix, in --space or else the default space.",
-)
-@click.option(
-    "--region",
-    type=click.IntRange(min=1),
-    metavar="ID",
-    help="Only add the keys that are missing from this region of a sharded space.",
-)
-@click.option(
-    "--force",
-    is_flag=True,
-    help="Also overwrite existing keys. Without --space or --prefix, that affects every space.",
-)
-@click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
-@cluster_options
-@connection_options
-def restore(
-    selector: Selector,
-    connection: ConnectionOptions,
-    file: Path,
-    space: str | None,
-    prefix: str | None,
-    region: int | None,
-    *,
-    force: bool,
-    dry_run: bool,
-) -> None:
-    """Restore FILE, or some of its keys.
-
-    The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
-    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. FILE
-    can be - for standard input.
-    """
-    selection = None
-    if space is not None or prefix is not None:
-        selection = Selection.of_prefix(os.fsencode(space or ""), os.fsencode(prefix or ""))
-    is_whole = not (selection or region)
-    if region and force:
-        raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
-    if region and selection:
-        raise ConfigError("--region cannot be combined with --space or --prefix")
-    if dry_run and is_whole:
-        raise ConfigError("--dry-run needs --space, --prefix or --region")
-    started, target = time.monotonic(), client_target(selector, connection)
-    unfinished = RESTORE_UNFINISHED if is_whole and not force else MERGE_UNFINISHED
-    with (
-        if_interrupted("nothing was written" if dry_run else unfinished),
-        _open_backup(file) as reader,
-        keep_node_running(selector, connection, any_member=True),
-        BulkClerk(restore_target(target, reader) if is_whole else target, wait_reporter()) as clerk,
-    ):
-        _verify(reader)  # first, so that a corrupt backup changes nothing
-        if region:
-            selection = Selection.of_region(clerk, reader, region)
-        if selection:
-            _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
-        else:
-            _restore_all(clerk, reader, unfinished, force=force)
-            _report("restored", reader.header, reader.summary, started)
+backup.add_command(restore)
 
 
 @backup.command(examples=["kvorum backup inspect monday.kvorum"])
 @click.argument("file", type=FILE)
 def inspect(file: Path) -> None:
     """Summarize a backup without reading all of it."""
-    with _open_backup(file) as reader:
+    with open_backup(file) as reader:
         header, summary = reader.header, reader.summary
     cluster_id, cluster, revision, created_at = header
     table = format_table(
@@ -265,9 +185,10 @@ def inspect(file: Path) -> None:
     for space in summary.spaces:
         if space.sharding:
             regions = len(space.sharding.boundaries) + 1
-            table += f"\n{_name(space)} is sharded; regions, each at its own revision: {regions:,}"
+            name = display_name(space)
+            table += f"\n{name} is sharded; regions, each at its own revision: {regions:,}"
     title = f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, created {created_at}"
-    report(f"{title}\n{table}", stderr=False, done=True, **_fields(header, summary))
+    report(f"{title}\n{table}", stderr=False, done=True, **backup_fields(header, summary))
 
 
 @backup.command(
@@ -279,77 +200,9 @@ def inspect(file: Path) -> None:
 def verify(file: Path) -> None:
     """Read a whole backup and check its integrity."""
     started = time.monotonic()
-    with _open_backup(file) as reader:
-        _verify(reader)
-    _report("verified", reader.header, reader.summary, started)
-
-
-def _restore_all(clerk: Clerk, reader: BackupReader, unfinished: str, *, force: bool) -> None:
-    with spinner("Checking the backup and the cluster"):
-        job = Restore(clerk, reader, force=force)
-    if (reader.header.created_at_us or 0) > time.time() * 1e6:
-        warn(
-            f"the backup is dated {reader.header.created_at}, which is in the future. If this"
-            " machine's clock is wrong, restart the clients that used an earlier restore"
-        )
-    if job.is_finished:
-        warn("this backup has already been restored, so nothing is written")
-    elif job.blocks_done:
-        warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
-    if job.sharded_blocks_done and not job.is_finished:
-        warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
-        job.run(bar.advance, _warn_of_slow_split)
-
-
-def _restore_selection(
-    clerk: Clerk, reader: BackupReader, selection: Selection, *, force: bool, dry_run: bool
-) -> None:
-    with spinner("Selecting the keys"):
-        job = SelectiveRestore(clerk, reader, selection)
-    if dry_run:
-        with KeyCounter(job.key_count, "Comparing") as bar:
-            job.compare(bar.advance)
-    else:
-        with KeyCounter(job.key_count, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
-            job.run(bar.advance, _warn_of_slow_split, force=force)
-    _report_selection(job, selection, force=force, dry_run=dry_run)
-
-
-def _report_selection(
-    job: SelectiveRestore, selection: Selection, *, force: bool, dry_run: bool
-) -> None:
-    verb, restored = ("would restore", job.found) if dry_run else ("restored", job.written)
-    amount = f"{restored[KeyState.MISSING]:,} missing"
-    if force:
-        amount += f" and {restored[KeyState.DIFFERENT]:,} different"
-    lines = [f"{verb} {amount} keys of {selection.description}"]
-    if job.is_space_missing:
-        lines.append(f"{verb} the space itself, with its options")
-    fields: dict[str, Any] = {"space_missing": job.is_space_missing, "examples": {}}
-    for state in KeyState:
-        examples = [key.decode(errors="backslashreplace") for key in job.examples[state]]
-        label = "skipped because of a lease" if state is KeyState.LEASED else state.value
-        line = f"  {job.found[state]:,} {label}"
-        if dry_run and examples:
-            line += f", such as {', '.join(map(repr, examples))}"
-        lines.append(line)
-        fields[state.value] = job.found[state]
-        fields["examples"][state.value] = examples
-    report("\n".join(lines), keys=job.written.total(), **fields)
-
-
-@contextmanager
-def _if_failed(advice: str) -> Iterator[None]:
-    try:
-        yield
-    except KvorumError as error:
-        raise OperationError(f"{error}; {advice}") from None
-
-
-def _verify(reader: BackupReader) -> None:
-    with KeyCounter(reader.summary.keys, "Verifying") as bar:
-        reader.verify(bar.advance)
+    with open_backup(file) as reader:
+        verify_backup(reader)
+    report_backup("verified", reader.header, reader.summary, started)
 
 
 def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:
@@ -370,11 +223,6 @@ def _record(job: Backup, clerk: Clerk) -> None:
         warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
 
 
-def _warn_of_slow_split(space: bytes) -> None:
-    name = space.decode(errors="replace")
-    warn(f"waiting for the cluster to split space {name}: see `kvorum region list --all`")
-
-
 def _warn_of_limitations(job: Backup) -> None:
     if job.lacks_users:
         warn(
@@ -391,7 +239,7 @@ def _add_backup(
         job = start(clerk)
         directory = BackupDirectory(path, job.header)
         with _before_termination(directory.discard):
-            summary = _write(job, directory.add(_verify), path)
+            summary = _write(job, directory.add(verify_backup), path)
         _record(job, clerk)
     try:
         deleted, skipped = directory.prune(keep) if keep else ([], [])
@@ -402,7 +250,7 @@ def _add_backup(
     details = f"\ncreated and verified {directory.file}"
     details += "".join(f"\ndeleted {file}" for file in deleted)
     files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
-    _report("backed up", job.header, summary, started, details, files)
+    report_backup("backed up", job.header, summary, started, details, files)
     _warn_of_limitations(job)
     for reason in skipped:
         warn(f"{reason}. It does not count toward --keep: delete it if you do not need it")
@@ -451,55 +299,3 @@ def _before_termination(clean_up: Callable[[], None]) -> AbstractContextManager[
         stop(number, frame)
 
     return on_termination(handle)
-
-
-@contextmanager
-def _open_backup(path: Path) -> Iterator[BackupReader]:
-    with seekable_input(path) as file:
-        yield BackupReader(file)
-
-
-def _report(
-    action: str,
-    header: BackupHeader,
-    summary: BackupSummary,
-    started: float,
-    details: str = "",
-    files: Mapping[str, object] | None = None,
-    *,
-    stderr: bool = False,
-) -> None:
-    elapsed = time.monotonic() - started
-    message = (
-        f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
-        f" {header.revision:,} in {elapsed:,.1f} s"
-    )
-    fields = {**_fields(header, summary), **(files or {})}
-    report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
-
-
-def _name(space: SpaceSummary) -> str:
-    return space.name.decode(errors="replace")
-
-
-def _space_fields(space: SpaceSummary) -> dict[str, object]:
-    fields: dict[str, object] = {
-        "space": _name(space),
-        "history": space.history,
-        "value_bytes_max": space.value_bytes_max,
-        "keys": space.keys,
-        "bytes": space.size,
-    }
-    if sharding := space.sharding:
-        fields |= {
-            "shard_separator": sharding.separator.decode(errors="replace"),
-            "replicas": sharding.replicas,
-            "splittable": sharding.splittable,
-            "regions": len(sharding.boundaries) + 1,
-        }
-    return fields
-
-
-def _fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
-    spaces = list(map(_space_fields, summary.spaces))
-    return {**header._asdict(), "keys": summary.keys, "leased": summary.leased, "spaces": spaces}

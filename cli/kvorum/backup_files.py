@@ -1,0 +1,70 @@
+"""How the commands open, verify and describe a backup file."""
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from ...backup.file import BackupHeader, BackupReader, BackupSummary, SpaceSummary
+from ..files import (
+    seekable_input,
+)
+from ..output import report
+from ..progress import KeyCounter
+
+
+@contextmanager
+def open_backup(path: Path) -> Iterator[BackupReader]:
+    with seekable_input(path) as file:
+        yield BackupReader(file)
+
+
+def verify_backup(reader: BackupReader) -> None:
+    with KeyCounter(reader.summary.keys, "Verifying") as bar:
+        reader.verify(bar.advance)
+
+
+def report_backup(
+    action: str,
+    header: BackupHeader,
+    summary: BackupSummary,
+    started: float,
+    details: str = "",
+    files: Mapping[str, object] | None = None,
+    *,
+    stderr: bool = False,
+) -> None:
+    elapsed = time.monotonic() - started
+    message = (
+        f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
+        f" {header.revision:,} in {elapsed:,.1f} s"
+    )
+    fields = {**backup_fields(header, summary), **(files or {})}
+    report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
+
+
+def display_name(space: SpaceSummary) -> str:
+    return space.name.decode(errors="replace")
+
+
+def _space_fields(space: SpaceSummary) -> dict[str, object]:
+    fields: dict[str, object] = {
+        "space": display_name(space),
+        "history": space.history,
+        "value_bytes_max": space.value_bytes_max,
+        "keys": space.keys,
+        "bytes": space.size,
+    }
+    if sharding := space.sharding:
+        fields |= {
+            "shard_separator": sharding.separator.decode(errors="replace"),
+            "replicas": sharding.replicas,
+            "splittable": sharding.splittable,
+            "regions": len(sharding.boundaries) + 1,
+        }
+    return fields
+
+
+def backup_fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
+    spaces = list(map(_space_fields, summary.spaces))
+    return {**header._asdict(), "keys": summary.keys, "leased": summary.leased, "spaces": spaces}

@@ -1,0 +1,181 @@
+"""`kvorum backup restore`: write a backup, or some of its keys, to a cluster."""
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ...backup.file import BackupReader
+from ...backup.restore import Restore, restore_target
+from ...backup.selective import KeyState, Selection, SelectiveRestore
+from ...client._sync.clerk import Clerk
+from ...client.bulk import BulkClerk
+from ...client.errors import KvorumError
+from ...cluster.local.handle import OperationError, Selector
+from ...config import ConfigError
+from ..commands import Command
+from ..files import (
+    FILE,
+)
+from ..options import ConnectionOptions, connection_options
+from ..output import report, wait_reporter, warn
+from ..progress import KeyCounter, spinner
+from ..termination import if_interrupted
+from .backup_files import open_backup, report_backup, verify_backup
+from .connection import client_target, keep_node_running
+from .selection import cluster_options
+
+RESTORE_UNFINISHED = (
+    "the restore has not finished: repeat the same `kvorum backup restore` command. If it has begun"
+    " to write, the cluster serves no keys until then, and `kvorum status` says how to abandon it"
+)
+MERGE_UNFINISHED = (
+    "only some keys may have been restored: repeat the same `kvorum backup restore` command"
+)
+
+
+@click.command(
+    cls=Command,
+    examples=[
+        "kvorum backup restore monday.kvorum --data /srv/new",
+        "kvorum backup restore monday.kvorum --prefix users/ --dry-run",
+        "kvorum backup restore monday.kvorum --space orders",
+        "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
+    ],
+)
+@click.argument("file", type=FILE)
+@click.option("--space", metavar="NAME", help="Only add the missing keys of this space.")
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    help="Only add the missing keys with this prefix, in --space or else the default space.",
+)
+@click.option(
+    "--region",
+    type=click.IntRange(min=1),
+    metavar="ID",
+    help="Only add the keys that are missing from this region of a sharded space.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also overwrite existing keys. Without --space or --prefix, that affects every space.",
+)
+@click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
+@cluster_options
+@connection_options
+def restore(
+    selector: Selector,
+    connection: ConnectionOptions,
+    file: Path,
+    space: str | None,
+    prefix: str | None,
+    region: int | None,
+    *,
+    force: bool,
+    dry_run: bool,
+) -> None:
+    """Restore FILE, or some of its keys.
+
+    The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
+    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. FILE
+    can be - for standard input.
+    """
+    selection = None
+    if space is not None or prefix is not None:
+        selection = Selection.of_prefix(os.fsencode(space or ""), os.fsencode(prefix or ""))
+    is_whole = not (selection or region)
+    if region and force:
+        raise ConfigError("--region never overwrites keys, so it cannot be combined with --force")
+    if region and selection:
+        raise ConfigError("--region cannot be combined with --space or --prefix")
+    if dry_run and is_whole:
+        raise ConfigError("--dry-run needs --space, --prefix or --region")
+    started, target = time.monotonic(), client_target(selector, connection)
+    unfinished = RESTORE_UNFINISHED if is_whole and not force else MERGE_UNFINISHED
+    with (
+        if_interrupted("nothing was written" if dry_run else unfinished),
+        open_backup(file) as reader,
+        keep_node_running(selector, connection, any_member=True),
+        BulkClerk(restore_target(target, reader) if is_whole else target, wait_reporter()) as clerk,
+    ):
+        verify_backup(reader)  # first, so that a corrupt backup changes nothing
+        if region:
+            selection = Selection.of_region(clerk, reader, region)
+        if selection:
+            _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
+        else:
+            _restore_all(clerk, reader, unfinished, force=force)
+            report_backup("restored", reader.header, reader.summary, started)
+
+
+def _restore_all(clerk: Clerk, reader: BackupReader, unfinished: str, *, force: bool) -> None:
+    with spinner("Checking the backup and the cluster"):
+        job = Restore(clerk, reader, force=force)
+    if (reader.header.created_at_us or 0) > time.time() * 1e6:
+        warn(
+            f"the backup is dated {reader.header.created_at}, which is in the future. If this"
+            " machine's clock is wrong, restart the clients that used an earlier restore"
+        )
+    if job.is_finished:
+        warn("this backup has already been restored, so nothing is written")
+    elif job.blocks_done:
+        warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
+    if job.sharded_blocks_done and not job.is_finished:
+        warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
+    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
+        job.run(bar.advance, _warn_of_slow_split)
+
+
+def _restore_selection(
+    clerk: Clerk, reader: BackupReader, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    with spinner("Selecting the keys"):
+        job = SelectiveRestore(clerk, reader, selection)
+    if dry_run:
+        with KeyCounter(job.key_count, "Comparing") as bar:
+            job.compare(bar.advance)
+    else:
+        with KeyCounter(job.key_count, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
+            job.run(bar.advance, _warn_of_slow_split, force=force)
+    _report_selection(job, selection, force=force, dry_run=dry_run)
+
+
+def _report_selection(
+    job: SelectiveRestore, selection: Selection, *, force: bool, dry_run: bool
+) -> None:
+    verb, restored = ("would restore", job.found) if dry_run else ("restored", job.written)
+    amount = f"{restored[KeyState.MISSING]:,} missing"
+    if force:
+        amount += f" and {restored[KeyState.DIFFERENT]:,} different"
+    lines = [f"{verb} {amount} keys of {selection.description}"]
+    if job.is_space_missing:
+        lines.append(f"{verb} the space itself, with its options")
+    fields: dict[str, Any] = {"space_missing": job.is_space_missing, "examples": {}}
+    for state in KeyState:
+        examples = [key.decode(errors="backslashreplace") for key in job.examples[state]]
+        label = "skipped because of a lease" if state is KeyState.LEASED else state.value
+        line = f"  {job.found[state]:,} {label}"
+        if dry_run and examples:
+            line += f", such as {', '.join(map(repr, examples))}"
+        lines.append(line)
+        fields[state.value] = job.found[state]
+        fields["examples"][state.value] = examples
+    report("\n".join(lines), keys=job.written.total(), **fields)
+
+
+@contextmanager
+def _if_failed(advice: str) -> Iterator[None]:
+    try:
+        yield
+    except KvorumError as error:
+        raise OperationError(f"{error}; {advice}") from None
+
+
+def _warn_of_slow_split(space: bytes) -> None:
+    name = space.decode(errors="replace")
+    warn(f"waiting for the cluster to split space {name}: see `kvorum region list --all`")
