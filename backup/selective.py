@@ -4,6 +4,8 @@ Each key is compared with the cluster's, and then written by an ordinary conditi
 is deleted, and a client that writes a key after the comparison keeps its value.
 """
 
+import math
+import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -19,6 +21,7 @@ from ..messages.access import USERS
 from .create import LIST_SPACES, OnProgress
 from .file import BackupError, BackupReader, Entry
 from .leases import RestoredLeases
+from .lifetime import Lifetime, Skip
 from .sharded import OnSlowSplit, ShardedRestore
 
 EXAMPLES_MAX = 3
@@ -62,7 +65,8 @@ class KeyState(Enum):
     MISSING = "missing"
     DIFFERENT = "different"
     EQUAL = "equal"
-    LEASED = "leased"  # writing it could bring back an old lock, or take over a current one
+    LEASED = Skip.LEASED.value  # in the backup, or now: writing it would take over a lock
+    EXPIRED = Skip.EXPIRED.value
 
 
 class SelectiveRestore:
@@ -85,6 +89,7 @@ class SelectiveRestore:
             raise BackupError("users and roles can be restored only with the whole backup")
         self._clerk = clerk.space(name)
         self._backup = backup
+        self._saved_at = (backup.header.created_at_us or 0) / 1e6
         self._selection = selection
         self.key_count = sum(map(len, self._batches()))
         saved = {space.name: space for space in backup.summary.spaces}
@@ -107,7 +112,8 @@ class SelectiveRestore:
         for entries in self._batches():
             items = [None] * len(entries) if self.is_space_missing else self._look_up(entries)
             for entry, item in zip(entries, items, strict=True):
-                self._count(entry, self._state_of(entry, item))
+                state, _ = self._plan(entry, item)
+                self._count(entry, state)
             on_progress(len(entries))
 
     def run(self, on_progress: OnProgress, on_slow_split: OnSlowSplit, *, force: bool) -> None:
@@ -155,12 +161,12 @@ class SelectiveRestore:
         states = []
         writes = []
         for entry, item in zip(entries, self._look_up(entries), strict=True):
-            state = self._state_of(entry, item)
+            state, copy = self._plan(entry, item)
             self._count(entry, state)
             if state is KeyState.MISSING or (state is KeyState.DIFFERENT and force):
                 is_unchanged = op.mod_revision(entry.key) == (item.mod_revision if item else 0)
                 states.append(state)
-                writes.append(op.txn([is_unchanged], [leases.put(entry)]))
+                writes.append(op.txn([is_unchanged], [leases.put(copy)]))
         for state, result in zip(states, self._clerk.batch(writes), strict=True):
             self.written[state] += result.succeeded
 
@@ -169,13 +175,22 @@ class SelectiveRestore:
             part = entries[start : start + LOOKUPS_MAX]
             yield from self._clerk.batch(op.lookup(entry.key) for entry in part)
 
-    def _state_of(self, entry: Entry, item: Item | None) -> KeyState:
-        has_lease = entry.lease or (item is not None and item.lease)
-        if has_lease and not self._selection.region:
-            return KeyState.LEASED
+    def _plan(self, entry: Entry, item: Item | None) -> tuple[KeyState, Entry]:
+        """Return a key's state, and the entry to write. A region gets its keys as they were."""
+        if not self._selection.region:
+            ttl = Skip.LEASED if item and item.lease else self._remaining(entry)
+            if isinstance(ttl, Skip):
+                return KeyState(ttl.value), entry
+            if ttl is not None:
+                entry = entry._replace(ttl_ms=math.ceil(1000 * ttl))
         if item is None:
-            return KeyState.MISSING
-        return KeyState.EQUAL if item.value == entry.value else KeyState.DIFFERENT
+            return KeyState.MISSING, entry
+        return KeyState.EQUAL if item.value == entry.value else KeyState.DIFFERENT, entry
+
+    def _remaining(self, entry: Entry) -> float | Skip | None:
+        ttl_s = entry.ttl_ms / 1000
+        lifetime = Lifetime(bool(entry.lease), ttl_s or None, expires_at=self._saved_at + ttl_s)
+        return lifetime.remaining(time.time())
 
     def _count(self, entry: Entry, state: KeyState) -> None:
         self.found[state] += 1

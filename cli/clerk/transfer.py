@@ -2,6 +2,7 @@
 
 import base64
 import json
+import math
 import os
 import stat
 import sys
@@ -15,9 +16,11 @@ from typing import IO, Any, NamedTuple
 
 import click
 
+from ...backup.lifetime import Lifetime, Skip
 from ...client import Clerk, Consistency, Item, Request, op
 from ...client.bulk import BulkClerk
 from ...host.signals import raise_terminated
+from ...kv.clerk.op.values import encode_key, to_milliseconds
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
@@ -37,12 +40,19 @@ PROGRESS_KEYS = 1_000
 """The number of exported keys between updates of the progress bar."""
 
 
-class Chunk(NamedTuple):
-    """A batch of puts parsed from an export file, and the file offset at which the batch ends."""
+class SavedKey(NamedTuple):
+    """One line of an export."""
 
-    puts: list[Request[Any]]
+    key: bytes
+    value: bytes
+    lifetime: Lifetime
+
+
+class Chunk(NamedTuple):
+    """A batch of keys parsed from an export file, and the file offset at which the batch ends."""
+
+    keys: list[SavedKey]
     end_offset: int
-    leased: int  # the number of keys that were skipped, because they had a lease
 
 
 @click.command(
@@ -67,7 +77,7 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
 
     All keys are read at one revision. In a sharded space, that is guaranteed only among keys with
     the same shard key (the prefix through the space's separator). A key with a TTL is exported with
-    its remaining seconds. A key with a lease is marked as such, but the lease is not exported.
+    the time at which it expires. A key with a lease is marked as such, and an import skips it.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
@@ -81,10 +91,10 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
     with atomic_output(output) as file, KeyCounter(hidden=is_stdout and sys.stdout.isatty()) as bar:
         bar.count_in_background(lambda: query.count_keys(session.clerk).result)
         items = query.scan(clerk)
-        remaining_ms = _ttl_reader(clerk, query.consistency)
+        read_expiries = _expiry_reader(clerk, query.consistency)
         while batch := list(islice(items, PROGRESS_KEYS)):
-            ttls = remaining_ms([item for item in batch if item.deadline_ms])
-            file.writelines(_format_line(item, ttls.get(item.key)) for item in batch)
+            expiries = read_expiries([item for item in batch if item.deadline_ms])
+            file.writelines(_format_line(item, expiries.get(item.key)) for item in batch)
             keys += len(batch)
             bar.advance(len(batch))
     _summarize(session, "exported", keys, started, {}, stderr=is_stdout)
@@ -96,70 +106,75 @@ def export_keys(session: CliSession, output: Path, **options: Any) -> None:  # n
     examples=[
         "clerk import users.jsonl",
         "zcat all.jsonl.gz | clerk import",
-        "clerk export --rev 41 users/ | clerk import --missing",
+        "clerk import --missing deleted.jsonl",
     ],
     exit_codes=WRITE_EXIT_CODES | {ExitCode.FAILED: "Not all keys were imported."},
 )
 @click.argument("file", type=FILE, default="-")
-@click.option(
-    "--missing", is_flag=True, help="Create only missing keys, and skip those that had a lease."
-)
+@click.option("--missing", is_flag=True, help="Create only missing keys.")
 @pass_session
 @on_termination(raise_terminated)
 def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     """Import the keys and values of an export.
 
-    FILE defaults to standard input. The import is not atomic, but it is safe to run again. Each
-    TTL starts when its key is written.
+    FILE defaults to standard input. The import is not atomic, but it is safe to run again. Keys
+    that had a lease or have expired are skipped, and other TTLs keep their original end.
     """
     from ..progress import KeyCounter  # noqa: PLC0415 - slower to import than most commands run
 
     clerk, started, keys = _bulk_clerk(session), time.monotonic(), 0
-    existing = leased = 0
+    skipped = {"existing": 0} if missing else {}
+    skipped |= {reason.value: 0 for reason in Skip}
     if file == STANDARD_STREAM and sys.stdin.isatty():
         print("Type one JSON object per line, and press Ctrl-D to finish.", file=sys.stderr)
     with click.open_file(file, "rb") as lines:
         try:
             size = _file_size(lines)
-            with KeyCounter() as bar, clerk.pipeline() as pipeline:
-                for chunk in read_chunks(lines, missing=missing):
-                    futures = [pipeline.submit(put) for put in chunk.puts]
-                    pipeline.wait()
-                    if missing:
-                        existing += sum(not future.result() for future in futures)
-                    leased += chunk.leased
-                    keys += len(chunk.puts)
-                    bar.advance(len(chunk.puts))
+            with KeyCounter() as bar:
+                for chunk in read_chunks(lines):
+                    _import_chunk(clerk, chunk, skipped, missing=missing)
+                    keys += len(chunk.keys)
+                    bar.advance(len(chunk.keys))
                     if size and chunk.end_offset:
                         bar.set_total(keys * size // chunk.end_offset)  # an estimate
         except BaseException:
             done = format_key_count(keys)
             warn(f"stopped after at least {done}; it is safe to run the import again")
             raise
-    skipped = {"existing": existing, "leased": leased} if missing else {}
-    _summarize(session, "imported", keys - existing, started, skipped)
+    _summarize(session, "imported", keys - sum(skipped.values()), started, skipped)
 
 
-def read_chunks(file: IO[bytes], *, missing: bool = False) -> Iterator[Chunk]:
+def _import_chunk(clerk: Clerk, chunk: Chunk, skipped: dict[str, int], *, missing: bool) -> None:
+    write: Callable[..., Request[Any]] = op.create if missing else op.put
+    calls = []
+    with clerk.pipeline() as pipeline:
+        for key, value, lifetime in chunk.keys:
+            ttl = lifetime.remaining(time.time())
+            if isinstance(ttl, Skip):
+                skipped[ttl.value] += 1
+            else:
+                calls.append(pipeline.submit(write(key, value, ttl=ttl)))
+    if missing:
+        skipped["existing"] += sum(not call.result() for call in calls)
+
+
+def read_chunks(file: IO[bytes]) -> Iterator[Chunk]:
     """Parse an export. At an invalid line, yield the lines before it and raise ValueError."""
-    puts: list[Request[Any]] = []
-    start = end = leased = 0
+    keys: list[SavedKey] = []
+    start = end = 0
     for number, line in enumerate(iter(lambda: file.readline(LINE_BYTES_MAX), b""), 1):
         try:
             if line.strip():
-                if put := _parse_line(line, missing=missing):
-                    puts.append(put)
-                else:
-                    leased += 1
-        except (ValueError, RecursionError) as error:
-            yield Chunk(puts, end, leased)
+                keys.append(_parse_line(line))
+        except (ValueError, OverflowError, RecursionError) as error:
+            yield Chunk(keys, end)
             raise ValueError(f"line {number}: {error}") from None
         end += len(line)
-        if len(puts) == CHUNK_KEYS or end - start > CHUNK_BYTES:
-            yield Chunk(puts, end, leased)
-            puts, start = [], end
-            leased = 0
-    yield Chunk(puts, end, leased)
+        if len(keys) == CHUNK_KEYS or end - start > CHUNK_BYTES:
+            yield Chunk(keys, end)
+            keys = []
+            start = end
+    yield Chunk(keys, end)
 
 
 def _bulk_clerk(session: CliSession) -> Clerk:
@@ -182,55 +197,74 @@ def _summarize(
         print_json({"keys": keys, **skipped, "seconds": round(elapsed, 3)}, stderr=stderr)
     else:
         message = f"{action} {format_key_count(keys)} in {elapsed:,.1f} s"
-        if skipped:
-            counts = " and ".join(f"{count:,} {kind}" for kind, count in skipped.items())
+        if any(skipped.values()):
+            counts = " and ".join(f"{count:,} {kind}" for kind, count in skipped.items() if count)
             message += f"; skipped {counts}"
         print(message, file=sys.stderr)
 
 
-def _ttl_reader(clerk: Clerk, consistency: Consistency) -> Callable[[list[Item]], dict[bytes, int]]:
-    """Return a function that maps each item's key to its remaining TTL in milliseconds."""
-    clock_ms = cache(lambda: clerk.call(op.clock(consistency=consistency)))
+def _expiry_reader(
+    clerk: Clerk, consistency: Consistency
+) -> Callable[[list[Item]], dict[bytes, float]]:
+    """Return a function that maps each item's key to the Unix time at which it expires."""
     has_region_clocks = cache(lambda: is_sharded(clerk, clerk.target.space))
 
-    def remaining_ms(items: list[Item]) -> dict[bytes, int]:
-        if not (items and has_region_clocks()):
-            return {item.key: item.deadline_ms - clock_ms() for item in items}
+    def read_clocks_ms(items: list[Item]) -> list[int]:
+        if not items:
+            return []
+        if not has_region_clocks():
+            return [clerk.call(op.clock(consistency=consistency))] * len(items)
         # The key may have been deleted since. Reading it only sends the request to its region.
         results = clerk.batch(
             op.txn(then=[op.ttl(item.key), op.clock()], consistency=consistency) for item in items
         )
-        clocks_ms = (result.results[-1] for result in results)
+        return [result.results[-1] for result in results]
+
+    def read_expiries(items: list[Item]) -> dict[bytes, float]:
+        clocks_ms = read_clocks_ms(items)
+        now = time.time()
         return {
-            item.key: item.deadline_ms - now_ms
-            for item, now_ms in zip(items, clocks_ms, strict=True)
+            item.key: now + (item.deadline_ms - clock_ms) / 1000
+            for item, clock_ms in zip(items, clocks_ms, strict=True)
         }
 
-    return remaining_ms
+    return read_expiries
 
 
-def _format_line(item: Item, ttl_ms: int | None) -> bytes:
+def _format_line(item: Item, expires_at: float | None) -> bytes:
     fields = json_field("key", item.key) | json_field("value", item.value)
-    if ttl_ms is not None:  # an overdue key that has not been deleted yet must still get a TTL
-        fields["ttl"] = max(1, ttl_ms) / 1000
+    if expires_at is not None:
+        # Older versions read only `ttl`, which must be positive even if the key is overdue.
+        fields["ttl"] = max(0.001, round(expires_at - time.time(), 3))
+        fields["expires_at"] = round(expires_at, 3)
     if item.lease:
         fields["leased"] = True
     return encode_json(fields).encode() + b"\n"
 
 
-def _parse_line(line: bytes, *, missing: bool) -> Request[Any] | None:
+def _parse_line(line: bytes) -> SavedKey:
     if len(line) == LINE_BYTES_MAX:
         raise ValueError("the line is too long for any valid key and value")
     try:
         fields = json.loads(line)
     except json.JSONDecodeError as error:
         raise ValueError(f"invalid JSON: {error.msg} at column {error.colno}") from None
-    key, value, ttl = _parse_field(fields, "key"), _parse_field(fields, "value"), fields.get("ttl")
-    if ttl is not None and type(ttl) not in (int, float):
-        raise ValueError('"ttl" must be a number of seconds')
-    if not missing:
-        return op.put(key, value, ttl=ttl)
-    return None if fields.get("leased") else op.create(key, value, ttl=ttl)
+    key = encode_key(_parse_field(fields, "key"))
+    return SavedKey(key, _parse_field(fields, "value"), _parse_lifetime(fields))
+
+
+def _parse_lifetime(fields: dict[str, Any]) -> Lifetime:
+    had_lease = bool(fields.get("leased") or fields.get("lease"))  # the latter is from `scan`
+    if fields.get("ttl") is None:
+        if "expires_at" in fields:
+            raise ValueError('"expires_at" needs a "ttl" as well')
+        return Lifetime(had_lease, None)
+    ttl = fields["ttl"]
+    expires_at = fields.get("expires_at", math.inf)
+    for name, seconds in ("ttl", ttl), ("expires_at", expires_at):
+        if type(seconds) not in (int, float) or math.isnan(seconds):
+            raise ValueError(f'"{name}" must be a number of seconds')
+    return Lifetime(had_lease, to_milliseconds(ttl) / 1000, expires_at)
 
 
 def _parse_field(fields: object, name: str) -> bytes:

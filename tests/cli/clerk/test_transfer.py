@@ -1,6 +1,7 @@
 """`clerk export` and `clerk import`."""
 
 import json
+import time
 
 import pytest
 
@@ -48,11 +49,31 @@ def test_ttl_survives_a_round_trip(run, clerk, stdin):
     clerk.put("move-ttl", "1", ttl=600)
     exported = run("export", "move-ttl")[1]
     assert 500 < json.loads(exported)["ttl"] <= 600
+    assert 500 < json.loads(exported)["expires_at"] - time.time() < 610
     clerk.delete("move-ttl")
 
     stdin(exported)
     assert run("import")[0] == ExitCode.OK
     assert 500 < clerk.ttl("move-ttl") <= 600
+
+
+@pytest.mark.parametrize("options", [[], ["--missing"]])
+def test_an_import_skips_leased_and_expired_keys_and_keeps_other_ends(run, clerk, stdin, options):
+    now = time.time()
+    lines: dict[str, dict[str, object]] = {
+        "end/leased": {"leased": True},
+        "end/expired": {"ttl": 600, "expires_at": now - 1},
+        "end/running": {"ttl": 6_000, "expires_at": now + 600},
+        "end/older export": {"ttl": 600},
+        "end/clock behind": {"ttl": 600, "expires_at": now + 6_000},
+    }
+    clerk.delete_prefix("end/")
+    stdin("\n".join(json.dumps({"key": key, "value": "", **lines[key]}) for key in lines).encode())
+
+    counts = json.loads(run("import", "--json", *options)[1])
+
+    assert (counts["keys"], counts["leased"], counts["expired"]) == (3, 1, 1)
+    assert [500 < clerk.ttl(item.key) < 610 for item in clerk.scan("end/")] == [True] * 3
 
 
 def test_largest_value_survives_a_round_trip(run, clerk, tmp_path):
@@ -98,6 +119,7 @@ def test_terminal_shows_a_progress_bar(run, tmp_path, monkeypatch):
         *(b"hello", b"[]", b'{"key": "x"}', b'{"key": "x", "value": 1}', b"[" * 100_000),
         *(b'{"key": "", "value": ""}', b'{"key": "x", "value_base64": "x"}', b"\xff"),
         *(b'{"key": "x", "value": "", "ttl": "1"}', b'{"key": "x", "value": "", "ttl": 0}'),
+        b'{"key": "x", "value": "", "ttl": 1, "expires_at": "soon"}',
     ],
 )
 def test_invalid_line_is_reported_after_importing_earlier_ones(run, stdin, line):
@@ -122,9 +144,9 @@ def test_interrupted_import_reports_its_progress(run, stdin, monkeypatch):
     monkeypatch.setattr(transfer, "CHUNK_KEYS", 1)
     parse, read = transfer._parse_line, []
 
-    def once(line: bytes, **options: bool):
+    def once(line: bytes):
         read.append(line)
-        return parse(line, **options) if len(read) == 1 else interrupt()
+        return parse(line) if len(read) == 1 else interrupt()
 
     monkeypatch.setattr(transfer, "_parse_line", once)
     stdin(b'{"key": "move-c", "value": "c"}\n' * 3)
