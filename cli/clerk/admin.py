@@ -15,9 +15,10 @@ from ...kv.clerk.op.admin import list_regions, transfer_leadership
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
 from ..commands import Command, CommandError, Group
+from ..confirmation import confirm_whole_space
 from ..output import ExitCode, format_table
 from ..termination import if_interrupted
-from .deletions import confirm_deleting_all, yes_option
+from .deletions import yes_option
 from .output import Result, json_field, write_line
 from .ranges import consistency_option
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
@@ -89,7 +90,7 @@ def drop(session: CliSession, name: bytes, *, yes: bool) -> None:
     """Delete a space and all of its keys. Only a backup can bring them back."""
     request = op.drop_space(name)  # first, because it rejects an empty name
     if not yes:
-        confirm_deleting_all(session, name)
+        confirm_whole_space(session.connection, name, "delete")
     failure = rejected(f"space {os.fsdecode(name)} does not exist", ExitCode.NOT_FOUND)
     if session.branch is None and is_sharded(session.clerk, name):
         with if_interrupted("the space may still be dropped. See `clerk space list`"):

@@ -1,4 +1,4 @@
-"""Asks before a whole space is deleted, and says how to undo the deletion of a range."""
+"""The option that confirms a deletion, and the command that undoes one."""
 
 import os
 import shlex
@@ -6,41 +6,14 @@ import sys
 
 import click
 
-from ...client import Compacted, CrossShard, KvorumError, NoSuchSpace, op
+from ...client import Compacted, CrossShard, KvorumError, op
 from ...kv.clerk.op.values import key_range
-from ..commands import CommandError
-from ..output import ExitCode
-from .output import format_key_count
 from .ranges import KeyRange
 from .session import CliSession
 
 yes_option = click.option(
     "--yes", is_flag=True, help="Do not ask before deleting all keys of a space."
 )
-
-
-def confirm_deleting_all(session: CliSession, space: bytes) -> None:
-    """Ask on a terminal whether to delete all keys of a space, unless it has none.
-
-    Raises:
-        CommandError: The user has declined, or cannot be asked.
-    """
-    try:
-        count = session.connection.space(space).count()
-    except NoSuchSpace:
-        return  # the deletion reports it
-    except KvorumError as error:
-        message = f"cannot count the keys: {error}. To delete all of them anyway, add --yes"
-        raise CommandError(message, ExitCode.FAILED) from None
-    if not count:
-        return
-    where = f"space {os.fsdecode(space)}" if space else "the default space"
-    loss = f"everything in {where} ({format_key_count(count)})"
-    if not sys.stdin.isatty():
-        raise CommandError(f"this would delete {loss}: add --yes to confirm", ExitCode.INVALID)
-    print(f"Delete {loss}? [y/N] ", end="", file=sys.stderr, flush=True)
-    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-        raise CommandError("nothing was deleted", ExitCode.FAILED)
 
 
 def undo_hint(session: CliSession, bounds: KeyRange, deleted: int, revision: int) -> str:
@@ -57,10 +30,16 @@ def undo_hint(session: CliSession, bounds: KeyRange, deleted: int, revision: int
         return ""
     if retained != deleted:  # the transaction has made other changes, too
         return ""
-    export = ["clerk", "export", "--rev", str(before), *session.arguments, *_select(bounds)]
-    load = ["clerk", "import", "--missing", *session.arguments]
-    pipeline = " | ".join(" ".join(map(_quote, words)) for words in (export, load))
-    return f"to undo this, until the history is compacted:\n  {pipeline}"
+    cluster = list(map(_quote, session.arguments))
+    keys = map(_quote, _select(bounds))
+    # In a pipeline, both commands would prompt for a password at once, and one would show it.
+    commands = [
+        "undo=$(mktemp)",
+        " ".join([f'clerk export --output "$undo" --rev {before}', *cluster, *keys]),
+        " ".join(['clerk import --missing "$undo"', *cluster]),
+        'rm "$undo"',
+    ]
+    return f"to undo this, until the history is compacted:\n  {' && '.join(commands)}"
 
 
 def _select(bounds: KeyRange) -> list[str]:

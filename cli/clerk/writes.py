@@ -11,8 +11,9 @@ from ...client import Item, Request, TxnResult, op
 from ...kv.clerk.op.values import UNSET, encode_key, key_range
 from ...messages.client import VALUE_BYTES_LIMIT
 from ..commands import Command
+from ..confirmation import confirm_whole_space
 from ..output import ExitCode
-from .deletions import confirm_deleting_all, undo_hint, yes_option
+from .deletions import undo_hint, yes_option
 from .output import Result, item_fields, json_field, missing_key, value_text
 from .ranges import KeyRange, etcdctl_range, prefix_or_bounds, select_range
 from .session import BYTES, MISSING_KEY, WRITE_EXIT_CODES, CliSession, pass_session
@@ -295,7 +296,7 @@ def _delete_range(session: CliSession, bounds: KeyRange, *, previous: bool, yes:
 
     is_whole_space = start <= b"\0" and not end
     if is_whole_space and not yes:
-        confirm_deleting_all(session, session.connection.target.space)
+        confirm_whole_space(session.connection, session.connection.target.space, "delete")
     if previous:
         requests: list[Request[Any]] = [op.sort(start=start, end=end), op.delete_range(*bounds)]
         session.execute(op.txn(then=requests), render_with_previous)

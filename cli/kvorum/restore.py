@@ -18,6 +18,7 @@ from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
 from ..commands import Command
+from ..confirmation import confirm_whole_space
 from ..files import (
     FILE,
 )
@@ -36,6 +37,11 @@ RESTORE_UNFINISHED = (
 MERGE_UNFINISHED = (
     "only some keys may have been restored: repeat the same `kvorum backup restore` command"
 )
+
+SKIPPED = {
+    KeyState.LEASED: "skipped because of a lease",
+    KeyState.EXPIRED: "skipped because they have expired",
+}
 
 
 @click.command(
@@ -65,10 +71,11 @@ MERGE_UNFINISHED = (
     is_flag=True,
     help="Also overwrite existing keys. Without --space or --prefix, that affects every space.",
 )
+@click.option("--yes", is_flag=True, help="Do not ask before --force rolls back a selected space.")
 @click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
 @cluster_options
 @connection_options
-def restore(
+def restore(  # noqa: PLR0913
     selector: Selector,
     connection: ConnectionOptions,
     file: Path,
@@ -77,6 +84,7 @@ def restore(
     region: int | None,
     *,
     force: bool,
+    yes: bool,
     dry_run: bool,
 ) -> None:
     """Restore FILE, or some of its keys.
@@ -107,6 +115,8 @@ def restore(
         if region:
             selection = Selection.of_region(clerk, reader, region)
         if selection:
+            if force and not (prefix or yes or dry_run):
+                confirm_whole_space(clerk, selection.space, "roll back")
             _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
         else:
             _restore_all(clerk, reader, unfinished, force=force)
@@ -158,7 +168,7 @@ def _report_selection(
     fields: dict[str, Any] = {"space_missing": job.is_space_missing, "examples": {}}
     for state in KeyState:
         examples = [key.decode(errors="backslashreplace") for key in job.examples[state]]
-        label = "skipped because of a lease" if state is KeyState.LEASED else state.value
+        label = SKIPPED.get(state, state.value)
         line = f"  {job.found[state]:,} {label}"
         if dry_run and examples:
             line += f", such as {', '.join(map(repr, examples))}"

@@ -1,12 +1,14 @@
 """`clerk` asks before it deletes a whole space, and says how to undo other deletions."""
 
+import os
 import shlex
+import subprocess
 import sys
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
 
-from kvorum.cli.clerk.main import main
 from kvorum.cli.output import ExitCode
 
 
@@ -55,9 +57,7 @@ def test_a_nested_deletion_needs_a_confirmation_too(clerk, run, stdin, name, com
 
 
 @pytest.mark.parametrize("options", [{}, {"sharded": True, "shard_separator": "/"}])
-def test_the_printed_pipeline_undoes_a_deletion(
-    clerk, run, stdin, monkeypatch, capfdbinary, name, options
-):
+def test_the_printed_command_undoes_a_deletion(clerk, run, monkeypatch, name, options):
     clerk.create_space(name, **options)
     space = clerk.space(name)
     space.put_many({"-a b/plain": "old", "-a b/rewritten": "old"})
@@ -69,17 +69,16 @@ def test_the_printed_pipeline_undoes_a_deletion(
 
     assert output == b"4\n"
     space.put("-a b/rewritten", "new")
-    for command in error.decode().splitlines()[-1].split("|"):
-        assert main(shlex.split(command)[1:]) == ExitCode.OK
-        output, error = capfdbinary.readouterr()
-        stdin(output)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    command = error.decode().splitlines()[-1]
+    error = subprocess.run(["sh", "-c", command], capture_output=True, check=True).stderr
     assert b"skipped 1 existing and 1 leased" in error
     assert [item.value for item in space.scan()] == [b"old", b"old", b"new"]
     assert 500 < space.ttl("-a b/expiring") <= 600
 
 
 @pytest.mark.parametrize("options", [{"history": 0}, {"sharded": True}])
-def test_no_pipeline_is_printed_that_would_fail(clerk, run, monkeypatch, name, options):
+def test_no_command_is_printed_that_would_fail(clerk, run, monkeypatch, name, options):
     clerk.create_space(name, **options)
     clerk.space(name).put_many({"a1": "", "a2": ""})
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)

@@ -9,6 +9,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ import pytest
 from kvorum import Clerk
 from tests import ROOT
 from tests.cluster.backup.command import run
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 
@@ -129,3 +130,23 @@ def test_a_selection_is_counted_and_written_only_as_asked(cluster, clerk, tmp_pa
     assert clerk.get_many(["b1", "b3"]) == [b"old", b"held"]
     restore("--space=small")
     assert [(space.history, space.value_bytes_max) for space in clerk.spaces()] == [(5_000, 9)]
+
+
+def test_restored_keys_keep_their_end_and_a_whole_space_needs_a_yes(cluster, clerk, tmp_path):
+    clerk.put("plain", "old")
+    clerk.put("long", "", ttl=600)
+    clerk.put("short", "", ttl=5)
+    deadline_ms = clerk.lookup("long").deadline_ms
+    assert run("create", cluster, tmp_path) == 0
+    clerk.put("plain", "new")
+    clerk.delete("long")
+    until(lambda: not clerk.exists("short"))
+
+    for selection in "--prefix=", "--space=":
+        assert run("restore", cluster, tmp_path, selection, "--force") == 2
+    assert clerk.get("plain") == b"new"
+    with clerk.watch("", deletes=False) as watch:
+        assert run("restore", cluster, tmp_path, "--prefix=", "--force", "--yes") == 0
+        clerk.put("end", "")
+        assert [event.key for event in islice(watch, 3)] == [b"long", b"plain", b"end"]
+    assert abs(clerk.lookup("long").deadline_ms - deadline_ms) < 3_000
