@@ -6,7 +6,7 @@
     output    ready
     feedback  persisted, applied, state_saved, unreachable,
               snapshot_sent, snapshot_failed, snapshot_staged, snapshot_refused
-    settings  set_delays, set_log_trailing_bytes
+    settings  set_delays, set_first_command, set_log_trailing_bytes
 
 In each turn of its loop, a driver must:
 
@@ -95,6 +95,7 @@ __all__ = [
     "ready",
     "reset_election_timer",
     "set_delays",
+    "set_first_command",
     "set_log_trailing_bytes",
     "snapshot_failed",
     "snapshot_refused",
@@ -254,6 +255,11 @@ def unreachable(raft: Raft, peer: int) -> None:
 def set_delays(raft: Raft, delays: Delays) -> None:
     """Report how long messages and writes currently take, so that the timeouts allow for it."""
     raft.delays = delays
+
+
+def set_first_command(raft: Raft, payload: bytes) -> None:
+    """Have this server append a command in place of the no-op, when it is next elected."""
+    raft.first_command = payload
 
 
 def set_log_trailing_bytes(raft: Raft, size: int) -> None:

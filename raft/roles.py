@@ -4,7 +4,7 @@ No other module changes a server's role. Every transition clears the votes recei
 progress and any leadership transfer. Pending reads fail if the role or the leader changes.
 """
 
-from ..messages.peer import NOBODY, NOOP
+from ..messages.peer import COMMAND, NOBODY, NOOP
 from . import membership, reads, transfer
 from .state.progress import Progress
 from .state.record import Raft, Role
@@ -72,7 +72,11 @@ def become_leader(raft: Raft) -> None:
     for server in raft.membership.servers() | {raft.server_id}:
         raft.progress[server] = Progress(raft.log.last_index + 1)
     raft.progress[raft.server_id].match_index = raft.log.stable_index
-    membership.append_own(raft, NOOP, (b"",))
+    if raft.first_command is None:
+        membership.append_own(raft, NOOP, (b"",))
+    else:  # any entry of this term serves that purpose
+        membership.append_own(raft, COMMAND, (raft.first_command,))
+        raft.first_command = None
     raft.heartbeat_elapsed = 0
     reads.broadcast_heartbeat(raft)
 

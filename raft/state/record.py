@@ -302,6 +302,7 @@ class Raft:
     leader_id: int = NOBODY
     votes: dict[int, bool] = field(default_factory=dict)
     progress: dict[int, Progress] = field(default_factory=dict)
+    first_command: bytes | None = None  # replaces the next no-op
     # time, in ticks
     clock: int = 0
     election_elapsed: int = 0

@@ -11,7 +11,7 @@ MUTANTS = (
         "no-noop-at-start-of-term",
         "first commit",
         'membership.append_own(raft, NOOP, (b"",))',
-        "",
+        "pass",
         "A new leader cannot commit entries of earlier terms until the next proposal.",
         "tests/paper/test_5_2_elections.py::test_leader_starts_term_with_noop_entry",
     ),

@@ -12,6 +12,7 @@ from kvorum.messages.peer import (
     RequestVote,
     RequestVoteReply,
 )
+from kvorum.raft import core, roles
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Role
 from tests.network import PAPER, Server, trio
@@ -273,6 +274,17 @@ def test_leader_starts_term_with_noop_entry():
     assert leader.terms() == (1, 1, 2)
     assert leader.raft.log.entry_at(3).kind == NOOP
     assert leader.raft.commit_index == 3
+
+
+def test_a_command_can_replace_the_noop_of_one_term():
+    leader = Server(1)
+    core.set_first_command(leader.raft, b"command")
+
+    leader.lead()
+    roles.reset_to_follower(leader.raft)
+    leader.lead()
+
+    assert [leader.raft.log.entry_at(index).payload for index in (1, 2)] == [b"command", b""]
 
 
 def ticks_until_campaign(server):
