@@ -30,6 +30,7 @@ from ..host.settings import reported_settings
 from ..host.systemd import Notifier
 from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
+from ..kv.region.downtime import downtime_command
 from ..kv.region.host import Limits
 from ..kv.region.replica import RegionSetup, load_machine
 from ..kv.server.admin import Move, NodeInfo
@@ -46,9 +47,9 @@ from ..net.keys import ClusterKey
 from ..net.local import served_socket
 from ..net.member_key import create_member_key, read_member_keys
 from ..net.sockets import Context
-from ..raft.core import start
+from ..raft.core import set_first_command, start
 from ..raft.replication import LogRegressionError
-from ..raft.state.record import PersistentState
+from ..raft.state.record import PersistentState, Raft
 from ..raftstore.store import Store
 from ..storage.address_space import map_sizes
 from ..storage.boot import load_region
@@ -109,6 +110,8 @@ def run(
     partitioned: Event | None = None,
     notifier: Notifier | None = None,
     gateway_counters: Callable[[], CounterList] | None = None,
+    *,
+    counts_downtime: bool = False,
 ) -> int:
     """Run one node in the foreground until it gets a signal or fails, and return its exit code.
 
@@ -119,6 +122,8 @@ def run(
         partitioned: While this is set, all traffic to and from other nodes is dropped.
         notifier: Reports the node's state to systemd.
         gateway_counters: Returns the health of the node's etcd gateway, if it has one.
+        counts_downtime: Whether the time for which the node was stopped counts for leases and
+            TTLs. The node must be its cluster's only member.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     tune_garbage_collector()
@@ -136,7 +141,7 @@ def run(
             member = lock_node(process.path, identity, create_member_key)
             check = partial(check_state, identity)
             with closing(member), crash_reports(process.path, log.event, check):
-                code = _serve_or_repair(process, member)
+                code = _serve_or_repair(process, member, counts_downtime=counts_downtime)
     except OutOfSpace as error:
         reason = f"{error}; free some disk space, or lower storage.disk_reserve_bytes"
         log.event("disk_full", "error", reason=reason)
@@ -149,7 +154,7 @@ def run(
     return code
 
 
-def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
+def _serve_or_repair(process: NodeProcess, member: MemberFile, *, counts_downtime: bool) -> int:
     """Run the node, and repair its data if it is damaged or has lost acknowledged log entries.
 
     Returns the exit code, or `FINISHED` if the node has replaced its data and can start again.
@@ -159,7 +164,7 @@ def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
     try:
         directory = open_environments(member)
         try:
-            return Node(process, directory).run()
+            return Node(process, directory, counts_downtime=counts_downtime).run()
         finally:
             directory.close_environments()
     except LogRegressionError as error:
@@ -179,7 +184,9 @@ def _serve_or_repair(process: NodeProcess, member: MemberFile) -> int:
 class Node:
     """A node with usable data: its threads for Raft, the state machine and disk writes."""
 
-    def __init__(self, process: NodeProcess, directory: NodeDirectory) -> None:
+    def __init__(
+        self, process: NodeProcess, directory: NodeDirectory, *, counts_downtime: bool
+    ) -> None:
         """Load the node's Raft log and key-value data from disk, or raise `StorageUnusable`."""
         self._process = process
         self._config = config = process.config
@@ -199,6 +206,13 @@ class Node:
         self._state = StateStore(directory.state, config.storage.disk_reserve_bytes // 2)
         self._log_store = LogStore(directory.log, config.storage.disk_reserve_bytes)
         logs = self._log_store.load_all()
+        self._reserve = Reserve(
+            Path(directory.log.path()) / RESERVE, config.storage.disk_reserve_bytes
+        )
+        # Without room for a command, the term must start with a no-op, or it could serve no reads.
+        self._counts_downtime = counts_downtime and self._reserve.has_space_for_deletions(
+            self._log_store.unused_bytes()
+        )
         system_log = logs.get(SYSTEM_REGION, EMPTY_LOG)
         self._saved = PersistentState(
             *load_region(self._log_store, self._state, SYSTEM_REGION, system_log)
@@ -345,8 +359,7 @@ class Node:
         reserve_bytes = self._config.storage.disk_reserve_bytes
         log = LogStore(self._directory.log, reserve_bytes // 8)
         self._log_store = log
-        reserve = Reserve(Path(self._directory.log.path()) / RESERVE, reserve_bytes)
-        writer = LogWriter(log, reserve, time.monotonic, self._log.event)
+        writer = LogWriter(log, self._reserve, time.monotonic, self._log.event)
         defragmenter = LogDefragmenter(log, self._defragmentation())
         return LogWriterActor(self._context, writer, defragmenter, self._log_watchdog)
 
@@ -370,7 +383,7 @@ class Node:
         config = self._config
         peers = [(SYSTEM_REGION, self._server, self._saved), *self._peers]
         rafts = [
-            start(region, peer, raft_config(config), random.SystemRandom(), PersistentState(*saved))
+            self._start_raft(region, peer, PersistentState(*saved))
             for region, peer, saved in peers
             if saved
         ]
@@ -392,6 +405,12 @@ class Node:
             self._log,
             lambda: self._process.key,
         )
+
+    def _start_raft(self, region: int, peer: int, saved: PersistentState) -> Raft:
+        raft = start(region, peer, raft_config(self._config), random.SystemRandom(), saved)
+        if self._counts_downtime:
+            set_first_command(raft, downtime_command(saved.entries, int(time.time() * 1000)))
+        return raft
 
     def _release_entries(self) -> None:
         """Drop the references to the loaded log entries, so that compaction can free them."""
@@ -474,10 +493,18 @@ class Node:
             saved.base,
             saved.hard_state.commit_index,
             is_new_cluster=self._is_new_cluster,
+            counts_downtime=self._counts_downtime,
         )
         states = self._peer_states
         regions = [
-            RegionSetup(region, peer, states.get(peer), its.base, its.hard_state.commit_index)
+            RegionSetup(
+                region,
+                peer,
+                states.get(peer),
+                its.base,
+                its.hard_state.commit_index,
+                counts_downtime=self._counts_downtime,
+            )
             for region, peer, its in self._peers
             if its
         ]

@@ -41,6 +41,8 @@ def raft_config(config: Config) -> RaftConfig:
     is_large = config.limits.value_bytes_max > LARGE_VALUE_BYTES
     extra_ms = max(0, needed_ms - raft.election_timeout_ms_min) if is_large else 0
     stall_ms = DISK_STALL_MS_PER_MIB * config.limits.value_bytes_max // MIB if is_large else 0
+    # A node without an address needs its last entry to tell for how long it was stopped.
+    trailing_entries_min = 0 if any(node.client_port for node in config.nodes) else 1
     return RaftConfig(
         election_ticks_min=ticks(raft.election_timeout_ms_min + extra_ms),
         election_ticks_max=ticks(raft.election_timeout_ms_max + 2 * extra_ms),
@@ -50,7 +52,7 @@ def raft_config(config: Config) -> RaftConfig:
         check_quorum=raft.check_quorum,
         lease_reads=raft.lease_reads,
         unapplied_bytes_max=replication.unapplied_bytes_max,
-        log_trailing_entries=replication.log_trailing_entries,
+        log_trailing_entries=max(replication.log_trailing_entries, trailing_entries_min),
         log_behind_bytes_max=replication.log_behind_bytes_max,
         snapshot_retry_ticks=ticks(SNAPSHOT_RETRY_MS),
         reads_max=config.limits.reads_max,

@@ -11,6 +11,7 @@ import click
 
 from ...actors.sidecars import Gateway, run_sidecars
 from ...cluster.local.control import send_request
+from ...cluster.local.data_directory import is_detached
 from ...cluster.local.handle import Selector
 from ...cluster.local.parent import listen_to_parent
 from ...gateways.etcd.sidecar import Sidecar
@@ -64,6 +65,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         mark_as_daemon()
     config = cluster.config
     address = config.node(name)
+    # An attached process may hold leases that it could not renew while the node was stopped.
+    counts_downtime = cluster.is_private and is_detached(cluster.data)
     connect_locally(config, address)
     log, partitioned = (
         EventLog(name, config.logging.level, config.logging.format),
@@ -90,7 +93,15 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
             sidecar = Sidecar(config.listen_address(address, "etcd"), command, log)
             stack.enter_context(sidecar.running())
             gateway_counters = sidecar.counters
-        code = run_node(config, name, cluster.data, partitioned, notifier, gateway_counters)
+        code = run_node(
+            config,
+            name,
+            cluster.data,
+            partitioned,
+            notifier,
+            gateway_counters,
+            counts_downtime=counts_downtime,
+        )
     raise click.exceptions.Exit(code)
 
 

@@ -77,8 +77,9 @@ class Attachment:
         try:
             _opened[data] = self._lock_stat
             _exit_handler.get()
-            self._lock.acquire()
+            # A node counts its downtime only if no process is attached when it starts.
             startup.ensure_running(data)
+            self._lock.acquire()
             self._configured_at = self._modified_at()
             config = startup.load(data).config
             self._local = local_sockets(config)

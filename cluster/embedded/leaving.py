@@ -5,8 +5,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from ...host.processes import POLL_INTERVAL_S, wait_until
-from ..local.data_directory import has_supervisor, is_attached, read_record
+from ..local.data_directory import has_supervisor, is_detached, read_record
 from . import startup
 
 
@@ -39,20 +38,18 @@ class _LastHandler:
 def stop_if_unused(data: Path) -> None:
     """Stop a node that only attached processes can reach, if there are none, and wait for that."""
     # Check without the lock first, so that exiting workers do not queue for it.
-    if not (_is_unused(data) and _is_private(data)):
+    if not (_is_unused(data) and _is_private_daemon(data)):
         return
     with startup.startup_lock(data):
-        if _is_unused(data) and _is_private(data):
+        if _is_unused(data) and _is_private_daemon(data):
             startup.load(data).stop_supervisor()
 
 
-def _is_private(data: Path) -> bool:
-    has_address = any(node.client_port for node in startup.load(data).config.nodes)
+def _is_private_daemon(data: Path) -> bool:
     record = read_record(data)
     is_daemon = record is None or record.is_daemon  # on a full disk, a daemon has no record
-    return is_daemon and not has_address
+    return is_daemon and startup.load(data).is_private
 
 
 def _is_unused(data: Path) -> bool:
-    # Another process that is only testing the lock looks attached for a moment.
-    return has_supervisor(data) and wait_until(lambda: not is_attached(data), POLL_INTERVAL_S)
+    return has_supervisor(data) and is_detached(data)

@@ -41,6 +41,7 @@ class Steward:
         self._stop = stop
         self._lock_path = cluster.data / ATTACH_LOCK
         self._lock = os.open(self._lock_path, os.O_RDWR)
+        self._startup_lock = os.open(cluster.data, os.O_RDONLY)
         self._attached_at = time.monotonic()
         self._opened_at = 0
         self._is_stopping = False
@@ -82,7 +83,8 @@ class Steward:
         if {node.state for node in view.nodes if node.state} == {ChildState.REFUSED}:
             return "the application will try to start the node again"
         opened_at = os.fstat(self._lock).st_mtime_ns
-        if opened_at != self._opened_at or not try_lock(self._lock, fcntl.LOCK_EX):
+        is_wanted = opened_at != self._opened_at or self._is_being_opened()
+        if is_wanted or not try_lock(self._lock, fcntl.LOCK_EX):
             self._opened_at, self._attached_at = opened_at, time.monotonic()
         elif time.monotonic() - self._attached_at < LINGER_S:
             fcntl.flock(self._lock, fcntl.LOCK_UN)
@@ -90,6 +92,12 @@ class Steward:
             # The lock is kept until this process exits, so nothing attaches to a stopping node.
             return "no process is attached"
         return ""
+
+    def _is_being_opened(self) -> bool:
+        """Return whether a process holds `startup_lock`. It attaches only once the node runs."""
+        is_free = try_lock(self._startup_lock, fcntl.LOCK_SH)
+        fcntl.flock(self._startup_lock, fcntl.LOCK_UN)
+        return not is_free
 
     def _ready_learner(self, view: ClusterStatus) -> ListedMember | None:
         """Return this directory's node if it is a learner, and enough members have caught up."""

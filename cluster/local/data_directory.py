@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...config import LAUNCHER_RECORD, ConfigError
-from ...host.processes import wait_until
+from ...host.processes import POLL_INTERVAL_S, wait_until
 from ...storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
@@ -86,6 +86,11 @@ def is_attached(data: Path) -> bool:
     """Whether an application has this directory's embedded node open."""
     # An exclusive lock is the supervisor's.
     return _is_locked(data / ATTACH_LOCK, fcntl.LOCK_EX) and not _is_locked(data / ATTACH_LOCK)
+
+
+def is_detached(data: Path) -> bool:
+    """Whether no application is attached. A process that tests the lock briefly looks like one."""
+    return wait_until(lambda: not is_attached(data), POLL_INTERVAL_S)
 
 
 def is_same_file(path: Path, opened: os.stat_result) -> bool:

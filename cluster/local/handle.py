@@ -158,6 +158,11 @@ class ClusterHandle(NamedTuple):
         return read_cluster_id(self.data)
 
     @property
+    def is_private(self) -> bool:
+        """Whether this is a single embedded node without an address."""
+        return bool(self.embedded_node) and not any(node.client_port for node in self.config.nodes)
+
+    @property
     def local_nodes(self) -> list[NodeAddress]:
         """The nodes that run on this machine, from this data directory."""
         return list(filter(self.runs, self.config.nodes))

@@ -260,6 +260,8 @@ class Region:
         trail = self.replica.machine.trail
         if trail.changes or trail.attempts or trail.errors:
             self._audit(index, entry)
+        if self.replica.has_expiry_backlog:
+            self.replica.update_expiry_backlog()
         target = self.replica.machine.take_leader_transfer()
         if self.replica.is_leader:
             if is_long(cost):

@@ -122,6 +122,7 @@ class RegionSetup(NamedTuple):
     machine_factory: MachineFactory = StateMachine
     hash_check_ms: int = CHECK_INTERVAL_MS
     is_new_cluster: bool = False  # this process has taken part in the bootstrap
+    counts_downtime: bool = False  # its first term starts with a `downtime_command`
 
 
 class _Parked(NamedTuple):
@@ -184,6 +185,7 @@ class Replica:
         is_leader: Whether this node believes that it leads the region.
         clock: The time that has not been logged yet. It runs only on the leader.
         parked: The requests that wait for a leader to be elected.
+        has_expiry_backlog: Whether something that ran out while the node was stopped may be left.
     """
 
     def __init__(self, setup: RegionSetup, host: Host) -> None:
@@ -198,6 +200,7 @@ class Replica:
         self._setup = setup
         self._host = host
         self.load()
+        self.has_expiry_backlog = setup.counts_downtime and not self.machine.is_sealed
 
     @property
     def is_caught_up_leader(self) -> bool:
@@ -240,6 +243,12 @@ class Replica:
         self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
         if self.id == SYSTEM_REGION:
             self._host.system.on_loaded(self.machine)
+
+    def update_expiry_backlog(self) -> None:
+        """Check whether anything is still overdue. No log entry may be partly applied."""
+        is_overdue = self.machine.next_timeout_ms() == 0
+        if self.machine.is_sealed or (self.is_caught_up_leader and not is_overdue):
+            self.has_expiry_backlog = False
 
     def on_role_changed(self, message: RoleChanged) -> None:
         """Record a new role, leader or term, and redirect the parked requests if possible."""

@@ -175,6 +175,9 @@ class ReadScheduler:
                 self._ready.add((job.lane, job.account), job)
         if not self._ready.size or applied_index < self._startup_index:
             return False
+        # `kvorum.open` returns after the first read. On a full disk, the backlog might never end.
+        if self._replica.has_expiry_backlog and self._host.disk.has_space:
+            return False
         budget = self._host.limits.slice_steps
         self._ready.serve(budget, self._run, quantum=budget / FLOWS_PER_TURN)
         return self._ready.size > 0

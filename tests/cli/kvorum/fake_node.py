@@ -41,7 +41,7 @@ from kvorum.messages.client_codec import decode_request, encode
 from kvorum.net.keys import read_key
 
 
-def run(config: Config, name: str, data: Path, *_: object) -> int:
+def run(config: Config, name: str, data: Path, *_: object, **__: object) -> int:
     """Stand in for `kvorum.actors.node.run`."""
     address, behaviour = config.node(name), read(data / f"{name}.behaviour")
     stopping = threading.Event()

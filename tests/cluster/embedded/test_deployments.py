@@ -189,12 +189,13 @@ def test_a_small_disk_fails_open_at_once_and_a_full_one_still_opens(tmp_path):
             db.put("k", "v")
         shut_down(startup.load(data))
         (data / "launcher.log").unlink()
-        with suppress(OSError), (disk / "filler").open("wb", buffering=0) as filler:
-            while filler.write(bytes(65_536)):
-                pass
-        with kvorum.open(data, timeout=60) as db:
-            assert db.get("k") == b"v"
-        shut_down(startup.load(data))
+        for _ in range(2):  # the first start may release the reserve, which is then filled too
+            with suppress(OSError), (disk / "filler").open("ab", buffering=0) as filler:
+                while filler.write(bytes(65_536)):
+                    pass
+            with kvorum.open(data, timeout=60) as db:
+                assert db.get("k") == b"v"
+            shut_down(startup.load(data))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="changing the user needs root")
