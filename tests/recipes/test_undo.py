@@ -2,6 +2,7 @@
 
 import random
 import threading
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,10 +18,10 @@ TTL_S = 3
 
 def restore(clerk: Clerk, items: list[Item], *, overwrite: bool = False) -> None:
     """Write keys one by one, as an import does."""
-    write = op.put if overwrite else op.create
+    write: Callable[..., object] = clerk.put if overwrite else clerk.create
     for item in items:
         if not item.lease:
-            clerk.call(write(item.key, item.value, ttl=3_600 if item.deadline_ms else None))
+            write(item.key, item.value, ttl=3_600 if item.deadline_ms else None)
 
 
 @pytest.mark.parametrize("seed", range(5))
