@@ -1,4 +1,5 @@
 """Consistent backups of a running cluster, and their restoration into a new one.
 
 Read `file.py` first, which defines the format, and then `create.py` and `restore.py`.
+`merge.py` and `selective.py` write a backup, or a part of it, to a cluster that keeps serving.
 """

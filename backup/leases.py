@@ -9,7 +9,7 @@ from ..kv.commands.put import Put
 from .file import Entry
 
 HOLD_MS = 86_400_000
-"""The minimum TTL of a lease during a restore, so that it lasts until its keys are written."""
+"""The minimum TTL of a lease in an open cluster, so that it lasts until its keys are written."""
 
 
 class RestoredLeases:
@@ -28,7 +28,7 @@ class RestoredLeases:
         )
 
     def start(self) -> None:
-        """Give each lease its full TTL, once all keys are written."""
+        """Give each lease its full TTL, and create it if it is missing."""
         self._send(RestoreLease(self._ids[old], ttl_ms) for old, ttl_ms in self._ttls_ms.items())
 
     def put(self, entry: Entry) -> Request[int]:
@@ -47,10 +47,6 @@ class RestoredLeases:
             else Put(Key(entry.key), Value(entry.value), name)
             for entry in entries
         )
-
-    def put_if_missing(self, entry: Entry) -> Request[op.TxnResult]:
-        """Like `put`, but leave an existing key unchanged."""
-        return op.txn([op.missing(entry.key)], [self.put(entry)])
 
     def _send(self, commands: Iterable[RestoreLease]) -> None:
         self._clerk.batch(Request(command) for command in commands)

@@ -22,7 +22,8 @@ from .create import LIST_SPACES, OnProgress
 from .file import BackupError, BackupReader, Entry
 from .leases import RestoredLeases
 from .lifetime import Lifetime, Skip
-from .sharded import OnSlowSplit, ShardedRestore
+from .sharded import OnSlowSplit, split_space
+from .steps import create_space
 
 EXAMPLES_MAX = 3
 
@@ -133,15 +134,8 @@ class SelectiveRestore:
         return self._backup.entries_in(selection.space, selection.start, selection.end)
 
     def _create_space(self, on_slow_split: OnSlowSplit) -> None:
-        space = self._space
-        if space.sharding:
-            sharded = ShardedRestore(self._clerk, self._backup, space)
-            if sharded.create():
-                sharded.split(on_slow_split)
-        else:
-            self._clerk.create_space(
-                space.name, history=space.history, value_bytes_max=space.value_bytes_max
-            )
+        if create_space(self._clerk, self._backup, self._space):
+            split_space(self._clerk, self._space, on_slow_split)
 
     @contextmanager
     def _leases(self) -> Iterator[RestoredLeases]:

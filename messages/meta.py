@@ -124,10 +124,23 @@ class BackupRecord(NamedTuple):
     def is_importing(self) -> bool:
         return self.closed_by == ClosedBy.IMPORT
 
+    @property
+    def is_restoring(self) -> bool:
+        return self.closed_by == ClosedBy.RESTORE
+
+    def has_restored(self, fingerprint: int) -> bool:
+        """Return whether the last restore was of this backup, and has finished."""
+        return self.restore_fingerprint == fingerprint and bool(self.is_restore_finished)
+
+    def is_restore_session(self, session: int) -> bool:
+        """Return whether a session belongs to a restore of the recorded backup."""
+        fingerprint = session >> RESTORE_SESSION_BITS
+        return fingerprint != 0 and fingerprint == self.restore_fingerprint
+
     def keeps_out(self, session: int) -> bool:
         """Return whether a session may not use keys and leases now. Reads have the session 0."""
-        if self.closed_by == ClosedBy.RESTORE:
-            return session >> RESTORE_SESSION_BITS != self.restore_fingerprint
+        if self.is_restoring:
+            return not self.is_restore_session(session)
         return self.is_importing
 
 

@@ -5,9 +5,9 @@ import io
 from contextlib import suppress
 from typing import Any
 
+from ..backup import restore
 from ..backup.create import Backup
 from ..backup.file import BackupReader
-from ..backup.restore import Restore, restore_target
 from ..client import AsyncTransaction, Clerk, KvorumError, Request, Target, op
 from ..client.target import operator_target
 from ..cluster.testing import Cluster
@@ -48,9 +48,9 @@ def _read_restored(source: Target) -> list[str | None]:
     with Cluster(1) as cluster:
         operator = operator_target(load(None, data=cluster.directory))
         backup = BackupReader(file)
-        target = restore_target(operator._replace(endpoints=cluster.endpoints), backup)
+        target = restore.restore_target(operator._replace(endpoints=cluster.endpoints), backup)
         with Clerk(target, timeout=DEADLINE_S) as clerk:
-            Restore(clerk, backup).run(lambda _: None)
+            restore.restore_backup(clerk, backup)
             return clerk.space(SHARDED_SPACE).with_codec("text").get_many(KEYS, None)
 
 

@@ -10,13 +10,15 @@ from typing import Any
 import click
 
 from ...backup.file import BackupReader
-from ...backup.restore import Restore, restore_target
+from ...backup.merge import merge_backup
+from ...backup.restore import is_restored, restore_backup, restore_target
 from ...backup.selective import KeyState, Selection, SelectiveRestore
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
 from ...cluster.local.handle import OperationError, Selector
 from ...config import ConfigError
+from ...kv.clerk.op.admin import backup_record
 from ..commands import Command
 from ..confirmation import confirm_whole_space
 from ..files import (
@@ -104,12 +106,13 @@ def restore(  # noqa: PLR0913
     if dry_run and is_whole:
         raise ConfigError("--dry-run needs --space, --prefix or --region")
     started, target = time.monotonic(), client_target(selector, connection)
-    unfinished = RESTORE_UNFINISHED if is_whole and not force else MERGE_UNFINISHED
+    closes = is_whole and not force
+    unfinished = RESTORE_UNFINISHED if closes else MERGE_UNFINISHED
     with (
         if_interrupted("nothing was written" if dry_run else unfinished),
         open_backup(file) as reader,
         keep_node_running(selector, connection, any_member=True),
-        BulkClerk(restore_target(target, reader) if is_whole else target, wait_reporter()) as clerk,
+        BulkClerk(restore_target(target, reader) if closes else target, wait_reporter()) as clerk,
     ):
         verify_backup(reader)  # first, so that a corrupt backup changes nothing
         if region:
@@ -118,27 +121,41 @@ def restore(  # noqa: PLR0913
             if force and not (prefix or yes or dry_run):
                 confirm_whole_space(clerk, selection.space, "roll back")
             _restore_selection(clerk, reader, selection, force=force, dry_run=dry_run)
+            return
+        if force:
+            _merge(clerk, reader)
         else:
-            _restore_all(clerk, reader, unfinished, force=force)
-            report_backup("restored", reader.header, reader.summary, started)
+            restore_all(clerk, reader, unfinished)
+        report_backup("restored", reader.header, reader.summary, started)
 
 
-def _restore_all(clerk: Clerk, reader: BackupReader, unfinished: str, *, force: bool) -> None:
-    with spinner("Checking the backup and the cluster"):
-        job = Restore(clerk, reader, force=force)
+def restore_all(clerk: Clerk, reader: BackupReader, unfinished: str) -> None:
+    """Run `restore_backup`, and show its progress. `unfinished` is the advice after a failure."""
+    with spinner("Checking the cluster"):
+        record = clerk.call(backup_record())
+        is_done = is_restored(clerk, reader)
+    if is_done:
+        warn("this backup has already been restored, so nothing is written")
+        return
+    if record.is_restoring and record.restore_fingerprint == reader.fingerprint:
+        warn("resuming: the keys that are already restored are skipped")
+    _warn_if_in_future(reader)
+    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
+        restore_backup(clerk, reader, bar.advance, _warn_of_slow_split)
+
+
+def _merge(clerk: Clerk, reader: BackupReader) -> None:
+    _warn_if_in_future(reader)
+    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(MERGE_UNFINISHED):
+        merge_backup(clerk, reader, bar.advance, _warn_of_slow_split)
+
+
+def _warn_if_in_future(reader: BackupReader) -> None:
     if (reader.header.created_at_us or 0) > time.time() * 1e6:
         warn(
             f"the backup is dated {reader.header.created_at}, which is in the future. If this"
             " machine's clock is wrong, restart the clients that used an earlier restore"
         )
-    if job.is_finished:
-        warn("this backup has already been restored, so nothing is written")
-    elif job.blocks_done:
-        warn(f"resuming: {job.blocks_done:,} of {job.block_count:,} blocks already restored")
-    if job.sharded_blocks_done and not job.is_finished:
-        warn(f"resuming: {job.sharded_blocks_done:,} blocks of sharded spaces already restored")
-    with KeyCounter(reader.summary.keys, "Restoring") as bar, _if_failed(unfinished):
-        job.run(bar.advance, _warn_of_slow_split)
 
 
 def _restore_selection(

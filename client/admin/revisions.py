@@ -71,8 +71,3 @@ def fresh_unsharded_revision(saved: int, saved_at_us: int | None = None, current
 def to_long_clock(revision: int) -> int:
     """Convert a result of `fresh_unsharded_revision` to the same moment on the long clock."""
     return SHORT_CLOCK.time_of(revision) if revision < SHORT_REVISIONS_END else revision
-
-
-def from_long_clock(converted: int, current: int) -> int:
-    """Undo `to_long_clock` for a revision that a cluster, now at `current`, has reached."""
-    return converted if converted <= current else SHORT_CLOCK.revision_at(converted)

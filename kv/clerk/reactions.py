@@ -54,6 +54,7 @@ RULES: dict[int, Rule] = {
     ErrorCode.TOO_LARGE: Rule(Reaction.FAIL_OR_SPLIT, is_certain=True),
     ErrorCode.INTERNAL: Rule(Reaction.FAIL_REQUEST, is_certain=True),
     ErrorCode.IMPORTING: Rule(Reaction.FAIL_REQUEST, is_certain=True),
+    ErrorCode.NOT_EMPTY: Rule(Reaction.FAIL_REQUEST, is_certain=True),
     ErrorCode.BAD_VERSION: Rule(Reaction.FAIL_ALL, is_certain=False),
     ErrorCode.INVALID_CREDENTIALS: Rule(Reaction.FAIL_ALL, is_certain=False),
     ErrorCode.REGION_SEALED: Rule(Reaction.REROUTE_WRITES, is_certain=False),

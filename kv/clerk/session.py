@@ -475,7 +475,8 @@ class RegionSession:
 
     def _on_error(self, endpoint: str, reply: ErrorResponse) -> None:
         reaction = rule_for(reply.code).reaction
-        if reaction is Reaction.FAIL_ALL:
+        is_closed_to_login = reply.code == ErrorCode.IMPORTING and self._handshake.owns(reply)
+        if reaction is Reaction.FAIL_ALL or is_closed_to_login:
             if endpoint == self.endpoint:
                 self._on_fatal_error(ErrorCode(reply.code))
         elif reaction is Reaction.BACK_OFF and self._handshake.owns(reply):
@@ -489,7 +490,8 @@ class RegionSession:
 
     def _on_fatal_error(self, code: ErrorCode) -> None:
         authenticator = self._shared.authenticator
-        authenticator.on_refused()
+        if code is not ErrorCode.IMPORTING:  # that says nothing about the credentials
+            authenticator.on_refused()
         if code is ErrorCode.INVALID_CREDENTIALS:
             self._handshake.on_login_ended()
             self._completed += self.fail_all(authenticator.refusal)

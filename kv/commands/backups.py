@@ -9,6 +9,9 @@ from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
 from .internal import InternalTxn
 from .spec import Access, Cost, Kind, Scope, always, declare
 
+RESTORE_LEVEL = 5
+"""From this feature level on, an open cluster refuses the writes of a restore."""
+
 SKIP_MAX = 2**53
 """The most revisions or IDs that a recovery may skip on request."""
 
@@ -85,7 +88,7 @@ class RecordBackup(NamedTuple):
     audit=("backup.restore", "revision", "is_finished"),
 )
 class RecordRestore(NamedTuple):
-    """Record that a restore has begun or finished, so that an interrupted one can be resumed.
+    """Record that a restore has finished, which opens the cluster, or that a merge has begun.
 
     `fingerprint` identifies the backup. `revision` is the revision at which the restore began or,
     if `is_finished` is set, finished. New sharded spaces start from it, so it is given on their
@@ -105,8 +108,8 @@ class RecordRestore(NamedTuple):
 class CloseForRestore(NamedTuple):
     """Keep out all sessions but those of the recorded restore, until the next `RecordRestore`.
 
-    `revision` is the one at which the restore has checked the cluster's contents. The command
-    fails with NOT_EMPTY if a client has written since.
+    It fails with NOT_EMPTY unless the store is at `revision`. Restores began with this command
+    until `BeginRestore` replaced it.
     """
 
     revision: int
@@ -114,6 +117,34 @@ class CloseForRestore(NamedTuple):
     def apply(self, txn: Txn) -> bool:
         txn.admin().close_for_restore(self.revision)
         return True
+
+
+@declare(
+    98,
+    Kind.WRITE,
+    Scope.CLUSTER,
+    feature_level=RESTORE_LEVEL,
+    needs_admin=True,
+    audit=("backup.restore", "revision", "is_finished"),
+)
+class BeginRestore(NamedTuple):
+    """Close an empty cluster to all sessions but those of a restore, until `RecordRestore`.
+
+    The fields are those of `RecordRestore`. Returns False if this restore has already begun. Fails
+    with NOT_EMPTY if the cluster has keys or spaces, and with IMPORTING if it is closed for other
+    work.
+    """
+
+    fingerprint: int
+    revision: int
+
+    @property
+    def is_finished(self) -> int:
+        """For the audit log, which has the same fields for the start and the end."""
+        return 0
+
+    def apply(self, txn: Txn) -> bool:
+        return txn.admin().begin_restore(*self)
 
 
 @declare(90, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True)

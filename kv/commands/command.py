@@ -246,6 +246,9 @@ class AdminActions(Protocol):
         If `node` is 0, the leader picks its successor.
         """
 
+    def begin_restore(self, fingerprint: int, revision: int) -> bool:
+        """Close an empty cluster for a restore. Return False if that restore has already begun."""
+
     def close_for_restore(self, revision: int) -> None:
         """Close the cluster to clients, unless it has changed since `revision`."""
 

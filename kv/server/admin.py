@@ -405,10 +405,7 @@ class AdminService:
     def _restore_counters(self) -> CounterList:
         machine = self._system.machine
         record = machine.catalog.backups
-        # Clients that came back during a restore would make it fail by writing. A forced restore,
-        # which has no fingerprint, tolerates that.
-        is_restoring = record.restore_fingerprint and not record.is_restore_finished
-        if is_restoring or machine.feature_level < RESTORE_COUNTER_LEVEL:
+        if record.is_restoring or machine.feature_level < RESTORE_COUNTER_LEVEL:
             return ()
         return (("restore_revision", record.restore_revision),)
 

@@ -26,8 +26,8 @@ from ...messages.regions import RegionState
 from ..audit.auditor import Auditor
 from ..commands import OPCODE, OPCODES, PART_OPCODES, decode, encode, is_internal, specs_in
 from ..commands.leases import Renew, Revoke
+from ..commands.spaces import ListSpaces
 from ..commands.spans import region_error
-from ..commands.spec import Scope, opcodes_where
 from ..commands.two_phase import REVOCABLE, Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
@@ -37,6 +37,7 @@ from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
 from ..region.replica import Replica
 from ..shares import user_account
+from ..state.restores import WITHOUT_KEYS, is_overtaken
 
 LOGINS_MAX = 65_536
 """The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
@@ -59,7 +60,7 @@ OPERATION_OVERHEAD_BYTES = 128
 """The memory that an operation needs in addition to its encoded bytes."""
 
 _PREPARE = OPCODES[Prepare]
-_WITHOUT_KEYS = opcodes_where(lambda spec: spec.scope is Scope.REGION)
+_LIST_SPACES = OPCODES[ListSpaces]
 _ACTIONS = {ReadRequest: "read", OpenWatch: "watch", OpenSession: "write"}
 
 
@@ -147,9 +148,13 @@ class Admission:
             region.writes.postpone(client, session, first_sequence)
             self.valid_writes += 1
             return None
-        closed_by = self.system.machine.catalog.backups.closed_by
-        if closed_by and self._is_kept_out(replica, session, operations):
-            replica.refuse(client, session, first_sequence, ErrorCode.IMPORTING)
+        restored = self.system.machine.catalog.backups.restore_fingerprint
+        if (
+            restored
+            and replica.id != SYSTEM_REGION
+            and (refusal := self._check_restore(session, operations))
+        ):
+            replica.refuse(client, session, first_sequence, refusal)
             return None
         user = self.user_of(client)
         if (problem := self._check_write(replica, user, operations)) is not None:
@@ -197,7 +202,7 @@ class Admission:
             # A client retries OVERLOADED at the same node, which may be the only one affected.
             code = ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
             replica.refuse(client, 0, request.request_id, code)
-        elif closed_by and self._is_kept_out(replica, 0, operations):
+        elif closed_by and self._is_read_kept_out(replica, operations):
             replica.refuse(client, 0, request.request_id, ErrorCode.IMPORTING)
         elif isinstance(request, OpenWatch):
             region.watches.open(client, request)
@@ -262,6 +267,11 @@ class Admission:
         # A joining node may not know the user.
         if self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+        # A closed cluster may not have the user yet. The client must not conclude that its login
+        # is wrong, or derive its secret from a fake salt.
+        is_closed = self.system.machine.catalog.backups.is_restoring and name != OPERATOR
+        if is_closed and not self._is_admin(name):
+            return ErrorResponse(0, request_id, ErrorCode.IMPORTING, "")
         if not request.secret:
             return LoginResponse(request_id, "", self._salt(name))
         secret = self._choose_secret(request.secret)
@@ -273,7 +283,8 @@ class Admission:
         if not matches_any(secret, self._digests(name)):
             self._failed_logins.add(digest_of(name))
             self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
-            return ErrorResponse(0, request_id, ErrorCode.INVALID_CREDENTIALS, "")
+            code = ErrorCode.IMPORTING if is_closed else ErrorCode.INVALID_CREDENTIALS
+            return ErrorResponse(0, request_id, code, "")
         if len(self._logins) >= LOGINS_MAX:
             del self._logins[next(iter(self._logins))]
         self._logins[client] = name, secret
@@ -396,17 +407,23 @@ class Admission:
         command = cast("Prepare", decode(prepare))
         return encode(command._replace(epoch=REVOCABLE))
 
-    def _is_kept_out(
-        self, replica: Replica, session: int, operations: tuple[Operation, ...]
-    ) -> bool:
-        """Return whether an unfinished restore keeps a request out of a sharded space.
+    def _check_restore(self, session: int, operations: tuple[Operation, ...]) -> ErrorCode | None:
+        """Return the error with which a restore keeps a request out of a sharded space, if any.
 
         The system region records the restore, so only its state machine can check that itself.
         """
-        record = self.system.machine.catalog.backups
-        if replica.id == SYSTEM_REGION or not record.keeps_out(session):
-            return False
-        return any(operation[OPCODE] not in _WITHOUT_KEYS for operation in operations)
+        system = self.system.machine
+        if system.catalog.backups.keeps_out(session):
+            uses_keys = any(operation[OPCODE] not in WITHOUT_KEYS for operation in operations)
+            return ErrorCode.IMPORTING if uses_keys else None
+        return ErrorCode.NOT_EMPTY if is_overtaken(system, session, operations) else None
+
+    def _is_read_kept_out(self, replica: Replica, operations: tuple[Operation, ...]) -> bool:
+        if replica.id != SYSTEM_REGION:
+            return self._check_restore(0, operations) is not None
+        # The state machine refuses to read keys, but would list the spaces restored so far.
+        lists_spaces = any(operation[OPCODE] == _LIST_SPACES for operation in operations)
+        return lists_spaces and self.system.machine.catalog.backups.is_restoring
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
@@ -471,6 +488,10 @@ class Admission:
             ):
                 return index, ErrorCode.PERMISSION_DENIED
         return None
+
+    def _is_admin(self, name: bytes) -> bool:
+        auth = self.system.machine.auth
+        return auth.user(name) is not None and auth.guard(name) is None
 
     def _salt(self, name: bytes) -> str:
         """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""

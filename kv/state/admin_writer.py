@@ -72,7 +72,7 @@ class AdminWriter:
         self._txn.defer(self._machine.seal)
 
     def drop_space(self, name: bytes) -> bool:
-        if self._txn.backups.closed_by == ClosedBy.RESTORE:  # an import creates no spaces
+        if self._txn.backups.is_restoring:  # an import creates no spaces
             self._txn.check_open()
         space = self._txn.catalog.spaces.get(name)
         if space is None:
@@ -121,6 +121,21 @@ class AdminWriter:
         self._txn.check_open()
         record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
+
+    def begin_restore(self, fingerprint: int, revision: int) -> bool:
+        txn = self._txn
+        if txn.backups.is_restoring and txn.backups.restore_fingerprint == fingerprint:
+            return False
+        if txn.backups.closed_by:
+            raise Rejected(ErrorCode.IMPORTING)
+        spaces = {*txn.catalog.spaces, *txn.regions.spaces} - {DEFAULT_SPACE.name, USERS}
+        if spaces or self._machine.keyspaces[DEFAULT_SPACE.database].live_keys:
+            raise Rejected(ErrorCode.NOT_EMPTY)
+        record = BackupRecord(
+            txn.backups.backup_time_ms, fingerprint, revision, closed_by=ClosedBy.RESTORE
+        )
+        txn.update_catalog(txn.catalog._replace(backups=record))
+        return True
 
     def close_for_restore(self, revision: int) -> None:
         txn = self._txn

@@ -28,6 +28,7 @@ from ..commands.command import Rejected, Sliced
 from ..commands.transaction import METADATA_TARGETS, Compare
 from .budget import SESSION_STEPS_MAX, EntryBudget
 from .interface import Machine
+from .restores import is_overtaken
 from .sessions import Session
 from .sharded.two_phase_commit import Transactions
 from .system import Revisions
@@ -89,6 +90,9 @@ class WriteExecutor:
             return ErrorResponse(session_id, expected, ErrorCode.OUT_OF_ORDER, "")
         new_operations = operations[expected - first_sequence :]
         if new_operations:
+            was_restored = machine.catalog.backups.restore_fingerprint
+            if was_restored and is_overtaken(machine, session_id, new_operations):
+                return ErrorResponse(session_id, expected, ErrorCode.NOT_EMPTY, "")
             if refusal := self._reason_to_wait(session, user, new_operations, budget):
                 return ErrorResponse(session_id, expected, refusal, "")
             self.current_request = request

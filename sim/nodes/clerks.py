@@ -18,6 +18,7 @@ from ...kv.commands import encode as encode_operation
 from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
 from ...kv.commands.backups import (
+    BeginRestore,
     CloseForRestore,
     Cut,
     GetBackupRecord,
@@ -90,6 +91,7 @@ from .node import Environment
 from .rejections import REJECTED
 
 OPERATOR_COMMANDS = (
+    BeginRestore,
     CloseForRestore,
     SetMember,
     SetLearner,

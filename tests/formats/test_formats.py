@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from kvorum.backup.file import BackupReader
-from kvorum.backup.restore import Restore
+from kvorum.backup.merge import merge_backup
 from kvorum.cluster.local.data_directory import has_supervisor
 from kvorum.host.members_file import read_members_file
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
@@ -97,7 +97,7 @@ def test_an_application_continues_with_its_data(level, source, tmp_path):
     with kvorum.open(tmp_path, timeout=30) as db:
         if source == "backup":
             with (level / "application.backup").open("rb") as file:
-                Restore(db, BackupReader(file), force=True).run(lambda _: None)
+                merge_backup(db, BackupReader(file))
         application.check(db)
     until(lambda: not has_supervisor(tmp_path))
 

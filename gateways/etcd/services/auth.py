@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, suppress
 from ....client import AsyncAdmin, NoSuchSpace, Permission, PermissionDenied
 from ....client.admin.auth import Permissions, add_user, set_password, update_role
 from ....client.link import perform
+from ....kv.clerk.op.admin import backup_record
 from ....kv.clerk.op.requests import read_changes
 from ....messages.access import ADMIN, READ, USERS, WRITE
 from ....messages.meta import INITIAL_REVISION
@@ -52,7 +53,9 @@ class AuthService:
     ) -> pb.AuthenticateResponse:
         """Exchange a user name and password for a token."""
         if not await self._is_enabled():
-            raise failed(errors.AUTH_NOT_ENABLED)
+            # A restore enables authentication last.
+            record = await self._callers.privileged_clerk.call(backup_record())
+            raise failed(errors.IMPORTING if record.is_restoring else errors.AUTH_NOT_ENABLED)
         token = await self._callers.authenticate(request.name, request.password)
         return pb.AuthenticateResponse(header=self._header(), token=token)
 

@@ -7,7 +7,7 @@ from ....messages.codec import INTEGER_MAX
 from ....messages.meta import Alarm, BackupRecord
 from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX
 from ...commands.alarms import ListAlarms, SetAlarm
-from ...commands.backups import CloseForRestore, GetBackupRecord, RecordBackup, RecordRestore
+from ...commands.backups import BeginRestore, GetBackupRecord, RecordBackup, RecordRestore
 from ...commands.command import Bound, Name, Signed
 from ...commands.compact import Compact, RaiseRevision
 from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage, SetZone
@@ -118,9 +118,9 @@ def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Req
     return Request(RecordRestore(fingerprint, revision, int(is_finished)))
 
 
-def close_for_restore(revision: int) -> Request[bool]:
-    """Keep clients out until the recorded restore has finished. The store must be at `revision`."""
-    return Request(CloseForRestore(revision))
+def begin_restore(fingerprint: int, revision: int) -> Request[bool]:
+    """Close an empty cluster for a restore. The result is False if that has already begun."""
+    return Request(BeginRestore(fingerprint, revision))
 
 
 def backup_record() -> Request[BackupRecord]:

@@ -8,7 +8,6 @@ import pytest
 from kvorum.client.admin.revisions import (
     REVISION_GAP,
     fresh_unsharded_revision,
-    from_long_clock,
     to_long_clock,
 )
 
@@ -52,7 +51,6 @@ def test_a_backup_or_cluster_beyond_14_digits_continues_in_microseconds(saved, c
 
 
 @pytest.mark.parametrize("saved", [1, 10**15])
-def test_a_recorded_restore_gives_back_its_revision(saved):
+def test_a_restore_is_recorded_on_the_long_clock(saved):
     revision = restore_at(start_of(2027), saved, None)
     assert to_long_clock(revision) == start_of(2027)
-    assert from_long_clock(start_of(2027), current=revision) == revision

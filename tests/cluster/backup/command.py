@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.backup.file import BackupReader
-from kvorum.backup.restore import Restore, restore_target
+from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client import Clerk, Target
 from tests.cluster.harness.cluster import Cluster
@@ -31,4 +31,4 @@ def interrupt_restore(cluster: Cluster, directory: Path, when: Callable[[int], b
         backup = BackupReader(file)
         target = restore_target(Target(cluster.endpoints()), backup)
         with Clerk(target, timeout=DEADLINE_S) as clerk, pytest.raises(InterruptedError):
-            Restore(clerk, backup).run(on_progress)
+            restore_backup(clerk, backup, on_progress)

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 from kvorum.backup.file import BackupReader
-from kvorum.backup.restore import Restore, restore_target
+from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.client import Clerk, Target
 
 if __name__ == "__main__":
@@ -26,4 +26,4 @@ if __name__ == "__main__":
     with Path(path).open("rb") as file:
         backup = BackupReader(file)
         with Clerk(restore_target(Target([endpoint]), backup)) as clerk:
-            Restore(clerk, backup).run(count_down)
+            restore_backup(clerk, backup, count_down)

@@ -90,8 +90,7 @@ def test_killed_restore_resumes(make_cluster, tmp_path, capsys):
 
         assert "already restored" in capsys.readouterr().err
         assert [item[:2] for item in restored.scan()] == [item[:2] for item in clerk.scan()]
-        revisions = {item.create_revision for item in restored.scan(keys_only=True)}
-        assert max(revisions) - min(revisions) + 1 == len(revisions) == KEYS // 1_000
+        assert {item.version for item in restored.scan(keys_only=True)} == {1}
 
         assert run("restore", new, tmp_path) == 0
         assert "has already been restored" in capsys.readouterr().err
@@ -191,7 +190,7 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
 
     with Clerk(cluster.endpoints(), timeout=60) as clerk:
         interrupt_restore(cluster, tmp_path, when=lambda keys: keys == 2)
-        counts = {2, 1_002}  # the next block may have been sent before the interruption
+        counts = {1, 1_001, 1_002}  # the next blocks may have been sent before the interruption
         until(
             lambda: any(each and each.keys in counts for each in clerk.admin.statuses().values()),
             what="the key to expire",
@@ -202,36 +201,25 @@ def test_restore_can_be_repeated_although_restored_keys_have_expired(make_cluste
         until(lambda: not clerk.exists("a"), what="the key to expire")
         items, revision = list(clerk.scan()), clerk.revision
         assert [item.deadline_ms > 0 for item in items] == [True] * 1_001 + [False]
-        assert {item.version for item in items} == {1}
         assert run("restore", cluster, tmp_path) == 0
         assert (list(clerk.scan()), clerk.revision) == (items, revision)
         clerk.put("b", "changed", ttl=600)
         assert run("restore", cluster, tmp_path) == 1
 
 
-@pytest.mark.parametrize("keys", [0, 3])
-def test_users_are_restored_although_they_have_their_own_revisions(make_cluster, tmp_path, keys):
+def test_users_are_restored_only_once(make_cluster, tmp_path):
     old, new = make_cluster(1), make_cluster(1)
-
-    def has_users(_keys: int) -> bool:
-        return any(space.name == USERS.decode() for space in restored.spaces())
-
     with (
         Clerk(old.endpoints(), timeout=60) as clerk,
         Clerk(new.endpoints(), timeout=60) as restored,
     ):
         clerk.create_space(USERS)
         clerk.space(USERS).batch([op.put(name, "record") for name in ("ann", "bob")])
-        if keys:
-            clerk.create_space("later")
-            clerk.space("later").batch([op.put(f"key{number}", "") for number in range(keys)])
         assert run("create", old, tmp_path) == 0
-        interrupt_restore(new, tmp_path, when=has_users)
 
         assert run("restore", new, tmp_path) == 0
 
         assert restored.space(USERS).count() == 2
-        assert not keys or restored.space("later").count() == keys
         restored.space(USERS).delete("bob")
         assert run("restore", new, tmp_path) == 0
         assert restored.space(USERS).count() == 1, "a repeated restore brought back a deleted user"

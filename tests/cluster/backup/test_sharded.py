@@ -8,7 +8,7 @@ import pytest
 from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.backup.create import BLOCK_KEYS, Backup
 from kvorum.backup.file import BackupError, BackupReader
-from kvorum.backup.restore import Restore
+from kvorum.backup.merge import merge_backup
 from kvorum.client.admin.revisions import REVISION_GAP
 from tests.cluster.backup.command import interrupt_restore, run
 from tests.cluster.harness.regions import ShardedSpace, shard
@@ -112,10 +112,10 @@ def test_a_restore_reports_a_slow_split_and_keeps_waiting(
         assert [region.start for region in restored.admin.regions()] == [b"", shard(1)]
 
 
-def test_an_interrupted_restore_resumes_unless_another_client_wrote(
+def test_an_interrupted_restore_resumes_and_a_merge_overwrites(
     make_cluster, tmp_path, capsys, monkeypatch
 ):
-    monkeypatch.setattr("kvorum.backup.sharded.BLOCKS_IN_FLIGHT", 1)  # to stop after a known block
+    monkeypatch.setattr("kvorum.backup.steps.BLOCKS_IN_FLIGHT", 1)  # to stop after a known block
     old, new = make_cluster(1), make_cluster(1)
 
     with (
@@ -171,7 +171,7 @@ def test_a_forced_restore_enables_authentication_last(make_cluster, tmp_path):
 
     with Clerk(new.endpoints(), timeout=DEADLINE_S) as anonymous:
         with (tmp_path / "backup").open("rb") as file:
-            Restore(anonymous, BackupReader(file), force=True).run(int)
+            merge_backup(anonymous, BackupReader(file))
         with pytest.raises(PermissionDenied):
             anonymous.get("a")
 

@@ -6,14 +6,23 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, PermissionDenied, Unavailable, op
-from kvorum.backup.file import BackupBlock, BackupHeader, BackupWriter, Entry
+from kvorum.backup.file import (
+    BackupBlock,
+    BackupError,
+    BackupHeader,
+    BackupReader,
+    BackupWriter,
+    Entry,
+    ShardingSummary,
+)
+from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.cli.kvorum import main as launcher
 from kvorum.gateways.readiness import readiness_problem
 from kvorum.messages.health import (
     NOT_REPORTED,
 )
 from tests.cluster.backup.command import interrupt_restore, run
-from tests.waiting import DEADLINE_S
+from tests.waiting import DEADLINE_S, until
 
 ADVICE = "kvorum backup restore FILE"
 
@@ -50,6 +59,7 @@ def test_an_unfinished_restore_is_visible_and_can_be_finished(make_cluster, tmp_
             op.put("a/1", "new"),
             op.get("a/1", consistency="stale"),
             op.count(),
+            op.spaces(),
             op.grant(9),
             op.drop_space("orders"),
         ]
@@ -66,6 +76,7 @@ def test_an_unfinished_restore_is_visible_and_can_be_finished(make_cluster, tmp_
             ["status"],
             ["doctor"],
             ["backup", "run", str(tmp_path / "scheduled")],
+            ["backup", "restore", str(tmp_path / "other/backup")],
             ["backup", "restore", str(tmp_path / "other/backup"), "--force"],
         ):
             assert launcher.main([*command, *selected]) == 1
@@ -88,3 +99,74 @@ def test_a_repeated_restore_does_not_skip_a_rejected_block(make_cluster, tmp_pat
     for _ in range(2):
         assert run("restore", cluster, tmp_path) == 1
         assert "limit" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "sharded",
+    [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.exhaustive)],
+)
+def test_an_overtaken_restore_undoes_no_write(make_cluster, tmp_path, monkeypatch, sharded):
+    monkeypatch.setattr("kvorum.backup.create.BLOCK_KEYS", 1)
+    monkeypatch.setattr("kvorum.backup.steps.BLOCKS_IN_FLIGHT", 1)
+    cluster = make_cluster(1)
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.create_space("orders", sharded=sharded)
+        orders = clerk.space("orders")
+        orders.put_many({"a/1": "saved", "b/1": "saved"})
+        assert run("create", cluster, tmp_path) == 0
+        clerk.drop_space("orders")
+        until(lambda: not clerk.spaces())
+
+        def overtake(_keys: int) -> None:
+            assert run("restore", cluster, tmp_path) == 0
+            assert run("restore", cluster, tmp_path, "--force") == 0
+            assert orders.delete("b/1")
+            overtaken.append(True)
+
+        overtaken: list[bool] = []
+        with (tmp_path / "backup").open("rb") as file:
+            backup = BackupReader(file)
+            with (
+                Clerk(restore_target(clerk.target, backup), timeout=DEADLINE_S) as suspended,
+                pytest.raises(BackupError, match="another command has finished"),
+            ):
+                restore_backup(suspended, backup, overtake)
+
+        assert overtaken == [True], "the second block was accepted"
+        assert not orders.exists("b/1")
+
+
+@pytest.mark.exhaustive
+def test_a_restore_resumes_once_the_quota_is_raised(make_cluster, tmp_path, capsys):
+    cluster = make_cluster(1, quota_bytes=2_000_000)
+    write_backup(tmp_path, [bytes(200_000)] * 30)
+    for _ in range(2):
+        assert run("restore", cluster, tmp_path) == 1
+        assert "storage.quota_bytes" in capsys.readouterr().err
+    cluster.stop()
+    config = cluster.config_file(1)
+    config.write_text(config.read_text().replace("2000000", "20000000"))
+    cluster.start()
+
+    assert run("restore", cluster, tmp_path) == 0
+
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        assert clerk.count() == 30
+        assert not clerk.admin.alarms()
+
+
+@pytest.mark.exhaustive
+def test_a_lease_may_be_shorter_than_the_restore(make_cluster, tmp_path):
+    cluster = make_cluster(1)
+    entries = Entry(b"a/1", b"", ttl_ms=1, lease=7), Entry(b"a/2", b"", ttl_ms=0)
+    with (tmp_path / "backup").open("wb") as file:
+        writer = BackupWriter(file, BackupHeader("id", "kvorum", 5, "2026"))
+        writer.add(BackupBlock(b"", None, entries))
+        writer.add(BackupBlock(b"orders", (100, 100), ()))
+        writer.add(BackupBlock(b"orders", None, entries))
+        writer.finish({b"orders": ShardingSummary(b"/", replicas=1, splittable=True)})
+
+    assert run("restore", cluster, tmp_path) == 0
+
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        until(lambda: clerk.count() == clerk.space("orders").count() == 1)

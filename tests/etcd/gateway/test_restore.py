@@ -6,7 +6,9 @@ import pytest
 
 from kvorum import Cluster
 from kvorum.cli.kvorum import main as launcher
+from kvorum.gateways.etcd.calls import CallFailed
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
+from kvorum.kv.clerk.op.admin import begin_restore
 from tests.etcd.gateway.in_process import Gateway, run
 
 pytestmark = pytest.mark.exhaustive
@@ -35,3 +37,12 @@ def test_each_restore_of_a_backup_reports_a_higher_term(tmp_path):
 
     run(restore)
     run(restore)
+
+
+def test_a_login_is_unavailable_during_a_restore():
+    async def log_in(gateway: Gateway) -> None:
+        await gateway.clerk.call(begin_restore(1, 1))
+        with pytest.raises(CallFailed, match="has not finished"):
+            await gateway.call(pb.AuthenticateRequest(name="ann", password="secret"))
+
+    run(log_in)

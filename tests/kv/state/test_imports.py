@@ -6,9 +6,10 @@ from typing import Any
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.op.admin import close_for_restore, compact, raise_revision, record_restore
+from kvorum.kv.clerk.op.admin import compact, raise_revision, record_restore
 from kvorum.kv.clerk.op.requests import list_leases, read_changes
 from kvorum.kv.commands import encode
+from kvorum.kv.commands.backups import BeginRestore, CloseForRestore
 from kvorum.kv.commands.command import Command, Key, Rejected, Value
 from kvorum.kv.commands.imports import (
     BeginImport,
@@ -131,7 +132,7 @@ def test_a_restore_closes_only_the_contents_that_it_has_checked(machine):
     checked = machine.revision
     execute(machine, op.put("k", "v").command)
 
-    assert codes(machine, close_for_restore(checked).command) == {ErrorCode.NOT_EMPTY}
+    assert codes(machine, CloseForRestore(checked)) == {ErrorCode.NOT_EMPTY}
 
 
 def test_a_restore_that_an_older_version_abandoned_keeps_nobody_out(machine):
@@ -141,8 +142,7 @@ def test_a_restore_that_an_older_version_abandoned_keeps_nobody_out(machine):
 
 
 def test_an_import_cannot_open_a_cluster_that_a_restore_has_closed(machine):
-    record = record_restore(1, 1, is_finished=False)
-    execute(machine, record.command, close_for_restore(machine.revision).command)
+    execute(machine, BeginRestore(1, 1))
 
     assert codes(machine, BeginImport(0, machine.revision)) == {ErrorCode.IMPORTING}
     assert codes(machine, LEASE, FinishImport()) == {ErrorCode.BAD_REQUEST}
