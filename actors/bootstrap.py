@@ -85,7 +85,7 @@ class BootstrapActor(StandbyActor):
     def flush(self) -> None:
         """Save the decision to form or join a cluster before any other node learns of it."""
         if self._port.is_bootstrap_permitted:
-            self._bootstrap.permit()
+            self._bootstrap.permit(closed=self._port.starts_closed)
         else:
             self._bootstrap.revoke()
         if self._bootstrap.decision:

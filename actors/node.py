@@ -37,7 +37,7 @@ from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe
 from ..kv.server.server import Server
-from ..kv.state.initial import initial_auth_entry
+from ..kv.state.initial import initial_entries
 from ..kv.state.machine import StateMachine
 from ..messages.client import CounterList
 from ..messages.hello import MemberStage, MemberState, server_of
@@ -250,7 +250,7 @@ class Node:
                     return code
             end_first_start(self._directory.path.parent)
             self._write_initial_membership()
-            self._write_initial_auth()
+            self._write_initial_entries()
             return self._process.run_actors(self._plans())
 
     def close(self) -> None:
@@ -304,16 +304,16 @@ class Node:
         self._saved = saved._replace(base=base)
         self._is_new_cluster = True
 
-    def _write_initial_auth(self) -> None:
-        """Enable authentication in a new cluster's first log entry, if it has an initial admin.
+    def _write_initial_entries(self) -> None:
+        """Write the entries that close a new cluster or enable its authentication, if any.
 
-        Every initial member writes the same committed entry before it first runs Raft, so no client
-        request can precede it.
+        Every initial member writes the same committed entries before it first runs Raft, so no
+        client request can precede them.
         """
         state, saved = self._directory.member.state, self._saved
         is_new = state.stage is MemberStage.INITIAL and saved.hard_state.current_term == 0
-        if is_new and state.initial_admin:
-            entries, hard_state = (initial_auth_entry(state.initial_admin),), HardState(1, 0, 1)
+        if is_new and (entries := initial_entries(state)):
+            hard_state = HardState(1, 0, len(entries))
             self._log_store.write(SYSTEM_REGION, hard_state, None, 1, entries)
             self._saved = PersistentState(*load_region(self._log_store, self._state, SYSTEM_REGION))
 

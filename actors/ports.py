@@ -20,6 +20,7 @@ from ..messages.client import (
     BootstrapRequest,
     ClientReply,
     ClientRequest,
+    ClosedBootstrapRequest,
     Counters,
     CountersRequest,
     ErrorResponse,
@@ -55,6 +56,7 @@ class StandbyPort:
 
     Attributes:
         reason: Why the node cannot serve yet, as reported in its status.
+        starts_closed: Whether the latest permission to bootstrap was for a closed cluster.
     """
 
     def __init__(self, process: NodeProcess, timers: Timers, role: str, reason: str = "") -> None:
@@ -71,6 +73,7 @@ class StandbyPort:
         self._process = process
         self._reason_ticks = 0
         self._permitted_until = 0.0
+        self.starts_closed = False
         self._auditor = Auditor(
             timers, time.time, Containment(InternalErrorLog(process.log).report)
         )
@@ -130,7 +133,7 @@ class StandbyPort:
             return self._status(request.request_id)
         if isinstance(request, CountersRequest) and not request.request_id:
             return Counters(0, VERSION_COUNTERS)  # a client wants only the version
-        if isinstance(request, BootstrapRequest):
+        if isinstance(request, BootstrapRequest | ClosedBootstrapRequest):
             secret = operator_secret(self._key.secret).hex().encode()
             offered = request.secret.encode().split(b",", 1)  # two during a key rotation
             if not any(hmac.compare_digest(each, secret) for each in offered):
@@ -139,6 +142,7 @@ class StandbyPort:
                 self._audit.write(self._auditor.take())
                 return ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
             self._permitted_until = time.monotonic() + PERMIT_S
+            self.starts_closed = isinstance(request, ClosedBootstrapRequest)
             return self._status(request.request_id)
         if isinstance(request, WriteRequest):
             return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")

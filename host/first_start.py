@@ -7,9 +7,12 @@ was copied from elsewhere, has no marker and so is not mistaken for a new one.
 
 from pathlib import Path
 
+from ..net.keys import write_private_file
 from ..platforms import sync_directory
 
 FILE = "first-start"
+
+_CLOSED = "closed\n"
 
 
 def mark_first_start(data: Path) -> None:
@@ -19,6 +22,18 @@ def mark_first_start(data: Path) -> None:
     """
     (data / FILE).touch()
     sync_directory(data)
+
+
+def mark_closed_start(data: Path) -> None:
+    """Like `mark_first_start`, for a cluster that is closed until a backup has been restored."""
+    write_private_file(data / FILE, _CLOSED)
+
+
+def is_closed_start(data: Path) -> bool:
+    try:
+        return (data / FILE).read_text() == _CLOSED
+    except FileNotFoundError:
+        return False
 
 
 def is_first_start(data: Path) -> bool:

@@ -350,6 +350,13 @@ class BootstrapRequest(NamedTuple):
     secret: str  # the operator's secret, hex-encoded
 
 
+class ClosedBootstrapRequest(NamedTuple):
+    """Like `BootstrapRequest`, for a cluster that is closed until a backup has been restored."""
+
+    request_id: Natural
+    secret: str
+
+
 class MembersRequest(NamedTuple):
     """Ask a node to list the cluster's members. The response is `MemberList`."""
 
@@ -552,6 +559,7 @@ ClientRequest = (
     | ClientsRequest
     | PeersRequest
     | BootstrapRequest
+    | ClosedBootstrapRequest
     | DefragmentRequest
 )
 ClientReply = (

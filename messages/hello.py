@@ -55,6 +55,7 @@ class MemberState(NamedTuple):
     stage: MemberStage
     initial_members: InitialMembers  # empty while WAITING
     initial_admin: str = ""  # the `security.initial_admin` that the cluster was bootstrapped with
+    starts_closed: bool = False  # whether the cluster was bootstrapped for a restore
 
 
 def server_of(node: int, member_state: MemberState) -> int:
@@ -93,11 +94,14 @@ class PeerHello(NamedTuple):
     stage: MemberStage
     initial_members: InitialMembers  # while WAITING, the members seen in the last round
     initial_admin: str = ""  # as in `MemberState`
+    starts_closed: bool = False  # likewise; while WAITING, what the sender is permitted to create
 
 
 def encode_hello(hello: PeerHello) -> bytes:
     """Encode a bootstrap handshake message for sending to another node."""
-    return pack((TAG, *hello))
+    # Older versions cannot read the last field, so they take no part in a closed bootstrap.
+    fields = hello if hello.starts_closed else hello[:-1]
+    return pack((TAG, *fields))
 
 
 def is_hello(data: bytes) -> bool:
@@ -113,9 +117,13 @@ def decode_hello(data: bytes) -> PeerHello:
         )
     except ValueError as error:
         raise CodecError("the handshake message is invalid msgpack, or too large") from error
+    if type(array) is tuple and len(array) == len(PeerHello._fields):
+        array = (*array, False)  # `starts_closed` was left out
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
         raise CodecError("the message is not a hello (bootstrap handshake)")
-    _, nodes, source, target, number, is_response, incarnation, stage, members, admin = array
+    _, nodes, source, target, number, is_response, incarnation, stage, members, admin, closed = (
+        array
+    )
     for value, low, high in (
         (nodes, 0, GROUP_MAX),
         (source, 1, INTEGER_MAX),
@@ -129,6 +137,8 @@ def decode_hello(data: bytes) -> PeerHello:
         raise CodecError("handshake message has an invalid `is_response` or `stage` field")
     if type(admin) is not str or not re.fullmatch("([0-9a-f]{64})?", admin):
         raise CodecError("handshake message has an invalid `initial_admin` field")
+    if type(closed) is not bool:
+        raise CodecError("handshake message has an invalid `starts_closed` field")
     header = (nodes, source, target, number)
     return PeerHello(
         *header,
@@ -137,6 +147,7 @@ def decode_hello(data: bytes) -> PeerHello:
         MemberStage(stage),
         parse_initial_members(members),
         admin,
+        closed,
     )
 
 

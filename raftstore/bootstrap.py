@@ -25,6 +25,10 @@ discards any responses from directories that have since been lost.
 
 A node cannot poll a member that it does not know, so rounds cannot prove that no cluster exists.
 Only the operator knows that. Without permission, a node never finishes a round, and can only join.
+
+The permission also says whether the cluster starts closed, for a restore. That determines its first
+log entry, so the members must agree on it even if two operators ask for different things. A round
+therefore counts only nodes that would do the same, and a changed permission restarts the rounds.
 """
 
 from collections.abc import Iterable
@@ -73,6 +77,7 @@ class Bootstrap:
         self.initial_admin = initial_admin
         self.mismatched: set[int] = set()  # nodes whose configuration differs
         self.unlisted: set[int] = set()  # members that are missing from the configuration
+        self._starts_closed = False  # according to the permission
         self._joining = NOBODY
         self._node = node
         self._others = frozenset(others)
@@ -88,19 +93,22 @@ class Bootstrap:
         """The nodes that have not responded in the current round of the startup handshake."""
         return set(self._others - self._responses.keys())
 
-    def permit(self) -> None:
+    def permit(self, *, closed: bool = False) -> None:
         """Record the operator's permission for this node to create a new cluster.
 
         The permission lasts until `revoke` is called or the node restarts.
         """
-        if self.state.stage is MemberStage.WAITING and not self.is_permitted:
+        is_new = not self.is_permitted or closed != self._starts_closed
+        if self.state.stage is MemberStage.WAITING and is_new:
             self.is_permitted = True
+            self._starts_closed = closed
             self._begin_round(previous_round=())  # earlier responses may be arbitrarily old
             self._end_rounds()
 
     def revoke(self) -> None:
         """Undo `permit`: withdraw the operator's permission for this node to create a cluster."""
         self.is_permitted = False
+        self._starts_closed = False
 
     def requests(self, added: Iterable[int] = ()) -> list[PeerHello]:
         """Return the handshake requests to send to the other nodes.
@@ -172,7 +180,11 @@ class Bootstrap:
         if hello.stage is not MemberStage.WAITING:
             is_initial = dict(hello.initial_members).get(self._node) == self.state.incarnation
             stage = MemberStage.INITIAL if is_initial else MemberStage.NEW
-            self._decide(stage, hello.initial_members, hello.initial_admin)
+            self._decide(
+                stage, hello.initial_members, hello.initial_admin, closed=hello.starts_closed
+            )
+            return []
+        if hello.starts_closed != self._starts_closed:
             return []
         self._responses[hello.source] = hello.incarnation
         if self.is_permitted:
@@ -188,7 +200,9 @@ class Bootstrap:
         while not (self.silent or self.decision):
             members = tuple(sorted({**self._responses, self._node: self.state.incarnation}.items()))
             if members == self._previous_round:
-                self._decide(MemberStage.INITIAL, members, self.initial_admin)
+                self._decide(
+                    MemberStage.INITIAL, members, self.initial_admin, closed=self._starts_closed
+                )
                 return
             self._begin_round(members)
 
@@ -207,10 +221,16 @@ class Bootstrap:
         self._responses = {}
         self._number = self._random.getrandbits(ROUND_NUMBER_BITS)
 
-    def _decide(self, stage: MemberStage, members: InitialMembers, admin: str) -> None:
-        self.decision = MemberState(self.state.incarnation, stage, members, admin)
+    def _decide(
+        self, stage: MemberStage, members: InitialMembers, admin: str, *, closed: bool
+    ) -> None:
+        self.decision = MemberState(self.state.incarnation, stage, members, admin, closed)
 
     def _hello(self, target: int, number: int, *, is_response: bool = False) -> PeerHello:
-        incarnation, stage, members, admin = self.state
+        incarnation, stage, members, admin, closed = self.state
+        if stage is MemberStage.WAITING:
+            closed = self._starts_closed
         header = (self._config_digest, self._node, target, number, is_response)
-        return PeerHello(*header, incarnation, stage, members or self._previous_round, admin)
+        return PeerHello(
+            *header, incarnation, stage, members or self._previous_round, admin, closed
+        )

@@ -103,7 +103,8 @@ class MemberFile:
             _check_owner(self.directory, owner, self.identity)
             members = parse_initial_members(fields["initial_members"])
             stage, admin = MemberStage(fields["stage"]), fields["initial_admin"]
-            self.state = MemberState(fields["incarnation"], stage, members, admin)
+            starts_closed = fields.get("starts_closed", False)  # older versions did not write it
+            self.state = MemberState(fields["incarnation"], stage, members, admin, starts_closed)
         except _PARSE_ERRORS as error:
             raise StorageUnusable(
                 f"the identity record in {self.directory} is damaged: {REBUILD_HINT}"

@@ -17,6 +17,7 @@ from ...messages.client import (
     LINEARIZABLE,
     BootstrapRequest,
     ClientRequest,
+    ClosedBootstrapRequest,
     Counters,
     CountersRequest,
     ListedMember,
@@ -269,17 +270,19 @@ class StatusPoller:
             self._send(node, "read", lambda number: ReadRequest(number, LINEARIZABLE, _ANY_READ))
         return node.has_served_read
 
-    def permit_bootstrap(self, name: str) -> bool:
+    def permit_bootstrap(self, name: str, *, closed: bool = False) -> bool:
         """Tell a node that is waiting to bootstrap that it may create a new cluster.
 
         This does not block. The permission soon expires, so call this repeatedly. Returns False if
-        the node has rejected the operator's secret, which authenticates the request.
+        the node has rejected the operator's secret, which authenticates the request. A `closed`
+        cluster serves no keys until a backup has been restored.
         """
         node = self._nodes[name]
         if "bootstrap" not in node.in_flight and node.permitted_at != node.polled_at:
             node.permitted_at = node.polled_at  # once per poll
             secret = self._operator_secret.hex()
-            self._send(node, "bootstrap", partial(BootstrapRequest, secret=secret))
+            request = ClosedBootstrapRequest if closed else BootstrapRequest
+            self._send(node, "bootstrap", partial(request, secret=secret))
         return not node.has_rejected_secret
 
     def close(self) -> None:

@@ -1,29 +1,47 @@
 """`kvorum bootstrap`: create a new cluster from running, empty nodes."""
 
 import time
+from collections.abc import Callable
+from pathlib import Path
 
 import click
 
+from ...backup.file import BackupReader
+from ...backup.restore import restore_target
+from ...client.bulk import BulkClerk
+from ...client.target import operator_target
+from ...cluster.embedded.commands import create_closed, keep_running
 from ...cluster.embedded.directory import is_empty
 from ...cluster.embedded.opening import attach
-from ...cluster.launch.bootstrap import bootstrap_cluster
+from ...cluster.launch.bootstrap import ClusterExistsError, bootstrap_cluster
 from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.status.members import check_identity
 from ...config import ConfigError, seconds
+from ...kv.clerk.op.admin import backup_record
 from ...net.keys import FILE as KEY_FILE
 from ..commands import Command
-from ..output import ExitCode, report, warn
+from ..files import FILE
+from ..output import ExitCode, report, wait_reporter, warn
 from ..termination import if_interrupted
+from .backup_files import open_backup, report_backup, verify_backup
+from .restore import restore_all
 from .selection import cluster_options
 
 NOTICE_DELAY_S = 5.0
 
+UNFINISHED = "the cluster may not be in service yet. It is safe to repeat the command"
+
 
 @click.command(
     cls=Command,
-    examples=["kvorum bootstrap --config /etc/kvorum/config.yaml --data /var/lib/kvorum"],
+    examples=[
+        "kvorum bootstrap --config /etc/kvorum/config.yaml --data /var/lib/kvorum",
+        "kvorum bootstrap --from monday.kvorum",
+        "kvorum bootstrap --from monday.kvorum --embedded --data ./data",
+    ],
     exit_codes={
         ExitCode.OK: "The new cluster is serving.",
-        ExitCode.FAILED: "The bootstrap did not finish in time. It is safe to run it again.",
+        ExitCode.FAILED: "The bootstrap did not finish. It is safe to run it again.",
         ExitCode.INVALID: "The cluster already exists, or the config or cluster.key is wrong.",
     },
 )
@@ -37,34 +55,34 @@ NOTICE_DELAY_S = 5.0
 @click.option(
     "--embedded", is_flag=True, help="Create the first node for `kvorum.open`, in an empty --data."
 )
+@click.option(
+    "--from", "source", type=FILE, metavar="FILE", help="Restore this backup before serving."
+)
 @cluster_options
-@if_interrupted("the cluster may not exist yet. It is safe to repeat the command")
-def bootstrap(selector: Selector, timeout: float, *, embedded: bool) -> None:
+@if_interrupted(UNFINISHED)
+def bootstrap(selector: Selector, timeout: float, source: Path | None, *, embedded: bool) -> None:
     """Create a new cluster from running, empty nodes.
 
     Start every node in the config file, then run this once, on any host that has cluster.key. If
-    the cluster already exists, the command changes nothing.
+    the cluster is already in service, the command changes nothing.
+
+    With --from, the cluster serves no keys until the backup has been restored. If the command is
+    interrupted, repeat it.
     """
     seconds("--timeout", timeout)
-    if embedded:
+    if source is not None:
+        with open_backup(source) as reader:
+            verify_backup(reader)  # first, so that a corrupt backup creates nothing
+            _bootstrap_from(reader, selector, timeout, embedded=embedded)
+    elif embedded:
         _bootstrap_embedded(selector)
-        return
-    cluster = ClusterHandle.select(selector)
-    config = cluster.config
-    if cluster.selector.config is None and not (cluster.data / KEY_FILE).exists():
-        raise ConfigError(
-            f"there is no config file, and no {KEY_FILE} in {cluster.data}: run this in the"
-            " directory that `kvorum init` wrote, or pass --config and --data. For `kvorum.open`,"
-            " pass --embedded and --data"
-        )
-    notice_at, shown = time.monotonic() + NOTICE_DELAY_S, set[str]()
+    else:
+        _bootstrap_empty(selector, timeout)
 
-    def on_wait(obstacle: str) -> None:
-        if obstacle not in shown and time.monotonic() >= notice_at:
-            shown.add(obstacle)
-            warn(f"waiting: {obstacle}")
 
-    leader = bootstrap_cluster(config, timeout, on_wait)
+def _bootstrap_empty(selector: Selector, timeout: float) -> None:
+    config = _select(selector).config
+    leader = bootstrap_cluster(config, timeout, _obstacle_reporter())
     names = [node.name for node in config.nodes]
     report(
         f"bootstrapped cluster {config.cluster} with {', '.join(names)}; {leader} is the leader",
@@ -74,14 +92,78 @@ def bootstrap(selector: Selector, timeout: float, *, embedded: bool) -> None:
 
 
 def _bootstrap_embedded(selector: Selector) -> None:
-    if selector.data is None:
-        raise ConfigError("--embedded needs --data, the directory that the application will open")
-    if not is_empty(selector.data):
-        raise ConfigError(f"the cluster already exists in {selector.data}, so nothing was changed")
-    attach(selector.data).close()
+    data = _embedded_directory(selector)
+    if not is_empty(data):
+        raise ConfigError(f"the cluster already exists in {data}, so nothing was changed")
+    attach(data).close()
     name = ClusterHandle.select(selector).embedded_node
     report(
-        f"bootstrapped a cluster in {selector.data}; `kvorum key export` prints its key",
+        f"bootstrapped a cluster in {data}; `kvorum key export` prints its key",
         nodes=[name],
         leader=name,
     )
+
+
+def _bootstrap_from(
+    reader: BackupReader, selector: Selector, timeout: float, *, embedded: bool
+) -> None:
+    started = time.monotonic()
+    cluster = _ensure_cluster(selector, timeout, embedded=embedded)
+    target = restore_target(operator_target(cluster.config), reader)
+    with (
+        keep_running(cluster, any_member=True),
+        BulkClerk(target, wait_reporter(), timeout) as clerk,
+    ):
+        record = clerk.call(backup_record())
+        if record.is_restoring:
+            restore_all(clerk, reader, UNFINISHED)
+            report_backup("restored", reader.header, reader.summary, started)
+        elif record.has_restored(reader.fingerprint):
+            report("the cluster has already been restored from this backup, so nothing was changed")
+        else:
+            raise ConfigError(
+                "the cluster already exists, so nothing was changed: check it with `kvorum status`."
+                " If it is empty, `kvorum backup restore` can fill it"
+            )
+
+
+def _ensure_cluster(selector: Selector, timeout: float, *, embedded: bool) -> ClusterHandle:
+    """Create a closed cluster, unless one exists. That may be from an earlier attempt."""
+    if embedded:
+        create_closed(_embedded_directory(selector).resolve())
+        return ClusterHandle.select(selector)
+    cluster = _select(selector)
+    try:
+        bootstrap_cluster(cluster.config, timeout, _obstacle_reporter(), closed=True)
+    except ClusterExistsError:
+        check_identity(cluster)
+    return cluster
+
+
+def _select(selector: Selector) -> ClusterHandle:
+    cluster = ClusterHandle.select(selector)
+    if cluster.selector.config is None and not (cluster.data / KEY_FILE).exists():
+        raise ConfigError(
+            f"there is no config file, and no {KEY_FILE} in {cluster.data}: run this in the"
+            " directory that `kvorum init` wrote, or pass --config and --data. For `kvorum.open`,"
+            " pass --embedded and --data"
+        )
+    return cluster
+
+
+def _embedded_directory(selector: Selector) -> Path:
+    if selector.data is None:
+        raise ConfigError("--embedded needs --data, the directory that the application will open")
+    return selector.data
+
+
+def _obstacle_reporter() -> Callable[[str], None]:
+    notice_at = time.monotonic() + NOTICE_DELAY_S
+    shown = set[str]()
+
+    def on_wait(obstacle: str) -> None:
+        if obstacle not in shown and time.monotonic() >= notice_at:
+            shown.add(obstacle)
+            warn(f"waiting: {obstacle}")
+
+    return on_wait

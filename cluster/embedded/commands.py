@@ -1,9 +1,13 @@
 """Runs an embedded node for a command, such as `clerk get`, while its application is stopped."""
 
 from contextlib import AbstractContextManager, closing, nullcontext
+from pathlib import Path
 
+from ...host.first_start import mark_closed_start
+from ...platforms import make_directory
 from ..local.data_directory import DOWN_MARKER, is_attached
 from ..local.handle import ClusterHandle
+from . import directory
 from .attachment import Attachment
 from .errors import OpenError
 from .startup import startup_lock
@@ -32,3 +36,16 @@ def keep_running(
                 " application has it open: run `kvorum node restart`, or stop the application"
             )
         return closing(Attachment(data))
+
+
+def create_closed(data: Path) -> None:
+    """Set up a directory, if it is empty, so that whoever starts its node creates a closed cluster.
+
+    The directory may contain a saved cluster.key, which the cluster then uses.
+    """
+    directory.check(data, None)
+    make_directory(data)
+    with startup_lock(data):
+        if directory.is_empty(data):
+            mark_closed_start(data)
+            directory.create(data)

@@ -87,7 +87,8 @@ def create(data: Path) -> None:
     if (data / keys.FILE).exists() and not first_start.is_first_start(data):
         raise ForeignDirectory(
             f"{data} has the {keys.FILE} of an existing cluster: pass address, join and key to join"
-            " it, or choose an empty directory"
+            " it, restore it with `kvorum bootstrap --embedded --from`, or choose an empty"
+            " directory"
         )
     _make_private(data)
     first_start.mark_first_start(data)

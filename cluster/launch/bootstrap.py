@@ -23,8 +23,16 @@ from ..local.handle import OperationError
 POLL_INTERVAL_S = 0.05
 
 
+class ClusterExistsError(ConfigError):
+    """A bootstrap found that the cluster has already been created."""
+
+
 def bootstrap_cluster(
-    config: Config, timeout_s: float, on_wait: Callable[[str], None] = lambda _: None
+    config: Config,
+    timeout_s: float,
+    on_wait: Callable[[str], None] = lambda _: None,
+    *,
+    closed: bool = False,
 ) -> str:
     """Bootstrap a cluster, wait until it serves requests, and return the name of its leader.
 
@@ -32,9 +40,11 @@ def bootstrap_cluster(
         config: Lists the initial members. Its data directory must contain cluster.key.
         timeout_s: How long to wait for the nodes to start and elect a leader.
         on_wait: Called periodically with what the bootstrap is waiting for.
+        closed: Make the cluster serve no keys until a backup has been restored.
 
     Raises:
-        ConfigError: The cluster already exists, or a node has a different key or identity.
+        ClusterExistsError: The cluster already exists.
+        ConfigError: A node has a different key or identity.
         OperationError: The timeout expired.
     """
     key, deadline = read_key(config.data_directory), time.monotonic() + timeout_s
@@ -53,8 +63,10 @@ def bootstrap_cluster(
             reasons = [status.reason for status in statuses.values()]
             has_begun |= reasons == [AWAITING_BOOTSTRAP] * len(config.nodes)
             if has_begun:
-                _permit(poller, statuses)
+                _permit(poller, statuses, closed=closed)
             obstacle = _obstacle(config, statuses, poller)
+            if closed and has_begun and AWAITING_BOOTSTRAP in reasons:
+                obstacle += "; if a node runs an older version than this command, upgrade it"
             on_wait(obstacle)
             if time.monotonic() >= deadline:
                 raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")
@@ -117,9 +129,9 @@ def _check_nodes(
             raise _already_exists(f"{name} belongs to that cluster")
 
 
-def _permit(poller: StatusPoller, statuses: Mapping[str, Status]) -> None:
+def _permit(poller: StatusPoller, statuses: Mapping[str, Status], *, closed: bool) -> None:
     for name, status in statuses.items():
-        if status.role == MemberStage.WAITING and not poller.permit_bootstrap(name):
+        if status.role == MemberStage.WAITING and not poller.permit_bootstrap(name, closed=closed):
             raise _different_key(name)
 
 
@@ -139,8 +151,8 @@ def _obstacle(config: Config, statuses: Mapping[str, Status], poller: StatusPoll
     return min(reasons, default="the nodes have not elected a leader yet")
 
 
-def _already_exists(evidence: str) -> ConfigError:
-    return ConfigError(
+def _already_exists(evidence: str) -> ClusterExistsError:
+    return ClusterExistsError(
         f"the cluster already exists ({evidence}), so nothing was changed: check it with `kvorum"
         " status`. Empty nodes join it without a bootstrap"
     )

@@ -11,7 +11,7 @@ from ...client.admin.status import (
     Leadership,
 )
 from ...config import NodeAddress, is_loopback
-from ...host.first_start import is_first_start
+from ...host.first_start import is_closed_start, is_first_start
 from ...host.members_file import write_members_file
 from ...host.processes import (
     SERVING_STATES,
@@ -313,9 +313,10 @@ class Supervisor:
         """Allow the nodes to form a new cluster, if all are local and this is their first start."""
         if not self._may_bootstrap():
             return
+        closed = is_closed_start(self._config.data_directory)
         for node in self._status.nodes:
             if node.report and node.report.status.role == MemberStage.WAITING:
-                self._monitor.poller.permit_bootstrap(node.endpoint)
+                self._monitor.poller.permit_bootstrap(node.endpoint, closed=closed)
 
     def _check_startup(self, now: float) -> None:
         if self._is_serving() and self._stragglers_settled(now):

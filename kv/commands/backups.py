@@ -132,7 +132,7 @@ class BeginRestore(NamedTuple):
 
     The fields are those of `RecordRestore`. Returns False if this restore has already begun. Fails
     with NOT_EMPTY if the cluster has keys or spaces, and with IMPORTING if it is closed for other
-    work.
+    work. The fingerprint 0 closes a new cluster for whichever restore begins first.
     """
 
     fingerprint: int

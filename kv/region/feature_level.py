@@ -56,6 +56,8 @@ class FeatureLevelNegotiation:
         """
         if not self._is_new_cluster or not machine.is_unused:
             return False
+        if machine.supported_level <= machine.feature_level:  # nobody would report
+            return False
         if self._waiting_since_ms is None:
             self._waiting_since_ms = now_ms
         silent = machine.membership.servers() - {self._server_id, *self._reports}

@@ -126,7 +126,8 @@ class AdminWriter:
         txn = self._txn
         if txn.backups.is_restoring and txn.backups.restore_fingerprint == fingerprint:
             return False
-        if txn.backups.closed_by:
+        awaits_any_backup = txn.backups.is_restoring and not txn.backups.restore_fingerprint
+        if txn.backups.closed_by and not awaits_any_backup:
             raise Rejected(ErrorCode.IMPORTING)
         spaces = {*txn.catalog.spaces, *txn.regions.spaces} - {DEFAULT_SPACE.name, USERS}
         if spaces or self._machine.keyspaces[DEFAULT_SPACE.database].live_keys:

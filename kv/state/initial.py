@@ -1,11 +1,13 @@
-"""Builds the log entry that enables authentication and creates a new cluster's first user."""
+"""Builds the log entries with which a new cluster starts, before any client's request."""
 
 from ...messages import access
 from ...messages.client import VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
+from ...messages.hello import MemberState
 from ...messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from ...messages.peer import COMMAND, Entry
 from ..commands import encode
+from ..commands.backups import RESTORE_LEVEL, BeginRestore
 from ..commands.command import Key, Name, Value
 from ..commands.put import Put
 from ..commands.spaces import CreateSpace
@@ -14,13 +16,27 @@ from .machine import INITIAL_FEATURE_LEVEL
 SESSION = 1
 
 
-def initial_auth_entry(key_digest: str) -> Entry:
-    """Return the log entry that makes a new cluster start with authentication enabled.
+def initial_entries(state: MemberState) -> tuple[Entry, ...]:
+    """Return a new cluster's first entries, which have term 1. There may be none.
 
-    The entry has term 1 and also adds an administrator. `key_digest` is the hex-encoded digest of
-    the administrator's login key. Each initial member builds the entry itself and all copies must
-    be identical, so the entry must depend on nothing else.
+    Each initial member builds them itself and all copies must be identical, so they must depend
+    only on what the members have agreed on.
     """
+    entries = []
+    if state.starts_closed:
+        entries.append(_closing_entry())
+    if state.initial_admin:
+        entries.append(_auth_entry(state.initial_admin))
+    return tuple(entries)
+
+
+def _closing_entry() -> Entry:
+    close = encode(BeginRestore(fingerprint=0, revision=0))
+    return Entry(1, COMMAND, encode_payload(Payload(RESTORE_LEVEL, 0, 0, (), operations=(close,))))
+
+
+def _auth_entry(key_digest: str) -> Entry:
+    """Enable authentication, and add an administrator whose login key has this hex digest."""
     digest = bytes.fromhex(key_digest)
     salt = access.digest_of(digest).hex()[: access.SALT_DIGITS]
     user = access.User(salt, (digest,), (access.INITIAL_ADMIN,))

@@ -35,6 +35,7 @@ from tests.formats import application, node
 from tests.formats.records import CODECS, describe
 from tests.kv.commands.examples import GOLDEN
 from tests.messages.examples import (
+    CLOSED_HELLO,
     HELLO_REQUEST,
     HELLO_RESPONSE,
     MESSAGES,
@@ -55,7 +56,7 @@ def examples() -> dict[str, list[Any]]:
     claims, retries = {"claim": OpenAttempt(attempt, may_retry=True)}, [Firing(TIME, 2, 3)]
     return {
         "peer message": MESSAGES,
-        "hello": [HELLO_REQUEST, HELLO_RESPONSE],
+        "hello": [HELLO_REQUEST, HELLO_RESPONSE, CLOSED_HELLO],
         "envelope": [envelope.unpack_envelope(frame)],
         "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
         "store status": [

@@ -9,6 +9,7 @@ from kvorum.messages.client import (
     ClientReply,
     ClientRequest,
     ClientsRequest,
+    ClosedBootstrapRequest,
     CloseWatch,
     ContinueWatch,
     Counters,
@@ -136,6 +137,7 @@ MESSAGES = [message for message, _ in GOLDEN]
 
 HELLO_REQUEST = PeerHello(5, 1, 2, 77, False, 11, MemberStage.WAITING, ())
 HELLO_RESPONSE = PeerHello(5, 2, 1, 77, True, 21, MemberStage.INITIAL, ((1, 11), (2, 21)))
+CLOSED_HELLO = HELLO_RESPONSE._replace(starts_closed=True)
 
 UPDATE = WatchUpdate((4, 5), 7, 0, 9, 0, 0, 0, 0)
 EVENTS = WatchEvents(0, 7, 9, (((b"k", 8, 8, 1, b"v", 0), None),), ((66, 0),), (UPDATE,))
@@ -158,6 +160,7 @@ REQUESTS: list[ClientRequest] = [
     ZonesRequest(9),
     DefragmentRequest(9),
     BootstrapRequest(9, "00ff"),
+    ClosedBootstrapRequest(9, "00ff"),
     OpenWatch(5, 100, ((24, b"a", b"b", 1, 0, 0, None),), region=7),
     ContinueWatch(5, 100, 9, region=7),
     CheckWatches(6, region=7),

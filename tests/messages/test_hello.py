@@ -58,6 +58,7 @@ INVALID_VALUES: dict[str, list[object]] = {
     "is_response": [0, None],
     "incarnation": [0, INCARNATION_MAX + 1],
     "stage": ["voter", 1, b"new", {}],
+    "starts_closed": [1, None],
     "initial_admin": [None, "ab", 64 * "g"],
     "initial_members": [
         5,

@@ -110,7 +110,7 @@ def test_one_permitted_node_decides_the_initial_admin_for_all(cluster):
         cluster.start_empty(node, permit=node == 1)
     cluster.nodes[1].initial_admin = "digest"
     cluster.poll(1, 2, 3, times=2)
-    assert {node.state[1:] for node in cluster.nodes.values()} == {
+    assert {node.state[1:4] for node in cluster.nodes.values()} == {
         (MemberStage.INITIAL, ((1, 101), (2, 201), (3, 301)), "digest")
     }
 
@@ -343,3 +343,21 @@ def test_a_single_node_polls_an_unlisted_member_that_contacts_it(cluster):
     wiped.on_member(2)
 
     assert wiped.decision == MemberState(102, MemberStage.NEW, ((1, 101),))
+
+
+@pytest.mark.parametrize("closed", [False, True])
+def test_nodes_bootstrap_only_if_they_agree_whether_the_cluster_starts_closed(cluster, closed):
+    cluster.start_all_empty()
+    cluster.nodes[1].permit(closed=True)
+    cluster.poll(1, 2, 3, times=5)
+    assert {node.state.stage for node in cluster.nodes.values()} == {MemberStage.WAITING}
+
+    for node in cluster.nodes.values():
+        node.permit(closed=closed)
+    cluster.poll(1, times=5)
+    for node in cluster.nodes.values():  # the command is killed once the first node has decided
+        node.revoke()
+    cluster.poll(2, 3)
+
+    outcomes = {(node.state.stage, node.state.starts_closed) for node in cluster.nodes.values()}
+    assert outcomes == {(MemberStage.INITIAL, closed)}
