@@ -60,7 +60,7 @@ $(CHARTS): $(NODES)
 	@touch $@
 
 $(TOOLS): $(TESTERS)
-	@$(INSTALL) etcd,test,dev,bench,docs
+	@$(INSTALL) etcd,cloud,test,dev,bench,docs
 	@touch $@
 
 up: $(NODES)

@@ -8,9 +8,11 @@ with a digest of all preceding bytes. A truncated file has no summary, and a fil
 reordered blocks does not match the digest.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from hashlib import blake2b
+from io import BytesIO
 from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
 from zlib import crc32
@@ -31,11 +33,15 @@ FRAME_BYTES_MAX = VALUE_BYTES_LIMIT + 1024 * 1024
 COMPRESSION_LEVEL = 1
 """Level 3 takes up to three times as long, and saves at most about 5%."""
 
+PEEK_BYTES = 4096
+"""Enough for a header, and for most summaries."""
+
 HEADER, BLOCK, SUMMARY = 1, 2, 3
 
 _FRAME_HEADER = Struct(">BII")
 _KIND_AND_LENGTH = Struct(">BI")
 _DIGEST_BYTES = 32
+_ZSTD_MAGIC = re.compile(re.escape(zstandard.FRAME_HEADER))
 _BBOLT_MAGIC = bytes.fromhex("edda0ced")  # in an etcd snapshot, where a backup's signature ends
 
 
@@ -68,6 +74,11 @@ class BackupHeader(NamedTuple):
             return round(datetime.fromisoformat(self.created_at).timestamp() * 1e6)
         except ValueError:
             return None
+
+    @property
+    def time(self) -> datetime:
+        """`created_at`, or the start of 1970 if it is malformed."""
+        return datetime.fromtimestamp((self.created_at_us or 0) / 1e6, UTC)
 
 
 class BackupBlock(NamedTuple):
@@ -182,37 +193,20 @@ class BackupReader:
     """Reads a backup from a seekable file, and raises `BackupError` if it is corrupt.
 
     Attributes:
+        name: The file's path or URL, for messages.
         header: Which cluster was backed up, and when.
         fingerprint: A 32-bit number that distinguishes this backup from others.
         block_count: The number of blocks.
         summary: What the backup contains.
     """
 
-    def __init__(self, file: BinaryIO) -> None:
-        self._file = file
-        self._name = getattr(file, "name", "the file")
+    def __init__(self, file: BinaryIO, name: str = "") -> None:
+        self.name = name or str(getattr(file, "name", "the file"))
         if not file.seekable():
-            raise BackupError(f"{self._name} is a pipe: copy the backup to a file first")
-        signature = file.read(len(MAGIC + VERSION))
-        if (signature + file.read(len(_BBOLT_MAGIC))).endswith(_BBOLT_MAGIC):
-            raise BackupError(
-                f"{self._name} is an etcd snapshot, not a Kvorum backup. To restore it, run"
-                f" `kvorum etcd import {self._name}`"
-            )
-        file.seek(len(signature))
-        if not signature.startswith(MAGIC):
-            raise BackupError(f"{self._name} is not a backup")
-        if signature != MAGIC + VERSION:
-            found = signature.removeprefix(MAGIC).decode(errors="replace").strip()
-            raise BackupError(
-                f"{self._name} has the unsupported format version {found}, but Kvorum {__version__}"
-                f" reads version {VERSION.decode().strip()}: upgrade Kvorum"
-            )
-        frame = self._read_frame()
-        if frame.kind != HEADER:
-            raise self._corrupt("the header is missing")
-        self.header = BackupHeader._make(_decode(self._decompress(frame)))
-        self.fingerprint = frame.crc or 1  # 0 means no backup
+            raise BackupError(f"{self.name} is a pipe: copy the backup to a file first")
+        self._file = file
+        self._frames = _FrameReader(file, self.name)
+        self.header, self.fingerprint = self._frames.read_header()
         self._blocks_offset = file.tell()
         self.block_count, self.summary = self._skip_to_summary()
         self._locations: list[_BlockLocation] | None = None  # once the file has been verified
@@ -222,7 +216,7 @@ class BackupReader:
         locations = []
         offset = self._blocks_offset
         for frame in self._block_frames():
-            space, _, items = _decode(self._decompress(frame))
+            space, _, items = _decode(self._frames.decompress(frame))
             first_key = Entry(*items[0]).key if items else b""
             last_key = Entry(*items[-1]).key if items else b""
             locations.append(_BlockLocation(offset, space, first_key, last_key))
@@ -260,66 +254,129 @@ class BackupReader:
 
     def _block_at(self, offset: int) -> BackupBlock:
         self._file.seek(offset)
-        return self._decode_block(self._read_frame())
+        return self._decode_block(self._frames.read_frame())
 
     def _block_frames(self) -> Iterator[_Frame]:
         self._file.seek(0)
         digest = blake2b(self._file.read(self._blocks_offset), digest_size=_DIGEST_BYTES)
         for _ in range(self.block_count):
-            frame = self._read_frame()
+            frame = self._frames.read_frame()
             digest.update(_FRAME_HEADER.pack(frame.kind, len(frame.payload), frame.crc))
             digest.update(frame.payload)
             yield frame
-        if self._decompress(self._read_frame())[:_DIGEST_BYTES] != digest.digest():
-            raise self._corrupt("blocks are missing, duplicated or out of order")
+        if self._frames.decompress(self._frames.read_frame())[:_DIGEST_BYTES] != digest.digest():
+            raise self._frames.corrupt("blocks are missing, duplicated or out of order")
 
     def _decode_block(self, frame: _Frame) -> BackupBlock:
-        space, options, items = _decode(self._decompress(frame))
+        space, options, items = _decode(self._frames.decompress(frame))
         return BackupBlock(space, options, tuple(Entry(*item) for item in items))
 
     def _skip_to_summary(self) -> tuple[int, BackupSummary]:
         count = 0
-        while (header := self._read_frame_header())[0] == BLOCK:
+        while (header := self._frames.read_frame_header())[0] == BLOCK:
             self._file.seek(header[1], 1)
             count += 1
         self._file.seek(-_FRAME_HEADER.size, 1)
-        frame = self._read_frame()
+        frame = self._frames.read_frame()
         if frame.kind != SUMMARY or self._file.read(1):
-            raise self._corrupt(f"unexpected data after block {count}")
-        try:
-            spaces, leased, expiring = _decode(self._decompress(frame)[_DIGEST_BYTES:])
-            return count, BackupSummary(tuple(map(_decode_space, spaces)), leased, expiring)
-        except (TypeError, ValueError):
-            raise self._corrupt("the summary is malformed") from None
+            raise self._frames.corrupt(f"unexpected data after block {count}")
+        return count, self._frames.decode_summary(frame)
 
-    def _read_frame_header(self) -> tuple[int, int, int]:
+
+Verify = Callable[[BackupReader], None]
+"""Reads a whole backup, and raises `BackupError` if it is corrupt."""
+
+ReadRange = Callable[[int, int], bytes]
+"""Returns a file's bytes from one offset up to another."""
+
+
+def peek_header(read: ReadRange, size: int, name: str) -> tuple[BackupHeader, int]:
+    """Return the header and the fingerprint of a file of `size` bytes, from its start alone."""
+    return _FrameReader(BytesIO(read(0, min(size, PEEK_BYTES))), name).read_header()
+
+
+def peek_summary(read: ReadRange, size: int, name: str) -> BackupSummary:
+    """Return a file's summary from its end alone, by finding the frame that ends with the file.
+
+    Skipping from block to block, as `BackupReader` does, would take a request for each in a bucket.
+    """
+    for tail_bytes in (PEEK_BYTES, 64 * PEEK_BYTES, _FRAME_HEADER.size + FRAME_BYTES_MAX):
+        tail = read(max(0, size - tail_bytes), size)
+        # Every payload starts with zstd's magic number.
+        for payload in _ZSTD_MAGIC.finditer(tail, _FRAME_HEADER.size):
+            start = payload.start()
+            kind, length, crc = _FRAME_HEADER.unpack_from(tail, start - _FRAME_HEADER.size)
+            if kind == SUMMARY and start + length == len(tail) and crc == _crc(kind, tail[start:]):
+                frames = _FrameReader(BytesIO(tail[start - _FRAME_HEADER.size :]), name)
+                return frames.decode_summary(frames.read_frame())
+    raise BackupError(f"{name} is corrupt: the file is truncated, or its summary is damaged")
+
+
+class _FrameReader:
+    """Reads and checks the frames at a file's current position."""
+
+    def __init__(self, file: BinaryIO, name: str) -> None:
+        self._file = file
+        self._name = name
+
+    def read_header(self) -> tuple[BackupHeader, int]:
+        """Check the signature, and return the backup's header and fingerprint."""
+        signature = self._file.read(len(MAGIC + VERSION))
+        if (signature + self._file.read(len(_BBOLT_MAGIC))).endswith(_BBOLT_MAGIC):
+            raise BackupError(
+                f"{self._name} is an etcd snapshot, not a Kvorum backup. To restore it, run"
+                f" `kvorum etcd import {self._name}`"
+            )
+        self._file.seek(len(signature))
+        if not signature.startswith(MAGIC):
+            raise BackupError(f"{self._name} is not a backup")
+        if signature != MAGIC + VERSION:
+            found = signature.removeprefix(MAGIC).decode(errors="replace").strip()
+            raise BackupError(
+                f"{self._name} has the unsupported format version {found}, but Kvorum {__version__}"
+                f" reads version {VERSION.decode().strip()}: upgrade Kvorum"
+            )
+        frame = self.read_frame()
+        if frame.kind != HEADER:
+            raise self.corrupt("the header is missing")
+        header = BackupHeader._make(_decode(self.decompress(frame)))
+        return header, frame.crc or 1  # 0 means no backup
+
+    def decode_summary(self, frame: _Frame) -> BackupSummary:
+        try:
+            spaces, leased, expiring = _decode(self.decompress(frame)[_DIGEST_BYTES:])
+            return BackupSummary(tuple(map(_decode_space, spaces)), leased, expiring)
+        except (TypeError, ValueError):
+            raise self.corrupt("the summary is malformed") from None
+
+    def read_frame_header(self) -> tuple[int, int, int]:
         data = self._file.read(_FRAME_HEADER.size)
         if len(data) < _FRAME_HEADER.size:
-            raise self._corrupt("the file is truncated")
+            raise self.corrupt("the file is truncated")
         kind, length, crc = _FRAME_HEADER.unpack(data)
         if length > FRAME_BYTES_MAX:
-            raise self._corrupt(f"the frame at byte {self._file.tell()} is too large")
+            raise self.corrupt(f"the frame at byte {self._file.tell()} is too large")
         return kind, length, crc
 
-    def _read_frame(self) -> _Frame:
+    def read_frame(self) -> _Frame:
         offset = self._file.tell()
-        kind, length, crc = self._read_frame_header()
+        kind, length, crc = self.read_frame_header()
         payload = self._file.read(length)
         if len(payload) < length:
-            raise self._corrupt("the file is truncated")
+            raise self.corrupt("the file is truncated")
         if crc != _crc(kind, payload):
-            raise self._corrupt(f"checksum mismatch in the frame at byte {offset}")
+            raise self.corrupt(f"checksum mismatch in the frame at byte {offset}")
         return _Frame(kind, crc, payload)
 
-    def _decompress(self, frame: _Frame) -> bytes:
+    def decompress(self, frame: _Frame) -> bytes:
         try:
             if 0 < zstandard.frame_content_size(frame.payload) <= FRAME_BYTES_MAX:
                 return zstandard.ZstdDecompressor().decompress(frame.payload)
         except zstandard.ZstdError:
-            raise self._corrupt("part of the file cannot be decompressed") from None
-        raise self._corrupt("part of the file is too large to decompress")
+            raise self.corrupt("part of the file cannot be decompressed") from None
+        raise self.corrupt("part of the file is too large to decompress")
 
-    def _corrupt(self, reason: str) -> BackupError:
+    def corrupt(self, reason: str) -> BackupError:
         return BackupError(f"{self._name} is corrupt: {reason}")
 
 

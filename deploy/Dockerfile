@@ -4,7 +4,7 @@ FROM python:3.11 AS build
 COPY . /src
 # pyproject.toml bounds the versions of the dependencies.
 # hadolint ignore=DL3013
-RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir '/src[etcd]'
+RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir '/src[cloud,etcd]'
 
 FROM python:3.11-slim
 COPY --from=build /opt/kvorum /opt/kvorum

@@ -3,8 +3,9 @@
 import os
 import signal
 import time
-from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -12,9 +13,10 @@ from typing import BinaryIO
 
 import click
 
+from ...backup.catalog import NewBackup
 from ...backup.create import Backup
-from ...backup.directory import BackupDirectory
 from ...backup.file import BackupError, BackupSummary
+from ...backup.location import Location, is_bucket_url, open_location
 from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
@@ -25,8 +27,6 @@ from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
 from ..durations import parse_duration
 from ..files import (
-    FILE,
-    OUTPUT_DIRECTORY,
     STANDARD_STREAM,
     atomic_output,
     is_standard_output,
@@ -35,7 +35,20 @@ from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
 from ..progress import KeyCounter
 from ..termination import if_interrupted, on_termination
-from .backup_files import backup_fields, display_name, open_backup, report_backup, verify_backup
+from .backup_files import backup_fields, display_name, report_backup, verify_backup
+from .backup_sources import (
+    PATH_OR_URL,
+    backups_in,
+    before_option,
+    check_path_or_url,
+    describe_backup,
+    file_or_location_argument,
+    format_backups,
+    is_location,
+    open_backup,
+    split_url,
+    verified_backup,
+)
 from .connection import client_target, keep_node_running
 from .restore import restore
 from .selection import cluster_options
@@ -59,9 +72,13 @@ def backup() -> None:
 
 
 @backup.command(
-    examples=["kvorum backup create monday.kvorum", "kvorum backup create - | ssh vault 'cat > b'"]
+    examples=[
+        "kvorum backup create monday.kvorum",
+        "kvorum backup create s3://backups/monday.kvorum",
+        "kvorum backup create - | ssh vault 'cat > b'",
+    ]
 )
-@click.argument("file", type=FILE)
+@file_or_location_argument
 @_fast_option
 @_without_option
 @cluster_options
@@ -70,44 +87,60 @@ def backup() -> None:
 def create(
     selector: Selector,
     connection: ConnectionOptions,
-    file: Path,
+    file_or_location: str,
     without: tuple[str, ...],
     *,
     fast: bool,
 ) -> None:
-    """Back up a running cluster to FILE.
+    """Back up a running cluster to a file, a directory or a bucket.
 
     The backup is a consistent snapshot of all spaces, which never contains only part of a
-    transaction. FILE can be - for standard output.
+    transaction. The file can be - for standard output. An s3://, gs:// or az:// URL names a file if
+    it ends in .kvorum. In a location, the file is named as by `kvorum backup run`.
     """
     started = time.monotonic()
+    start = partial(Backup, without=[os.fsencode(space) for space in without], fast=fast)
+    if is_location(file_or_location):
+        location = open_location(file_or_location)
+        with keep_node_running(selector, connection):
+            _add_backup(client_target(selector, connection), start, location)
+        return
+    file = file_or_location
+    output = _upload(*split_url(file)) if is_bucket_url(file) else atomic_output(Path(file))
     with (
         keep_node_running(selector, connection),
         BulkClerk(client_target(selector, connection), wait_reporter()) as clerk,
     ):
-        job = Backup(clerk, [os.fsencode(space) for space in without], fast=fast)
-        summary = _write(job, atomic_output(file), file)
+        job = start(clerk)
+        summary = _write(job, output, file)
         _record(job, clerk)
-    report_backup("backed up", job.header, summary, started, stderr=is_standard_output(file))
+    report_backup("backed up", job.header, summary, started, stderr=is_standard_output(Path(file)))
     _warn_of_limitations(job)
 
 
 @backup.command(
     examples=[
         "kvorum backup run /var/backups/kvorum --keep 7              # from a timer or a CronJob",
-        "kvorum backup run /var/backups/kvorum --keep 28 --every 6h",
+        "kvorum backup run s3://backups/prod --keep 24 --keep-daily 7 --every 1h",
     ],
     exit_codes={
         ExitCode.OK: "Success. With --every: stopped by SIGTERM or SIGHUP.",
         ExitCode.FAILED: "The backup failed, or an old one could not be deleted.",
     },
 )
-@click.argument("directory", type=OUTPUT_DIRECTORY)
+@click.argument("path_or_url", metavar="LOCATION", type=PATH_OR_URL, callback=check_path_or_url)
 @click.option(
     "--keep",
     type=click.IntRange(min=1),
     metavar="N",
     help="Delete all but the newest N backups. Default: keep all.",
+)
+@click.option(
+    "--keep-daily",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Also keep the last backup of each of the latest N days (UTC) that have one."
+    " Without --keep, keep only those.",
 )
 @click.option(
     "--every",
@@ -123,20 +156,29 @@ def create(
 def run(
     selector: Selector,
     connection: ConnectionOptions,
-    directory: Path,
+    path_or_url: str,
     keep: int | None,
+    keep_daily: int | None,
     every: float | None,
     without: tuple[str, ...],
     *,
     fast: bool,
 ) -> None:
-    """Add a verified backup to DIRECTORY, and delete old ones.
+    """Add a verified backup to LOCATION, and delete old ones.
+
+    LOCATION is a directory, or a bucket's URL: s3://BUCKET/PATH, gs://... or az://...
 
     Only backups that this command made of the same cluster are deleted, and only after the new one
     has been verified.
     """
-    if directory == STANDARD_STREAM:
-        raise ConfigError("DIRECTORY cannot be `-`: use `kvorum backup create -` for a pipe")
+    if Path(path_or_url) == STANDARD_STREAM:
+        raise ConfigError("LOCATION cannot be `-`: use `kvorum backup create -` for a pipe")
+    is_new_directory = not is_bucket_url(path_or_url) and not Path(path_or_url).exists()
+    if not (is_new_directory or is_location(path_or_url)):
+        raise ConfigError(
+            f"{path_or_url} is a file: name a location, or use `kvorum backup create`"
+        )
+    location = open_location(path_or_url)
     start = partial(Backup, without=[os.fsencode(space) for space in without], fast=fast)
     is_interactive = (
         connection.user
@@ -148,13 +190,13 @@ def run(
         # The members and the keys may have changed, but a password can be read only once.
         current = target if is_interactive else client_target(selector, connection)
         with keep_node_running(selector, connection):
-            _add_backup(current, start, directory, keep)
+            _add_backup(current, start, location, keep, keep_daily)
 
     with _exit_on_termination(ExitCode.OK if every else ExitCode.FAILED):
         target = client_target(selector, connection)
         if every is None:
             with keep_node_running(selector, connection):
-                _add_backup(target, start, directory, keep)
+                _add_backup(target, start, location, keep, keep_daily)
         else:
             _repeat(back_up_again, every)
 
@@ -162,13 +204,22 @@ def run(
 backup.add_command(restore)
 
 
-@backup.command(examples=["kvorum backup inspect monday.kvorum"])
-@click.argument("file", type=FILE)
-def inspect(file: Path) -> None:
-    """Summarize a backup without reading all of it."""
-    with open_backup(file) as reader:
+@backup.command(
+    examples=["kvorum backup inspect monday.kvorum", "kvorum backup inspect s3://backups/prod"]
+)
+@file_or_location_argument
+@before_option
+def inspect(file_or_location: str, before: datetime | None) -> None:
+    """Summarize a backup, or list those in a location, without verifying them.
+
+    The list ends with the newest data.
+    """
+    if is_location(file_or_location):
+        _report_location(open_location(file_or_location), before)
+        return
+    with open_backup(file_or_location, before) as reader:
         header, summary = reader.header, reader.summary
-    cluster_id, cluster, revision, created_at = header
+    cluster_id, cluster, revision, _ = header
     table = format_table(
         ("SPACE", "KEYS", "BYTES", "HISTORY", "MAX VALUE"),
         [
@@ -187,25 +238,53 @@ def inspect(file: Path) -> None:
             regions = len(space.sharding.boundaries) + 1
             name = display_name(space)
             table += f"\n{name} is sharded; regions, each at its own revision: {regions:,}"
-    title = f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, created {created_at}"
+    title = (
+        f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, {describe_backup(reader)}"
+    )
     report(f"{title}\n{table}", stderr=False, done=True, **backup_fields(header, summary))
 
 
 @backup.command(
-    examples=["kvorum backup verify monday.kvorum"],
+    examples=["kvorum backup verify monday.kvorum", "kvorum backup verify s3://backups/prod"],
     exit_codes={ExitCode.FAILED: "The backup is corrupt or incomplete."},
 )
-@click.argument("file", type=FILE)
+@file_or_location_argument
+@before_option
 @if_interrupted("the backup has not been verified. Repeat the command")
-def verify(file: Path) -> None:
-    """Read a whole backup and check its integrity."""
+def verify(file_or_location: str, before: datetime | None) -> None:
+    """Read a whole backup and check its integrity.
+
+    In a directory or a bucket, this checks the backup with the newest data, as a restore would.
+    """
     started = time.monotonic()
-    with open_backup(file) as reader:
-        verify_backup(reader)
-    report_backup("verified", reader.header, reader.summary, started)
+    with verified_backup(file_or_location, before) as reader:
+        report_backup(
+            "verified", reader.header, reader.summary, started, files={"file": reader.name}
+        )
 
 
-def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: Path) -> BackupSummary:
+def _report_location(location: Location, before: datetime | None) -> None:
+    backups = backups_in(location, before)
+    rows = []
+    for each in backups:
+        row: dict[str, object] = {"file": location.path_of(each.name)}
+        if each.header and each.summary:
+            row |= backup_fields(each.header, each.summary)
+        else:
+            row["problem"] = each.problem
+            warn(each.problem)
+        rows.append(row)
+    report(format_backups(location, backups), backups=rows)
+
+
+@contextmanager
+def _upload(bucket: Location, name: str) -> Iterator[BinaryIO]:
+    with bucket.stage(name) as output:
+        yield output
+        bucket.publish(output, name, verify_backup)
+
+
+def _write(job: Backup, output: AbstractContextManager[BinaryIO], path: str) -> BackupSummary:
     try:
         with output as file, KeyCounter(description="Backing up") as bar:
             bar.count_in_background(job.count)
@@ -232,24 +311,29 @@ def _warn_of_limitations(job: Backup) -> None:
 
 
 def _add_backup(
-    target: Target, start: Callable[[Clerk], Backup], path: Path, keep: int | None
+    target: Target,
+    start: Callable[[Clerk], Backup],
+    location: Location,
+    keep: int | None = None,
+    keep_daily: int | None = None,
 ) -> None:
     started = time.monotonic()
     with BulkClerk(target, wait_reporter()) as clerk:
         job = start(clerk)
-        directory = BackupDirectory(path, job.header)
-        with _before_termination(directory.discard):
-            summary = _write(job, directory.add(verify_backup), path)
+        new = NewBackup(location, job.header)
+        with _before_termination(location.discard):
+            summary = _write(job, new.add(verify_backup), str(location))
         _record(job, clerk)
+    created = location.path_of(new.name)
     try:
-        deleted, skipped = directory.prune(keep) if keep else ([], [])
+        deleted, skipped = new.prune(keep or 1, keep_daily or 0) if keep or keep_daily else ([], [])
     except OSError as error:
         raise OperationError(
-            f"created {directory.file}, but cannot delete old backups: {describe_error(error)}"
+            f"created {created}, but cannot delete old backups: {describe_error(error)}"
         ) from None
-    details = f"\ncreated and verified {directory.file}"
+    details = f"\ncreated and verified {created}"
     details += "".join(f"\ndeleted {file}" for file in deleted)
-    files = {"file": str(directory.file), "deleted": list(map(str, deleted))}
+    files = {"file": created, "deleted": deleted}
     report_backup("backed up", job.header, summary, started, details, files)
     _warn_of_limitations(job)
     for reason in skipped:

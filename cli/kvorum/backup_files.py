@@ -1,22 +1,11 @@
-"""How the commands open, verify and describe a backup file."""
+"""How the commands verify and describe a backup file."""
 
 import time
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Mapping
 
 from ...backup.file import BackupHeader, BackupReader, BackupSummary, SpaceSummary
-from ..files import (
-    seekable_input,
-)
 from ..output import report
 from ..progress import KeyCounter
-
-
-@contextmanager
-def open_backup(path: Path) -> Iterator[BackupReader]:
-    with seekable_input(path) as file:
-        yield BackupReader(file)
 
 
 def verify_backup(reader: BackupReader) -> None:

@@ -4,7 +4,7 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
+from datetime import datetime
 from typing import Any
 
 import click
@@ -21,14 +21,12 @@ from ...config import ConfigError
 from ...kv.clerk.op.admin import backup_record
 from ..commands import Command
 from ..confirmation import confirm_whole_space
-from ..files import (
-    FILE,
-)
 from ..options import ConnectionOptions, connection_options
 from ..output import report, wait_reporter, warn
 from ..progress import KeyCounter, spinner
 from ..termination import if_interrupted
-from .backup_files import open_backup, report_backup, verify_backup
+from .backup_files import report_backup
+from .backup_sources import before_option, file_or_location_argument, verified_backup
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
@@ -55,7 +53,8 @@ SKIPPED = {
         "kvorum backup restore monday.kvorum --region 12   # after `region recover --empty`",
     ],
 )
-@click.argument("file", type=FILE)
+@file_or_location_argument
+@before_option
 @click.option("--space", metavar="NAME", help="Only add the missing keys of this space.")
 @click.option(
     "--prefix",
@@ -80,7 +79,8 @@ SKIPPED = {
 def restore(  # noqa: PLR0913
     selector: Selector,
     connection: ConnectionOptions,
-    file: Path,
+    file_or_location: str,
+    before: datetime | None,
     space: str | None,
     prefix: str | None,
     region: int | None,
@@ -110,11 +110,10 @@ def restore(  # noqa: PLR0913
     unfinished = RESTORE_UNFINISHED if closes else MERGE_UNFINISHED
     with (
         if_interrupted("nothing was written" if dry_run else unfinished),
-        open_backup(file) as reader,
+        verified_backup(file_or_location, before) as reader,
         keep_node_running(selector, connection, any_member=True),
         BulkClerk(restore_target(target, reader) if closes else target, wait_reporter()) as clerk,
     ):
-        verify_backup(reader)  # first, so that a corrupt backup changes nothing
         if region:
             selection = Selection.of_region(clerk, reader, region)
         if selection:
