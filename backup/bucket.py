@@ -15,7 +15,8 @@ from typing import BinaryIO
 from obstore.exceptions import BaseError, PermissionDeniedError
 from obstore.store import from_url
 
-from .file import BackupError, BackupReader, Verify
+from ..config import ConfigError
+from .file import BackupError, BackupReader, LocationError, Verify
 
 PART_BYTES = 5 * 1024 * 1024
 PARTS_MAX = 10_000
@@ -35,10 +36,12 @@ class Bucket:
 
     def __init__(self, url: str) -> None:
         self._url = url.rstrip("/")
+        if url.startswith("s3:"):
+            _check_aws_variables()
         try:
             self._store = from_url(self._url, retry_config={"retry_timeout": RETRY_TIME})
         except (BaseError, ValueError):
-            raise BackupError(
+            raise ConfigError(
                 f"cannot use {self}: check the URL, and that the provider's environment variables"
                 " are complete and valid"
             ) from None
@@ -113,6 +116,15 @@ class Bucket:
             yield self.read(name, start, min(size, start + PART_BYTES))
 
 
+def _check_aws_variables() -> None:
+    """Refuse two common mistakes, which make obstore panic instead of raising an error."""
+    for name, value in os.environ.items():
+        if name.startswith("AWS_") and value != value.strip():
+            raise ConfigError(f"{name} starts or ends with a space or a line break: remove it")
+        if name.startswith("AWS_ENDPOINT") and not value.startswith(("https://", "http://")):
+            raise ConfigError(f"{name} must start with https:// or http://")
+
+
 @contextmanager
 def _os_errors(url: str) -> Iterator[None]:
     """Replace obstore's errors, which quote requests and responses that may contain credentials."""
@@ -123,7 +135,7 @@ def _os_errors(url: str) -> Iterator[None]:
     except PermissionDeniedError as error:
         raise PermissionError(errno.EACCES, _explain(str(error)), url) from None
     except (BaseError, ValueError) as error:
-        raise ConnectionError(errno.EIO, _explain(str(error)), url) from None
+        raise LocationError(errno.EIO, _explain(str(error)), url) from None
 
 
 def _explain(error: str) -> str:

@@ -22,6 +22,7 @@ from .file import (
     BackupHeader,
     BackupReader,
     BackupSummary,
+    LocationError,
     Verify,
     peek_header,
     peek_summary,
@@ -70,9 +71,13 @@ class Listed(NamedTuple):
         return {space.name: space.sharding.revision for space in spaces if space.sharding}
 
     @property
-    def revisions(self) -> tuple[int, int]:
-        """The cluster's revision, and a total for the sharded spaces, which do not raise it."""
-        return self.header.revision if self.header else 0, sum(self.sharded_revisions.values())
+    def rank(self) -> tuple[int, bool]:
+        """The cluster's revision, and whether it has sharded spaces.
+
+        Nothing in a sharded space raises the cluster's revision, so a cluster with all of its keys
+        there has the same one as an emptied cluster.
+        """
+        return self.header.revision if self.header else 0, bool(self.sharded_revisions)
 
     def is_ahead_of(self, other: "Listed") -> bool:
         """Return whether this backup has writes that the other one's cluster had not seen.
@@ -82,11 +87,11 @@ class Listed(NamedTuple):
         """
         ours, theirs = self.sharded_revisions, other.sharded_revisions
         is_space_ahead = any(ours[space] > theirs[space] for space in ours.keys() & theirs.keys())
-        return is_space_ahead or self.revisions > other.revisions
+        return is_space_ahead or self.rank > other.rank
 
 
 def list_backups(location: Location, prefix: str = "") -> list[Listed]:
-    """Return the backups whose names start with `prefix`, from the oldest data to the newest."""
+    """Return the backups whose names start with `prefix`, ordered by rank and date."""
     sizes = {
         name: size
         for name, size in location.sizes().items()
@@ -95,7 +100,7 @@ def list_backups(location: Location, prefix: str = "") -> list[Listed]:
     with ThreadPoolExecutor(PARALLEL_READS) as pool:
         found = [each for each in pool.map(partial(_peek, location), sizes, sizes.values()) if each]
     # Dates break ties, because files that were collected from several hosts have unrelated numbers.
-    return sorted(found, key=lambda each: (each.revisions, each.created_at, each.name))
+    return sorted(found, key=lambda each: (each.rank, each.created_at, each.name))
 
 
 def _peek(location: Location, name: str, size: int) -> Listed | None:
@@ -106,7 +111,7 @@ def _peek(location: Location, name: str, size: int) -> Listed | None:
         return listed._replace(summary=peek_summary(read, size, path))
     except FileNotFoundError:  # a concurrent run has deleted it
         return None
-    except ConnectionError:
+    except LocationError:
         raise
     except OSError as error:
         return listed._replace(problem=f"cannot read {path}: {error.strerror}")
@@ -122,21 +127,29 @@ def choose_newest(backups: list[Listed]) -> Listed:
     """
     if len({each.header.cluster_id for each in backups if each.header}) > 1:
         raise BackupError("the location has backups of several clusters")
-    newest = backups[-1]
+    intact = [each for each in backups if not each.problem]
+    if not intact:
+        raise BackupError(backups[-1].problem)
+    newest = _last_that_lacks_nothing(intact)
     for each in reversed(backups):
         if each.problem and _may_be_as_new(each, newest):
             raise BackupError(each.problem)
-        if each.is_ahead_of(newest):
-            raise BackupError(
-                f"{newest.name} has the highest revision, but {each.name} has a higher one in a"
-                " sharded space, so the cluster may have lost its data between them"
-            )
     return newest
 
 
+def _last_that_lacks_nothing(backups: list[Listed]) -> Listed:
+    for candidate in reversed(backups):
+        if not any(each.is_ahead_of(candidate) for each in backups):
+            return candidate
+    raise BackupError(
+        "no backup has the highest revision in every space, so the cluster may have lost its data"
+        " between two of them"
+    )
+
+
 def _may_be_as_new(damaged: Listed, newest: Listed) -> bool:
-    if damaged.header and newest.header and damaged.header.revision < newest.header.revision:
-        return False
+    if damaged.header and newest.header and damaged.header.revision != newest.header.revision:
+        return damaged.header.revision > newest.header.revision
     is_numbered_later = damaged.sequence > newest.sequence > 0
     return is_numbered_later or damaged.created_at >= newest.created_at
 
@@ -192,7 +205,7 @@ class NewBackup:
         survive only in that file.
         """
         backups = list(filter(self._is_own, list_backups(self._location, self._prefix)))
-        backups.sort(key=lambda each: (each.revisions, each.sequence))
+        backups.sort(key=lambda each: (each.rank, each.sequence))
         pruned = Pruned([], [each.problem for each in backups if each.problem])
         backups = [each for each in backups if not each.problem]
         new = next((each for each in backups if each.name == self.name), None)

@@ -131,6 +131,10 @@ class BackupError(Exception):
     """A backup could not be created, read or restored."""
 
 
+class LocationError(OSError):
+    """A bucket cannot be used, as in an outage. This says nothing about the backups in it."""
+
+
 class _Frame(NamedTuple):
     kind: int
     crc: int

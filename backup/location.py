@@ -15,7 +15,7 @@ SCHEMES = "s3", "gs", "az"
 class Location(Protocol):
     """The file operations that `catalog.py` needs.
 
-    They raise `OSError`. A `ConnectionError` concerns the whole location, not just one file.
+    They raise `OSError`. A `LocationError` concerns the whole location, not just one file.
     """
 
     has_lock: bool

@@ -210,10 +210,7 @@ backup.add_command(restore)
 @file_or_location_argument
 @before_option
 def inspect(file_or_location: str, before: datetime | None) -> None:
-    """Summarize a backup, or list those in a location, without verifying them.
-
-    The list ends with the newest data.
-    """
+    """Summarize a backup, or list those in a location, without verifying them."""
     if is_location(file_or_location):
         _report_location(open_location(file_or_location), before)
         return

@@ -11,6 +11,7 @@ from ...backup.catalog import SUFFIX, Listed, choose_newest, list_backups
 from ...backup.file import BackupError, BackupReader
 from ...backup.location import Location, is_bucket_url, open_location
 from ...config import ConfigError
+from ...messages.meta import BackupRecord
 from ..durations import UNITS
 from ..files import STANDARD_STREAM, seekable_input
 from ..output import format_table, warn
@@ -69,8 +70,14 @@ def split_url(url: str) -> tuple[Location, str]:
 
 
 @contextmanager
-def verified_backup(source: str, before: datetime | None) -> Iterator[BackupReader]:
-    """Open a file, or a location's newest backup. Verify it, and print its date, age and keys."""
+def verified_backup(
+    source: str, before: datetime | None, record: BackupRecord | None = None
+) -> Iterator[BackupReader]:
+    """Open a file, or a location's newest backup. Verify it, and print its date, age and keys.
+
+    If `record` shows that a cluster has begun to restore one of the location's backups, that one is
+    opened instead, because no other can finish the restore.
+    """
     if not is_location(source):
         with open_backup(source, before) as reader:
             _announce_and_verify(reader)
@@ -78,9 +85,11 @@ def verified_backup(source: str, before: datetime | None) -> Iterator[BackupRead
         return
     location = open_location(source)
     backups = backups_in(location, before)
+    unfinished = record.restore_fingerprint if record and record.is_restoring else None
+    begun = [each for each in backups if each.header and each.fingerprint == unfinished]
     with ExitStack() as stack:
         try:
-            chosen = choose_newest(backups)
+            chosen = choose_newest(begun or backups)
             path = location.path_of(chosen.name)
             reader = BackupReader(stack.enter_context(location.open(chosen.name)), path)
             _announce_and_verify(reader)
@@ -89,7 +98,7 @@ def verified_backup(source: str, before: datetime | None) -> Iterator[BackupRead
                 f"{error}. Name one of these files, or look further back with --before:\n"
                 + format_backups(location, backups)
             ) from None
-        _warn_of_ignored(backups, chosen)
+        _warn_of_ignored(begun or backups, chosen)
         yield reader
 
 
@@ -154,7 +163,7 @@ def _warn_of_ignored(backups: list[Listed], chosen: Listed) -> None:
             warn(f"ignored: {each.problem}")
     latest = max(backups, key=lambda each: each.created_at)
     if latest.created_at > chosen.created_at:
-        warn(f"ignored: {latest.name} has a later date, but a lower revision")
+        warn(f"ignored: {latest.name} has a later date, but not the newest data")
 
 
 def _format_time(time: datetime) -> str:

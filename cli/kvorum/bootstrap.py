@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 
 import click
@@ -15,28 +16,40 @@ from ...cluster.embedded.directory import is_empty
 from ...cluster.embedded.opening import attach
 from ...cluster.launch.bootstrap import ClusterExistsError, bootstrap_cluster
 from ...cluster.local.handle import ClusterHandle, Selector
-from ...cluster.status.members import check_identity
+from ...cluster.status.members import check_identity, query_nodes
 from ...config import ConfigError, seconds
 from ...kv.clerk.op.admin import backup_record
+from ...messages.hello import MemberStage
+from ...messages.meta import BackupRecord
 from ...net.keys import FILE as KEY_FILE
 from ..commands import Command
-from ..files import FILE
 from ..output import ExitCode, report, wait_reporter, warn
 from ..termination import if_interrupted
-from .backup_files import open_backup, report_backup, verify_backup
+from .backup_files import report_backup
+from .backup_sources import (
+    PATH_OR_URL,
+    before_option,
+    check_path_or_url,
+    is_location,
+    verified_backup,
+)
 from .restore import restore_all
 from .selection import cluster_options
 
 NOTICE_DELAY_S = 5.0
 
 UNFINISHED = "the cluster may not be in service yet. It is safe to repeat the command"
+ALREADY_EXISTS = (
+    "the cluster already exists, so nothing was changed: check it with `kvorum status`."
+    " If it is empty, `kvorum backup restore` can fill it"
+)
 
 
 @click.command(
     cls=Command,
     examples=[
         "kvorum bootstrap --config /etc/kvorum/config.yaml --data /var/lib/kvorum",
-        "kvorum bootstrap --from monday.kvorum",
+        "kvorum bootstrap --from s3://backups/prod",
         "kvorum bootstrap --from monday.kvorum --embedded --data ./data",
     ],
     exit_codes={
@@ -56,11 +69,24 @@ UNFINISHED = "the cluster may not be in service yet. It is safe to repeat the co
     "--embedded", is_flag=True, help="Create the first node for `kvorum.open`, in an empty --data."
 )
 @click.option(
-    "--from", "source", type=FILE, metavar="FILE", help="Restore this backup before serving."
+    "--from",
+    "source",
+    type=PATH_OR_URL,
+    callback=check_path_or_url,
+    metavar="FILE_OR_LOCATION",
+    help="Before serving, restore this backup, or the newest one in a directory or a bucket.",
 )
+@before_option
 @cluster_options
 @if_interrupted(UNFINISHED)
-def bootstrap(selector: Selector, timeout: float, source: Path | None, *, embedded: bool) -> None:
+def bootstrap(
+    selector: Selector,
+    timeout: float,
+    source: str | None,
+    before: datetime | None,
+    *,
+    embedded: bool,
+) -> None:
     """Create a new cluster from running, empty nodes.
 
     Start every node in the config file, then run this once, on any host that has cluster.key. If
@@ -71,9 +97,9 @@ def bootstrap(selector: Selector, timeout: float, source: Path | None, *, embedd
     """
     seconds("--timeout", timeout)
     if source is not None:
-        with open_backup(source) as reader:
-            verify_backup(reader)  # first, so that a corrupt backup creates nothing
-            _bootstrap_from(reader, selector, timeout, embedded=embedded)
+        _bootstrap_from(source, before, selector, timeout, embedded=embedded)
+    elif before:
+        raise ConfigError("--before needs --from")
     elif embedded:
         _bootstrap_embedded(selector)
     else:
@@ -105,6 +131,39 @@ def _bootstrap_embedded(selector: Selector) -> None:
 
 
 def _bootstrap_from(
+    source: str, before: datetime | None, selector: Selector, timeout: float, *, embedded: bool
+) -> None:
+    # A location's newest backup changes, so only the cluster knows what an earlier attempt chose.
+    record = _existing_record(selector, timeout, embedded=embedded) if is_location(source) else None
+    if record and not record.is_restoring and not before:
+        if not (record.restore_fingerprint and record.is_restore_finished):
+            raise ConfigError(ALREADY_EXISTS)
+        report("the cluster is in service after an earlier restore, so nothing was changed")
+        return
+    with verified_backup(source, before, record) as reader:
+        _create_and_restore(reader, selector, timeout, embedded=embedded)
+
+
+def _existing_record(selector: Selector, timeout: float, *, embedded: bool) -> BackupRecord | None:
+    """Return the cluster's record of its last restore, or None if there is no cluster yet."""
+    if embedded:
+        if is_empty(_embedded_directory(selector)):
+            return None
+        cluster = _ensure_cluster(selector, timeout, embedded=True)
+    else:
+        cluster = _select(selector)
+        roles = {node.status.role for node in query_nodes(cluster).values()}
+        if roles <= {MemberStage.WAITING, MemberStage.NEW}:
+            return None
+        check_identity(cluster)
+    with (
+        keep_running(cluster, any_member=True),
+        BulkClerk(operator_target(cluster.config), wait_reporter(), timeout) as clerk,
+    ):
+        return clerk.call(backup_record())
+
+
+def _create_and_restore(
     reader: BackupReader, selector: Selector, timeout: float, *, embedded: bool
 ) -> None:
     started = time.monotonic()
@@ -121,10 +180,7 @@ def _bootstrap_from(
         elif record.has_restored(reader.fingerprint):
             report("the cluster has already been restored from this backup, so nothing was changed")
         else:
-            raise ConfigError(
-                "the cluster already exists, so nothing was changed: check it with `kvorum status`."
-                " If it is empty, `kvorum backup restore` can fill it"
-            )
+            raise ConfigError(ALREADY_EXISTS)
 
 
 def _ensure_cluster(selector: Selector, timeout: float, *, embedded: bool) -> ClusterHandle:

@@ -65,7 +65,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _failure_types() -> tuple[type[Exception], ...]:
-    from ...backup.file import BackupError  # noqa: PLC0415
+    from ...backup.file import BackupError, LocationError  # noqa: PLC0415
     from ...client.errors import KvorumError  # noqa: PLC0415 - loads the whole client
 
-    return OperationError, BackupError, KvorumError
+    return OperationError, BackupError, LocationError, KvorumError

@@ -3,7 +3,7 @@
 import os
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime
 from typing import Any
 
@@ -13,6 +13,7 @@ from ...backup.file import BackupReader
 from ...backup.merge import merge_backup
 from ...backup.restore import is_restored, restore_backup, restore_target
 from ...backup.selective import KeyState, Selection, SelectiveRestore
+from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
@@ -26,7 +27,7 @@ from ..output import report, wait_reporter, warn
 from ..progress import KeyCounter, spinner
 from ..termination import if_interrupted
 from .backup_files import report_backup
-from .backup_sources import before_option, file_or_location_argument, verified_backup
+from .backup_sources import before_option, file_or_location_argument, is_location, verified_backup
 from .connection import client_target, keep_node_running
 from .selection import cluster_options
 
@@ -76,7 +77,7 @@ SKIPPED = {
 @click.option("--dry-run", is_flag=True, help="Only compare the selected keys with the cluster.")
 @cluster_options
 @connection_options
-def restore(  # noqa: PLR0913
+def restore(  # noqa: PLR0913 - one for each option
     selector: Selector,
     connection: ConnectionOptions,
     file_or_location: str,
@@ -89,11 +90,13 @@ def restore(  # noqa: PLR0913
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """Restore FILE, or some of its keys.
+    """Restore a backup, or some of its keys.
+
+    From a directory or a bucket, this takes the backup with the newest data.
 
     The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
-    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. FILE
-    can be - for standard input.
+    keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. The
+    file can be - for standard input.
     """
     selection = None
     if space is not None or prefix is not None:
@@ -110,8 +113,8 @@ def restore(  # noqa: PLR0913
     unfinished = RESTORE_UNFINISHED if closes else MERGE_UNFINISHED
     with (
         if_interrupted("nothing was written" if dry_run else unfinished),
-        verified_backup(file_or_location, before) as reader,
         keep_node_running(selector, connection, any_member=True),
+        _backup_for(target, file_or_location, before) as reader,
         BulkClerk(restore_target(target, reader) if closes else target, wait_reporter()) as clerk,
     ):
         if region:
@@ -126,6 +129,16 @@ def restore(  # noqa: PLR0913
         else:
             restore_all(clerk, reader, unfinished)
         report_backup("restored", reader.header, reader.summary, started)
+
+
+def _backup_for(
+    target: Target, source: str, before: datetime | None
+) -> AbstractContextManager[BackupReader]:
+    if not is_location(source):
+        return verified_backup(source, before)
+    with BulkClerk(target, wait_reporter()) as clerk:
+        record = clerk.call(backup_record())
+    return verified_backup(source, before, record)
 
 
 def restore_all(clerk: Clerk, reader: BackupReader, unfinished: str) -> None:
