@@ -11,7 +11,7 @@ def header(time="2020-01-01", cluster_id="aa", revision=1):
     return BackupHeader(cluster_id, "kvorum", revision, f"{time}T00:00:00.000+00:00")
 
 
-def add(location, time="2020-01-01", cluster_id="aa", revision=1, value=b"value", **sharded: int):
+def add(location, time="2020-01-01", cluster_id="aa", revision=1, **sharded: int):
     """Add a backup with one key. `sharded` has the revision of each sharded space."""
     new = NewBackup(open_location(str(location)), header(time, cluster_id, revision))
     spaces = {
@@ -20,7 +20,7 @@ def add(location, time="2020-01-01", cluster_id="aa", revision=1, value=b"value"
     }
     with new.add() as output:
         writer = BackupWriter(output, header(time, cluster_id, revision))
-        writer.add(BackupBlock(b"", None, (Entry(b"key", value, 0),)))
+        writer.add(BackupBlock(b"", None, (Entry(b"key", b"value", 0),)))
         for name in spaces:
             writer.add(BackupBlock(name, (1, 1), ()))
         writer.finish(spaces)

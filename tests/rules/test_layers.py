@@ -18,6 +18,7 @@ from tests import ROOT
 from tests.rules.packages import CORES, MAY_IMPORT, SHIPPED, files
 
 LIBRARY_USERS = {
+    "obstore": {"backup"},
     "zmq": {"net", "actors", "cluster"},
     "lmdb": {"storage"},
     "click": {"cli"},
@@ -70,7 +71,12 @@ DISTRIBUTIONS = {
     "zmq": "pyzmq",
 }
 
-EXTRAS = {"etcd": "gateways/etcd", "celery": "contrib/celery", "apscheduler": "contrib/apscheduler"}
+EXTRAS = {
+    "cloud": "backup/bucket",
+    "etcd": "gateways/etcd",
+    "celery": "contrib/celery",
+    "apscheduler": "contrib/apscheduler",
+}
 """The code that may import the libraries of each extra."""
 
 

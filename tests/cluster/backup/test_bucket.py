@@ -1,0 +1,96 @@
+"""Backups in a bucket of a real S3 server."""
+
+import subprocess
+import sys
+
+import pytest
+
+from kvorum import Clerk
+from kvorum.backup.catalog import NewBackup
+from kvorum.backup.file import BackupError, BackupWriter
+from kvorum.backup.location import open_location
+from kvorum.cli.kvorum.main import main
+from tests.backup.files import add, header, names_in
+from tests.cluster.harness.s3 import ADMIN, READER, SECRET
+from tests.waiting import DEADLINE_S
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_commands_take_a_file_or_a_location(make_cluster, bucket, monkeypatch):
+    monkeypatch.delattr("kvorum.backup.bucket.Bucket.delete")  # only the --keep options need it
+    cluster = make_cluster(1)
+    selected = ["--endpoints", *cluster.endpoints()]
+    file = f"{bucket}/monday.kvorum"
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        for url in file, bucket:
+            clerk.put("saved in", url)
+            assert main(["backup", "create", url, *selected]) == 0
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", READER)
+
+        for url in file, bucket:
+            clerk.delete("saved in")
+            assert main(["backup", "inspect", url]) == 0
+            assert main(["backup", "restore", url, *selected]) == 0
+            assert clerk.get("saved in") == url.encode()
+        assert main(["backup", "run", bucket, *selected]) == 1
+
+
+def test_hosts_that_start_at_once_neither_overwrite_nor_delete_each_others_backups(bucket):
+    first = NewBackup(open_location(bucket), header())
+    with first.add() as output:
+        BackupWriter(output, header()).finish()
+        second = add(bucket)
+    assert len(names_in(bucket)) == 2
+    lower, higher = sorted([first, second], key=lambda each: each.name)
+
+    lower.prune(1)
+    higher.prune(1)
+
+    assert names_in(bucket) == {higher.name}
+
+
+def test_a_backup_that_fails_verification_is_not_uploaded(bucket):
+    new = NewBackup(open_location(bucket), header())
+    with pytest.raises(BackupError, match="not a backup"), new.add() as output:
+        output.write(b"garbage")
+
+    assert names_in(bucket) == set()
+
+
+def test_an_upload_is_read_back(bucket, monkeypatch):
+    def upload_garbage(self, _file, name):
+        self._store.put(name, b"garbage")
+
+    monkeypatch.setattr("kvorum.backup.bucket.Bucket._upload", upload_garbage)
+
+    with pytest.raises(BackupError, match="differs from what was uploaded"):
+        add(bucket)
+
+
+@pytest.mark.parametrize(
+    ("variable", "value", "message"),
+    [
+        ("AWS_SECRET_ACCESS_KEY", f"{SECRET}2", "access denied"),
+        ("AWS_ACCESS_KEY_ID", f"{ADMIN}\n", "line break"),
+        ("AWS_ENDPOINT_URL", "127.0.0.1:1", "must start with"),
+        ("AWS_ALLOW_HTTP", "false", "does not use HTTPS"),
+    ],
+)
+def test_an_error_is_one_line_without_credentials(
+    bucket, monkeypatch, capfd, variable, value, message
+):
+    monkeypatch.setenv(variable, value)
+
+    assert main(["backup", "verify", bucket]) != 0
+
+    (line,) = capfd.readouterr().err.splitlines()
+    assert message in line
+    assert ADMIN not in line and SECRET not in line
+
+
+@pytest.mark.exhaustive
+def test_the_benchmark_runs(bucket):
+    command = [sys.executable, "-m", "kvorum.bench.backups", bucket, "--keys", "2000"]
+
+    assert "| backup restore |" in subprocess.check_output(command, text=True)
