@@ -1,7 +1,9 @@
 """This version reads the samples of every feature level, and writes records as they were."""
 
+import fcntl
 import json
 import tarfile
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, get_args
 
@@ -10,7 +12,7 @@ import pytest
 import kvorum
 from kvorum.backup.file import BackupReader
 from kvorum.backup.merge import merge_backup
-from kvorum.cluster.local.data_directory import has_supervisor
+from kvorum.cluster.local.data_directory import ATTACH_LOCK, has_supervisor
 from kvorum.host.members_file import read_members_file
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.messages import client_codec, codec
@@ -91,10 +93,14 @@ def test_a_snapshot_from_an_older_leader_is_installed(level, tmp_path):
 @each_level
 @pytest.mark.parametrize("source", ["directory", "backup"])
 def test_an_application_continues_with_its_data(level, source, tmp_path):
-    if source == "directory":
-        unpack(level / "application.tar.xz", tmp_path)
-        assert read_members_file(tmp_path).removed == (application.REMOVED,)
-    with kvorum.open(tmp_path, timeout=30) as db:
+    with ExitStack() as stack:
+        if source == "directory":
+            unpack(level / "application.tar.xz", tmp_path)
+            assert read_members_file(tmp_path).removed == (application.REMOVED,)
+            # Unless a process is attached when the node starts, the sample's leases run out.
+            attachment = stack.enter_context((tmp_path / ATTACH_LOCK).open("w"))
+            fcntl.flock(attachment, fcntl.LOCK_SH)
+        db = stack.enter_context(kvorum.open(tmp_path, timeout=30))
         if source == "backup":
             with (level / "application.backup").open("rb") as file:
                 merge_backup(db, BackupReader(file))
