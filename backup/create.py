@@ -101,6 +101,7 @@ class Backup:
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         revision, spaces = self._take_cut(clerk, without)
+        created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
         if unknown := set(without).difference(space.name for space in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
             raise BackupError(f"no such space: {names}")
@@ -125,7 +126,6 @@ class Backup:
             self.lacks_users = True
         nodes = _responding_nodes(clerk)
         node = next(iter(nodes.values()))
-        created_at = datetime.now(UTC).isoformat(timespec="milliseconds")
         self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
