@@ -68,11 +68,11 @@ class _RelayedLogger(logging.Logger):
         relay = self._relays.setdefault(current_domain(), Relay("kvorum-log"))
         relay.post(partial(self._logger.handle, record))
 
-    def flush(self, timeout: float) -> None:
+    def flush(self, timeout: float = 1) -> None:
         """Wait until the records so far have been handled."""
         if relay := self._relays.get(current_domain()):
             relay.join(timeout)
 
 
 logger = _RelayedLogger("kvorum")
-atexit.register(logger.flush, timeout=1)
+atexit.register(logger.flush)

@@ -144,6 +144,7 @@ class Transport:
         _stop_all(self._actors)
         if own_actor and not sys.is_finalizing():
             own_actor.join(CLOSE_S)
+            logger.flush()  # a forked child may exit without running the exit handlers
 
     def _current_actor(self, request: AnyRequest) -> "ClerkActor":
         domain = current_domain()

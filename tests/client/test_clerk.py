@@ -347,16 +347,21 @@ def test_closing_a_clerk_waits_for_the_callbacks_of_its_futures():
     assert order == futures
 
 
-def test_a_log_handler_may_use_the_clerk_that_logs(cluster, caplog, monkeypatch):
+def test_a_log_handler_may_use_the_clerk_that_logs(caplog, monkeypatch):
     class StoringHandler(logging.Handler):
         def emit(self, record):
-            with suppress(KvorumError):  # the test may close the clerk meanwhile
-                clerk.append("logged", record.getMessage())
+            try:
+                clerk.put("logged", record.getMessage())
+            except KvorumError as error:
+                errors.put(error)
 
+    errors = SimpleQueue[KvorumError]()
     caplog.set_level(logging.DEBUG, "kvorum")
-    monkeypatch.setattr(logging.getLogger("kvorum"), "handlers", [StoringHandler()])
-    with Clerk([*NO_SERVER, *cluster.endpoints], timeout=DEADLINE_S) as clerk:
-        until(lambda: b"retrying the requests" in clerk.get("logged"))
+    with Clerk(NO_SERVER, timeout=0.3) as clerk:
+        monkeypatch.setattr(logging.getLogger("kvorum"), "handlers", [StoringHandler()])
+        clerk.submit(op.get("k", timeout=DEADLINE_S))  # its thread logs each retry
+
+        assert isinstance(errors.get(timeout=DEADLINE_S), Unavailable)
 
 
 def test_reads_that_name_no_revision_work_beside_a_writer_without_history(clerk):
