@@ -10,6 +10,7 @@ import click
 
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
+from ...host.processes import wait_until
 from ...host.signals import raise_terminated
 from ...platforms import adopting_orphans
 from ..commands import Command, CommandError
@@ -23,7 +24,7 @@ CHECK_S = 0.1
 """How often the holder checks whether its lease has been lost."""
 
 GRACE_S = 2.0
-"""How long a command may take to exit once the lock is lost. The next holder may be working."""
+"""How long a command gets to exit after Ctrl-C, or after the loss of the lock."""
 
 ttl_option = click.option(
     "--ttl",
@@ -155,24 +156,23 @@ def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
             while code is None:
                 code = tree.wait_for_command(CHECK_S)
                 holder.check()
-        except BaseException:
-            _stop(tree, holder)
+        except BaseException as error:
+            # Ctrl-C has reached the whole tree, and SIGTERM would interrupt a script's cleanup.
+            _stop(tree, holder, delay_s=GRACE_S if type(error) is KeyboardInterrupt else 0)
             raise
-        if code >= 0:
-            return code
-        _stop(tree, holder)  # a signal has killed the command, but perhaps not its programs
-        return 128 - code
+        if code:  # a script that was killed, or has failed, may have left its programs running
+            _stop(tree, holder)
+        return code if code >= 0 else 128 - code
 
 
-def _stop(tree: ProcessTree, holder: Lock) -> None:
+def _stop(tree: ProcessTree, holder: Lock, delay_s: float = 0) -> None:
     """Terminate the processes and wait. Kill them after a lost lock, or another interruption."""
     try:
+        wait_until(lambda: not tree.running(), delay_s)
         tree.send_signal(signal.SIGTERM)
         while tree.running() and not holder.is_lost:
             time.sleep(CHECK_S)
-        kill_at = time.monotonic() + GRACE_S
-        while tree.running() and time.monotonic() < kill_at:
-            time.sleep(CHECK_S)
+        wait_until(lambda: not tree.running(), GRACE_S)
     finally:
         while tree.running():
             tree.send_signal(signal.SIGKILL)

@@ -36,6 +36,15 @@ def test_command_is_terminated_when_the_lock_is_lost(run, clerk):
     assert (code, b"has expired" in error) == (ExitCode.FAILED, True)
 
 
+@needs_proc
+def test_the_programs_of_a_script_that_fails_are_stopped(run):
+    code, pid, _ = run("lock", "failing", "--", "sh", "-c", "sleep 600 & echo $!; exit 3")
+
+    assert code == 3
+    with pytest.raises(ProcessLookupError):
+        os.kill(int(pid), 0)
+
+
 STUBBORN_PROGRAM = """
 import os, signal
 signal.signal(signal.SIGINT, signal.SIG_IGN)
