@@ -5,7 +5,7 @@ ID, and goes on taking backups. A restore raises all revisions, so a restored cl
 newer than the original's.
 
 A name has the cluster's ID, so that clusters can share a location, and a sequence number, so that
-pruning does not depend on any clock.
+`--keep` does not depend on any clock.
 """
 
 import re

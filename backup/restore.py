@@ -1,8 +1,8 @@
 """Restores a whole backup into an empty cluster.
 
 The cluster is closed meanwhile: it serves no reads, and only the restore's writes. Once it has
-opened, it refuses those instead (decision 0081). A restore therefore never meets a client's data,
-and resumes after an interruption by repeating all of its steps.
+opened, it serves its clients, and refuses the restore's writes (decision 0081). A restore therefore
+never meets a client's data, and resumes after an interruption by repeating all of its steps.
 """
 
 import time

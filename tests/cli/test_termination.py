@@ -48,4 +48,5 @@ def test_commands_that_show_progress_have_advice_for_an_interruption():
 
     without_advice = [file for file in long if "if_interrupted(" not in texts[file]]
 
-    assert without_advice == [ROOT / "cli/kvorum/doctor.py"]  # it changes nothing
+    # These only verify a file, and inspect a cluster.
+    assert without_advice == [ROOT / "cli/kvorum/backup_files.py", ROOT / "cli/kvorum/doctor.py"]

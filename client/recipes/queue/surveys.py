@@ -11,7 +11,7 @@ a survey releases those of the worker's own claims that the worker does not know
 Listing is too expensive in a *crowded* queue, where hundreds of workers would list thousands of
 claims. Two keys keep the cost there constant:
 
-- The *turn* expires after a second. Only the worker that creates it surveys before a claim.
+- The *turn* expires after a second. Between the periodic surveys, only its writer makes one.
 - The *census* holds the number of workers at the last listing, and each new worker deletes it. So
   while it equals the number of workers, none has died, and a worker lists only its own claims.
 """
