@@ -68,6 +68,7 @@ install -d -m 700 -o kvorum -g kvorum /var/lib/kvorum /var/backups/kvorum
 install -m 644 config.yaml /etc/kvorum/
 [ -e /var/lib/kvorum/cluster.key ] || install -m 600 -o kvorum -g kvorum cluster.key /var/lib/kvorum/
 [ ! -e etcd.pem ] || install -m 600 -o kvorum -g kvorum etcd.pem /etc/kvorum/
+[ ! -e backup.env ] || install -m 600 backup.env /etc/kvorum/
 install -m 644 $(cat units) kvorum-backup.service kvorum-backup.timer /etc/systemd/system/
 
 for unit in $obsolete; do

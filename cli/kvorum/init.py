@@ -7,6 +7,8 @@ from pathlib import Path
 
 import click
 
+from ...backup.catalog import SUFFIX
+from ...backup.location import is_bucket_url
 from ...cluster.admin import deployment, layout
 from ...config import Config, ConfigError, NodeAddress, bracketed
 from ...messages.codec import MEMBERS_MAX
@@ -19,7 +21,7 @@ from .selection import require_etcd_extra
 DIRECTORY = Path("kvorum-deploy")
 
 NEW_CLUSTER_STEPS = """\
-Keep this directory private, and back it up: cluster.key and admin.key give full access.
+Keep this directory private, and save a copy at another site: its keys give full access.
 
 1. Install Kvorum on every host as {program}, and open TCP ports {ports}.
 2. Install and start the nodes:
@@ -27,7 +29,7 @@ Keep this directory private, and back it up: cluster.key and admin.key give full
 {install}
 3. Create the cluster, once:
      kvorum bootstrap
-4. Take a first backup, and check the cluster. After that, every host takes a backup daily.
+4. Take a first backup, and check the cluster. After that, every host takes a backup {schedule}.
      ssh {host} sudo systemctl start kvorum-backup
      kvorum doctor
 5. Create a login for each application. Yours is admin.key.
@@ -40,10 +42,13 @@ Keep this directory private, and back it up: cluster.key and admin.key give full
 
 ETCD_STEP = f"\netcd clients need {deployment.ETCD_CA}, and a user with a password."
 
-INSTALL = """\
-     for host in {hosts}; do
-       scp -r hosts/$host {destination} && ssh $host "sudo sh $host/install.sh && rm -r $host"
-     done"""
+BUCKET_NOTE = """\
+Backups go to {url} hourly, so the hosts need kvorum[cloud].
+Before you install their files, put the bucket's credentials in {file},
+and run `kvorum init --update` in that directory.
+"""
+
+INSTALL = f"     sh {deployment.INSTALL_HOSTS}"
 
 
 @click.command(
@@ -52,6 +57,7 @@ INSTALL = """\
         "kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.3",
         "kvorum init --hosts db1,db2,db3 --cluster shop --etcd --output shop-deploy",
         "kvorum init --hosts db1=eu-1a,db2=eu-1b,db3=eu-1c --nodes-per-host 2",
+        "kvorum init --hosts db1,db2,db3 --backups s3://backups/prod",
         "kvorum init --add 10.0.0.4",
     ],
 )
@@ -83,6 +89,12 @@ INSTALL = """\
 @click.option("--update", is_flag=True, help="Regenerate the hosts' files from config.yaml.")
 @click.option("--etcd", is_flag=True, help="Serve the etcd API on port 2379, with TLS.")
 @click.option(
+    "--backups",
+    metavar="URL",
+    help="Back up hourly to this s3://, gs:// or az:// location. Default: as before, or else"
+    f" {deployment.LOCAL_BACKUPS}, which means daily on each host.",
+)
+@click.option(
     "--program",
     metavar="PATH",
     help=f"Where `kvorum` is installed on the hosts. Default: {deployment.PROGRAM}.",
@@ -100,6 +112,7 @@ def init(  # noqa: PLR0913 - one for each option
     add: tuple[str, ...],
     remove: tuple[str, ...],
     nodes_per_host: int | None,
+    backups: str | None,
     program: str | None,
     output: Path | None,
     *,
@@ -108,7 +121,7 @@ def init(  # noqa: PLR0913 - one for each option
 ) -> None:
     """Write the files that deploy a cluster on several hosts.
 
-    Each host gets a config, keys and systemd units, with encryption, authentication and daily
+    Each host gets a config, keys and systemd units, with encryption, authentication and regular
     backups. The command contacts no host, never overwrites a key, and prints the remaining steps.
     """
     if (hosts is not None) == bool(add or remove or update) or (cluster and hosts is None):
@@ -119,22 +132,31 @@ def init(  # noqa: PLR0913 - one for each option
         raise ConfigError("--nodes-per-host needs --hosts, or --add for each host that gets nodes")
     if program is not None and not re.fullmatch(r"/[\w./+-]+", program):
         raise ConfigError(f"--program is {program!r}: it must be an absolute path without spaces")
+    if backups is not None:
+        _check_backups(backups)
     if etcd:
         require_etcd_extra()
     directory = output or (Path() if deployment.is_deployment(Path()) else DIRECTORY)
+    previous = deployment.previous_options(directory)
+    options = deployment.UnitOptions(program or previous.program, backups or previous.backups)
     if hosts is None:
         new_hosts = [layout.parse_host(host) for host in add]
         change = deployment.change(directory, new_hosts, remove, nodes_per_host, etcd=etcd)
         config = change.config
-        _write_files(directory, config, program)
+        _write_files(directory, config, options)
         steps = _change_steps(directory, change)
     else:
         new_hosts = [layout.parse_host(host) for host in hosts.split(",")]
         with deployment.create(
             directory, cluster or "kvorum", new_hosts, nodes_per_host or 1, etcd=etcd
         ) as config:
-            program = _write_files(directory, config, program)
-        steps = _new_cluster_steps(directory, config, program)
+            _write_files(directory, config, options)
+        steps = _new_cluster_steps(directory, config, options)
+    credentials = directory / deployment.CREDENTIALS
+    if backups and options.has_bucket:
+        steps = BUCKET_NOTE.format(url=backups, file=credentials) + steps
+    elif credentials.exists() and not options.has_bucket:
+        warn(f"backups stay on the hosts: pass --backups URL, or delete the unused {credentials}")
     _warn_of_layout(config.nodes, is_new=hosts is not None)
     report(
         f"wrote the files of cluster {config.cluster} to {directory.absolute()}\n{steps}",
@@ -146,15 +168,25 @@ def init(  # noqa: PLR0913 - one for each option
     )
 
 
-def _write_files(directory: Path, config: Config, program: str | None) -> str:
-    program = program or deployment.previous_program(directory)
-    deployment.write_hosts(directory, config, program)
+def _check_backups(location: str) -> None:
+    if location == deployment.LOCAL_BACKUPS:
+        return
+    if not is_bucket_url(location) or location.endswith(SUFFIX):
+        raise ConfigError(
+            "--backups must be a location in a bucket, such as s3://BUCKET/PATH. To use another"
+            f" disk, mount it at {deployment.LOCAL_BACKUPS}"
+        )
+    if not re.fullmatch(r"[\w.:/=+-]+", location):  # systemd would interpret spaces, $ and %
+        raise ConfigError("the path in --backups may contain only letters, digits and _.:/=+-")
+
+
+def _write_files(directory: Path, config: Config, options: deployment.UnitOptions) -> None:
+    deployment.write_hosts(directory, config, options)
     if deployment.needs_certificates(config):
         require_etcd_extra()
         from ...gateways.etcd import certificates  # noqa: PLC0415 - needs the extra
 
         deployment.write_certificates(directory, config, certificates)
-    return program
 
 
 def _warn_of_layout(nodes: Sequence[NodeAddress], *, is_new: bool) -> None:
@@ -190,28 +222,23 @@ def _describe_ports(config: Config, nodes: Sequence[NodeAddress]) -> str:
     )
 
 
-def _new_cluster_steps(directory: Path, config: Config, program: str) -> str:
+def _new_cluster_steps(directory: Path, config: Config, options: deployment.UnitOptions) -> str:
     nodes = config.nodes
     steps = NEW_CLUSTER_STEPS.format(
-        program=program,
+        program=options.program,
+        schedule="hourly" if options.has_bucket else "daily",
         ports=_describe_ports(config, nodes),
         directory=shlex.quote(str(directory)),
-        install=_install_loop(config),
+        install=INSTALL,
         host=nodes[0].host,
         endpoints=shlex.quote(",".join(map(bracketed, layout.by_host(nodes)))),
     )
     return steps + ETCD_STEP if config.etcd.port else steps
 
 
-def _install_loop(config: Config) -> str:
-    hosts = " ".join(layout.by_host(config.nodes))
-    has_ipv6 = ":" in hosts
-    return INSTALL.format(hosts=hosts, destination='"[$host]:"' if has_ipv6 else "$host:")
-
-
 def _change_steps(directory: Path, change: deployment.Change) -> str:
     config = change.config
-    install = _install_loop(config)
+    install = INSTALL
     if not directory.samefile(Path()):
         install = f"     cd {shlex.quote(str(directory))}\n{install}"
     steps = []

@@ -46,7 +46,35 @@ PROGRAM = "/opt/kvorum/bin/kvorum"
 
 CONFIG, ADMIN_KEY, HOSTS, MONITORING = "config.yaml", "admin.key", "hosts", "monitoring"
 ETCD_PEM, ETCD_CA_KEY, ETCD_CA = "etcd.pem", "etcd-ca.key", "etcd-ca.crt"
-BACKUP_UNITS = ("kvorum-backup.service", "kvorum-backup.timer")
+BACKUP_SERVICE, BACKUP_TIMER = "kvorum-backup.service", "kvorum-backup.timer"
+BACKUP_UNITS = (BACKUP_SERVICE, BACKUP_TIMER)
+
+LOCAL_BACKUPS = "/var/backups/kvorum"
+"""The location of the backups in the templates."""
+
+BUCKET_HOURS_KEPT, BUCKET_DAYS_KEPT = 24, 14
+
+CREDENTIALS = "backup.env"
+
+NEW_CREDENTIALS = """\
+# The bucket's settings, as NAME='value' without `export`. Hosts with a cloud identity need no keys.
+# After a change, run `kvorum init --update`, and install each host's files again.
+
+# For s3://. Only servers other than Amazon's need the endpoint.
+#AWS_REGION=
+#AWS_ACCESS_KEY_ID=
+#AWS_SECRET_ACCESS_KEY=
+#AWS_ENDPOINT_URL=
+
+# For gs://. Put this file on each host, where the user kvorum can read it.
+#GOOGLE_APPLICATION_CREDENTIALS=/etc/kvorum/google.json
+
+# For az://.
+#AZURE_STORAGE_ACCOUNT_NAME=
+#AZURE_STORAGE_ACCOUNT_KEY=
+"""
+
+INSTALL_HOSTS = "install-hosts.sh"
 
 UNIT_LIST = "units"
 """The file that names the units of a host's nodes, for install.sh and the operator's commands."""
@@ -86,6 +114,17 @@ class Change(NamedTuple):
     config: Config
     added: list[NodeAddress]
     removed: list[NodeAddress]
+
+
+class UnitOptions(NamedTuple):
+    """The choices that are recorded in the systemd units, rather than in config.yaml."""
+
+    program: str = PROGRAM  # the path of `kvorum` on the hosts
+    backups: str = LOCAL_BACKUPS  # or a bucket's URL
+
+    @property
+    def has_bucket(self) -> bool:
+        return "://" in self.backups
 
 
 class Certificates(Protocol):
@@ -137,7 +176,8 @@ def create(
     except BaseException:
         for name in (HOSTS, MONITORING):
             shutil.rmtree(directory / name, ignore_errors=True)
-        for name in (CONFIG, KEY_FILE, ADMIN_KEY, ETCD_CA_KEY, ETCD_CA, ".gitignore"):
+        secrets = (KEY_FILE, ADMIN_KEY, CREDENTIALS, ETCD_CA_KEY)
+        for name in (*secrets, CONFIG, ETCD_CA, INSTALL_HOSTS, ".gitignore"):
             (directory / name).unlink(missing_ok=True)
         raise
 
@@ -179,16 +219,20 @@ def change(
     return Change(_load(directory / CONFIG), nodes[len(kept) :], removed)
 
 
-def write_hosts(directory: Path, config: Config, program: str) -> None:
+def write_hosts(directory: Path, config: Config, options: UnitOptions) -> None:
     """Write each host's config, key and systemd units, and the monitoring files.
 
-    `program` is the path of `kvorum` on the hosts. The files of former hosts are deleted.
+    The files of former hosts are deleted.
     """
+    program = options.program
+    hosts = layout.by_host(config.nodes)
+    if options.has_bucket:
+        _write_secret(directory / CREDENTIALS, NEW_CREDENTIALS)
     _delete_former_hosts(directory, config)
     text = (directory / CONFIG).read_text()
     text = re.sub(r"(?m)^data_directory:.*", "data_directory: /var/lib/kvorum", text)
     key = (directory / KEY_FILE).read_text()
-    for host, nodes in layout.by_host(config.nodes).items():
+    for host, nodes in hosts.items():
         target = directory / HOSTS / host
         if (target / KEY_FILE).exists() and not read_key(directory).may_replace(read_key(target)):
             raise ConfigError(
@@ -199,14 +243,34 @@ def write_hosts(directory: Path, config: Config, program: str) -> None:
         _write(target / KEY_FILE, key, 0o600)
         _write(target / CONFIG, text)
         _write_node_units(target, nodes, program)
-        for name in BACKUP_UNITS:
-            _write(target / name, _template(name, program))
+        _write_backup_units(target, options, len(hosts))
+        if options.has_bucket:
+            _write(target / CREDENTIALS, (directory / CREDENTIALS).read_text(), 0o600)
+        else:
+            (target / CREDENTIALS).unlink(missing_ok=True)
         _write(target / "install.sh", _template("install.sh", program).replace("%H", host), 0o755)
+    script = _template(INSTALL_HOSTS, program).replace("%H", " ".join(hosts))
+    _write(directory / INSTALL_HOSTS, script, 0o755)
     _write_monitoring(directory / MONITORING, config)
 
 
 def _template(name: str, program: str) -> str:
     return (TEMPLATES / name).read_text().replace(PROGRAM, program)
+
+
+def _write_backup_units(target: Path, options: UnitOptions, hosts: int) -> None:
+    service = _template(BACKUP_SERVICE, options.program)
+    timer = _template(BACKUP_TIMER, options.program)
+    if options.has_bucket:
+        # In a bucket, the backups of all hosts count toward --keep.
+        retention = f"--keep {BUCKET_HOURS_KEPT * hosts} --keep-daily {BUCKET_DAYS_KEPT}"
+        service = service.replace(f"{LOCAL_BACKUPS} --keep 7", f"{options.backups} {retention}")
+        # A backup is staged in a temporary file, and /tmp may be in memory.
+        environment = f"Environment=TMPDIR=/var/tmp\nEnvironmentFile=/etc/kvorum/{CREDENTIALS}"
+        service = service.replace(f"ReadWritePaths={LOCAL_BACKUPS}", environment)
+        timer = timer.replace("OnCalendar=daily", "OnCalendar=hourly")
+    _write(target / BACKUP_SERVICE, service)
+    _write(target / BACKUP_TIMER, timer)
 
 
 def _write_node_units(target: Path, nodes: Sequence[NodeAddress], program: str) -> None:
@@ -230,7 +294,7 @@ def _delete_former_hosts(directory: Path, config: Config) -> None:
     for target in directory.glob(f"{HOSTS}/*"):
         if target.is_dir() and target.name not in hosts:
             _delete_node_units(target)
-            for name in (KEY_FILE, ETCD_PEM, CONFIG, "install.sh", *BACKUP_UNITS):
+            for name in (KEY_FILE, ETCD_PEM, CREDENTIALS, CONFIG, "install.sh", *BACKUP_UNITS):
                 (target / name).unlink(missing_ok=True)
             if not any(target.iterdir()):
                 target.rmdir()
@@ -248,14 +312,12 @@ def update_keys(directory: Path) -> None:
                 _write(file, json.dumps(login | {"public_key": public_key}) + "\n", 0o600)
 
 
-def previous_program(directory: Path) -> str:
-    """Return the path of the `kvorum` executable in the newest generated systemd unit.
-
-    If `directory` has no units, return the default path.
-    """
-    units = sorted(directory.glob(f"{HOSTS}/*/kvorum-backup.service"), key=os.path.getmtime)
-    match = re.search(r"(?m)^ExecStart=(\S+)", units[-1].read_text()) if units else None
-    return match[1] if match else PROGRAM
+def previous_options(directory: Path) -> UnitOptions:
+    """Return the options of the newest generated units, or the defaults if there are none."""
+    units = sorted(directory.glob(f"{HOSTS}/*/{BACKUP_SERVICE}"), key=os.path.getmtime)
+    text = units[-1].read_text() if units else ""
+    match = re.search(r"(?m)^ExecStart=(\S+) backup run (\S+)", text)
+    return UnitOptions(*match.groups()) if match else UnitOptions()
 
 
 def needs_certificates(config: Config) -> bool:

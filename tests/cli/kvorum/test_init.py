@@ -263,3 +263,31 @@ def test_a_fragile_layout_gets_a_warning(hosts, warning, capsys):
 def test_a_safe_layout_or_a_single_machine_gets_no_warning(hosts, capsys):
     assert main(["init", "--hosts", hosts, "--nodes-per-host", "2"]) == 0
     assert capsys.readouterr().err == ""
+
+
+def test_a_bucket_and_its_credentials_reach_hosts_that_are_added_later():
+    assert main(["init", "--hosts", "a,b", "--backups", "s3://backups/prod"]) == 0
+    (OUTPUT / "backup.env").write_text("AWS_REGION=eu\n")
+    assert main(["init", "--add", "c", "--remove", "a"]) == 0
+
+    host = OUTPUT / "hosts/c"
+    service = (host / "kvorum-backup.service").read_text()
+    assert "backup run s3://backups/prod --keep 48 --keep-daily 14 " in service
+    assert "EnvironmentFile=/etc/kvorum/backup.env" in service
+    assert "/var/backups" not in service
+    assert "OnCalendar=hourly" in (host / "kvorum-backup.timer").read_text()
+    assert (host / "backup.env").read_text() == "AWS_REGION=eu\n"
+    assert (host / "backup.env").stat().st_mode & 0o777 == 0o600
+    assert not (OUTPUT / "hosts/a").exists()
+
+    assert main(["init", "--update", "--backups", "/var/backups/kvorum"]) == 0
+    assert "s3:" not in (host / "kvorum-backup.service").read_text()
+
+
+@pytest.mark.parametrize(
+    "location", ["", "/mnt", "ftp://b", "s3://me:hunter2@b", "s3://b/%H", "s3://b/one.kvorum"]
+)
+def test_an_unusable_backup_location_is_rejected_before_anything_is_written(location, capsys):
+    assert main(["init", "--hosts", "a", "--backups", location]) == 2
+    assert "hunter2" not in capsys.readouterr().err
+    assert not OUTPUT.exists()

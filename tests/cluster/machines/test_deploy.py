@@ -68,6 +68,8 @@ cat
 """
 """Gives a host its own /etc, /opt, /var and volumes. Its processes end with its standard input."""
 
+GREETING = "clerk --endpoints 10.0.0.1 --login shop.key --timeout 60 get shop/greeting"
+
 FETCH = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).read().decode())"
 
 
@@ -91,7 +93,7 @@ step() {{
     echo "$1" >> steps
     [ $(wc -l < steps) != {step} ] || return 99
 }}
-for program in ssh scp kvorum clerk mv cp; do
+for program in ssh sh kvorum clerk mv cp tar touch; do
     eval "$program() {{ step $program \\"\\$@\\"; }}"
 done
 {runbook}
@@ -225,7 +227,8 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
     ]
 
     site.run(f"clerk {admin} put shop/greeting overwritten")
-    assert site.run(blocks("Restore a backup")).split()[-1] == "hello"
+    site.run(blocks("Restore a backup"))
+    assert site.run(GREETING) == "hello"
     assert "authentication is enabled" in site.run(anonymous, code=1)
 
     audit = site.run("ssh 10.0.0.1 kvorum logs --audit --config /etc/kvorum/config.yaml")
@@ -243,17 +246,21 @@ def test_a_runbook_stops_at_the_first_error_and_can_start_over_after_each_step(s
     site.run("kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.4")
     for setup in ("Start the cluster", "Give applications a login"):
         site.run(blocks(setup).replace("10.0.0.3", "10.0.0.4"))
+    site.run("ssh 10.0.0.1 systemctl start kvorum-backup")  # the first host's backup is stale
     site.run("clerk space create orders --sharded; kvorum region split orders c")
     site.python(INCREMENT, "10.0.0.1")
     read_all = "clerk export 2>/dev/null; clerk export --space orders 2>/dev/null"
     keys = site.run(read_all)
     assert len(keys.splitlines()) == 9
-    site.run("ssh 10.0.0.1 systemctl start kvorum-backup")
+    site.run("ssh 10.0.0.2 systemctl start kvorum-backup")
     for host in ("10.0.0.2", "10.0.0.4"):
         site.run(f"ssh {host} 'systemctl stop kvorum; rm -r /var/lib/kvorum/node*'")
     runbook = blocks(section).partition("\n)\n")[0] + "\n)"
 
     for step in count(1):
+        if (site.directory / "kvorum-deploy/hosts-emptied").exists():
+            site.run(runbook)  # it skips the earlier steps, so it would not reach the next one
+            assert site.run(read_all) == keys
         output = site.run(INTERRUPT.format(step=step, runbook=runbook))
         if not output.endswith(f"exit 99 after {step}\n"):
             assert step > 1 and output.endswith(f"exit 0 after {step - 1}\n"), output
@@ -268,10 +275,9 @@ def test_a_rotation_fails_no_request_and_locks_out_the_old_key(site):
     site.run("kvorum init --hosts 10.0.0.1,10.0.0.2,10.0.0.4 --etcd; cp -r kvorum-deploy stale")
     for section in ("Start the cluster", "Give applications a login"):
         site.run(blocks(section).replace("10.0.0.3", "10.0.0.4"))
-    function, *steps = re.split(
+    _, *scripts = re.split(
         "(?m)^(?=kvorum key (?:introduce|switch))", blocks("Rotate the cluster key")
     )
-    scripts = [function + step for step in steps]
 
     site.python(
         f"import sys; sys.path.append({str(ROOT)!r})\n"
@@ -285,6 +291,19 @@ def test_a_rotation_fails_no_request_and_locks_out_the_old_key(site):
     assert "the key was rotated" in site.run(f"cd ../stale && {reinstall}", code=2)
     other = f"kvorum init --hosts 10.0.0.1 --output ../other && cd ../other && {reinstall}"
     assert "another cluster" in site.run(other, code=1)
+
+
+@pytest.mark.parametrize("site", ["ipv4"], indirect=True)
+def test_a_lost_site_comes_back_on_another_host_with_the_same_logins(site):
+    site.run("kvorum init --hosts 10.0.0.2")
+    site.run(blocks("Start the cluster") + blocks("Give applications a login"))
+    site.run("kvorum backup run ../saved")
+    site.power_off("10.0.0.2")
+
+    site.run("sed -i s/10.0.0.2/10.0.0.1/ config.yaml; kvorum init --update")
+    site.run(blocks("If everything is lost").replace("s3://backups/prod", "../saved"))
+
+    assert site.run(GREETING) == "hello"
 
 
 def voters(site: Site) -> list[int]:
