@@ -79,9 +79,9 @@ from .process import (
     FAILED,
     FATAL_ERRORS,
     FINISHED,
-    REFUSED,
     NodeProcess,
     Plan,
+    refusal_code,
 )
 from .raft import RaftActor
 from .repair import repair
@@ -112,6 +112,7 @@ def run(
     gateway_counters: Callable[[], CounterList] | None = None,
     *,
     counts_downtime: bool = False,
+    is_unattended: bool = False,
 ) -> int:
     """Run one node in the foreground until it gets a signal or fails, and return its exit code.
 
@@ -124,6 +125,7 @@ def run(
         gateway_counters: Returns the health of the node's etcd gateway, if it has one.
         counts_downtime: Whether the time for which the node was stopped counts for leases and
             TTLs. The node must be its cluster's only member.
+        is_unattended: Whether a service manager runs the node; see `refusal_code`.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     tune_garbage_collector()
@@ -146,9 +148,9 @@ def run(
         reason = f"{error}; free some disk space, or lower storage.disk_reserve_bytes"
         log.event("disk_full", "error", reason=reason)
         return FAILED  # the supervisor restarts the node, and there may be space by then
-    except (StorageUnusable, ConfigError) as error:
+    except (*FATAL_ERRORS, ConfigError, OSError) as error:
         log.event("refused", "error", reason=error)
-        return REFUSED
+        return refusal_code(error, is_unattended=is_unattended)
     if code == CLEAN:
         log.event("stopped")
     return code

@@ -1,8 +1,10 @@
 """Runs the threads of a node's process in each of its phases: bootstrap, serving and repair."""
 
+import errno
 import os
 import queue
 import signal
+import socket
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
@@ -24,7 +26,7 @@ from ..messages.history import CorruptRecord
 from ..messages.payload import UnsupportedFeatureLevel
 from ..net.curve import Encryption
 from ..net.keys import follow_key
-from ..net.sockets import IO_THREADS, Context, HostUnresolved, PortUnavailable
+from ..net.sockets import IO_THREADS, Context, PortUnavailable
 from ..raft.replication import LogRegressionError
 from ..raftstore.outdated import OutdatedCopy
 from ..storage.damage import mark_damaged
@@ -36,8 +38,8 @@ from .loop import Actor, ActorThread
 CLEAN, FAILED, REFUSED = 0, 1, 2
 """The exit codes of a node's process.
 
-`CLEAN` means that it stopped on request, `FAILED` that an actor or the disk failed, and `REFUSED`
-that an operator must intervene.
+`CLEAN` means that it stopped on request, `FAILED` that a restart may help, and `REFUSED` that an
+operator must intervene.
 """
 
 FINISHED = -1
@@ -48,12 +50,36 @@ SIGNAL_CHECK_S = 0.5
 CORRUPTION_ERRORS = (CorruptRecord, ReadFailed, StateMismatch)
 
 FATAL_ERRORS = (PortUnavailable, UnsupportedFeatureLevel, StorageUnusable)
-"""Errors that a restart cannot fix."""
+"""Errors whose message says why the node cannot run, so that they need no traceback."""
+
+_TEMPORARY = {
+    errno.EADDRNOTAVAIL,
+    errno.EDQUOT,
+    errno.EIO,
+    errno.ENFILE,
+    errno.ENOBUFS,
+    errno.ENOMEM,
+    errno.ENOSPC,
+}
+_IN_USE = {errno.EADDRINUSE, errno.EWOULDBLOCK}
 
 Plan = tuple[str, Callable[[], Actor]]
 """Describes an actor thread: its name and the actor's factory."""
 
 _CREATED, _FINISHED = "created", "finished"
+
+
+def refusal_code(error: BaseException, *, is_unattended: bool) -> int:
+    """Return `FAILED` if the cause of an error can go away by itself, and otherwise `REFUSED`.
+
+    A port or a lock that another process holds counts only for an unattended node. Under `kvorum
+    up` or `kvorum.open`, a user is waiting to be told.
+    """
+    cause = error if isinstance(error, OSError) else error.__context__
+    if not isinstance(cause, OSError):
+        return REFUSED
+    is_temporary = isinstance(cause, socket.gaierror) or cause.errno in _TEMPORARY
+    return FAILED if is_temporary or (is_unattended and cause.errno in _IN_USE) else REFUSED
 
 
 class NodeProcess:
@@ -137,7 +163,7 @@ class NodeProcess:
         Raises:
             Damaged: An actor has found the log or the state damaged.
             LogRegressionError: The log has lost entries that the node had acknowledged.
-            StorageUnusable: The node's data is an outdated copy.
+            StorageUnusable: The node cannot run. The other `FATAL_ERRORS` are raised too.
         """
         for number in stop_signals():
             signal.signal(number, self._on_signal)
@@ -158,14 +184,17 @@ class NodeProcess:
         stop_s = self.config.supervisor.stop_timeout_ms / 1000
         stopped = [thread.stop(stop_s) for thread in reversed(threads)]
         failures = {thread.name: thread.failure for thread in threads if thread.failure}
-        data_error = self._data_error(failures)
-        code = FAILED if data_error else self._exit_code(failures)
+        error = self._data_error(failures) or self._fatal_error(failures)
         if not all(stopped):
-            os._exit(code or FAILED)  # a stuck thread must not keep a dead node alive
+            if error:
+                self.log.event("refused", "error", reason=error)
+            os._exit(FAILED)  # a stuck thread must not keep a dead node alive
         self.context.destroy(linger=0)
-        if data_error:
-            raise data_error
-        return FINISHED if ended == _FINISHED and code == CLEAN else code
+        if error:
+            raise error
+        if failures:
+            return FAILED
+        return FINISHED if ended == _FINISHED else CLEAN
 
     def _create(self, factory: Callable[[], Actor]) -> Actor:
         actor = factory()
@@ -228,14 +257,11 @@ class NodeProcess:
                 return error
         return None
 
-    def _exit_code(self, failures: dict[str, BaseException]) -> int:
-        """Log why any of the threads failed, and return the process's exit code."""
+    def _fatal_error(self, failures: dict[str, BaseException]) -> BaseException | None:
+        """Return the first of the threads' `FATAL_ERRORS`, and log their other failures."""
         fatal = [failure for failure in failures.values() if isinstance(failure, FATAL_ERRORS)]
         for name, failure in failures.items():
             if failure not in fatal:
                 trace = "".join(traceback.format_exception(failure))
                 self.log.event("actor_failed", "error", actor=name, trace=trace)
-        if fatal:
-            self.log.event("refused", "error", reason=fatal[0])
-            return FAILED if isinstance(fatal[0], HostUnresolved) else REFUSED
-        return FAILED if failures else CLEAN
+        return fatal[0] if fatal else None

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from ..config import ConfigError
+from ..host.journal import with_priority
 from .completion import complete, completion_script, completion_variable
 from .global_options import global_options_end
 from .imports import importing
@@ -230,7 +231,7 @@ def _report_error(program: str, message: str, *, as_json: bool) -> None:
     message = _hide_passwords(message)
     if as_json:
         print_json({"done": False, "message": message})
-    print(f"{program}: {message}", file=sys.stderr)
+    print(with_priority("error", f"{program}: {message}"), file=sys.stderr)
 
 
 def _requests_json(args: Sequence[str]) -> bool:

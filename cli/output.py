@@ -12,6 +12,8 @@ from enum import IntEnum
 
 import click
 
+from ..host.journal import with_priority
+
 JSON_FLAG = "kvorum.json"
 """The key in `click.Context.meta` that records whether --json was given."""
 
@@ -57,7 +59,7 @@ def report(message: str, *, done: bool = True, stderr: bool = False, **fields: o
 def warn(message: str) -> None:
     """Print a message to standard error, prefixed with the program's name."""
     program = click.get_current_context().find_root().info_name
-    print(f"{program}: {message}", file=sys.stderr)
+    print(with_priority("warning", f"{program}: {message}"), file=sys.stderr)
 
 
 def wait_reporter() -> Callable[[float], None]:

@@ -48,6 +48,13 @@ Move them to the new units ($(xargs <units)), delete that directory, and run thi
     fi
 done
 
+id kvorum >/dev/null 2>&1 ||
+    useradd --system --user-group --home-dir /var/lib/kvorum --shell /usr/sbin/nologin kvorum
+(cd / && runuser -u kvorum -- /opt/kvorum/bin/kvorum node run --help >/dev/null) ||
+    fail "the user kvorum cannot run /opt/kvorum/bin/kvorum, so do not restart any node yet.
+If it was installed with a strict umask, run 'chmod -R a+rX' on its virtual environment.
+Otherwise install it again. Then repeat this script."
+
 if [ -e /var/lib/kvorum/cluster.key ] && ! cmp -s cluster.key /var/lib/kvorum/cluster.key; then
     ours=$(cluster_id cluster.key)
     installed=$(cluster_id /var/lib/kvorum/cluster.key)
@@ -61,8 +68,6 @@ Only if that cluster is obsolete, stop its nodes and move the directory's conten
     /opt/kvorum/bin/kvorum key install cluster.key --config config.yaml --data /var/lib/kvorum
 fi
 
-id kvorum >/dev/null 2>&1 ||
-    useradd --system --user-group --home-dir /var/lib/kvorum --shell /usr/sbin/nologin kvorum
 install -d -m 755 /etc/kvorum
 install -d -m 700 -o kvorum -g kvorum /var/lib/kvorum /var/backups/kvorum
 install -m 644 config.yaml /etc/kvorum/

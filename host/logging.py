@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from ..messages.peer import SYSTEM_REGION
+from .journal import is_journal, with_priority
 
 LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
@@ -70,7 +71,7 @@ class EventLog:
             pairs = " ".join(f"{key}={value}" for key, value in fields.items() if value is not None)
             line = f"{stamp()} {level:<7} {self._node} {name.replace('_', ' ')} {pairs}".rstrip()
             line = line.replace("\n", "\n    ")  # a traceback is indented below its event
-        _write_line(line)
+        self._write(level, line)
 
     def audit(self, record: Mapping[str, object]) -> None:
         """Log an audit record, whatever the minimum level is."""
@@ -78,7 +79,7 @@ class EventLog:
             line = json.dumps({"time": record["time"], "level": "info", "event": "audit", **record})
         else:
             line = format_audit(record)
-        _write_line(line)
+        self._write("info", line)
 
     def report_growth(self, name: str, counts: Mapping[str, int]) -> None:
         """Log the warning `name` if the sum of `counts` has grown since it was last logged.
@@ -91,8 +92,9 @@ class EventLog:
             self._reported[name] = (time.monotonic(), total)
             self.event(name, "warning", new=total - reported, **counts)
 
-
-def _write_line(line: str) -> None:
-    with suppress(OSError):  # the log may be on a full disk
-        sys.stderr.write(line + "\n")
-        sys.stderr.flush()
+    def _write(self, level: str, line: str) -> None:
+        if self._style != "json" and is_journal():
+            _timestamp, line = line.split(" ", 1)  # the journal shows its own
+        with suppress(OSError):  # the log may be on a full disk
+            sys.stderr.write(with_priority(level, line) + "\n")
+            sys.stderr.flush()

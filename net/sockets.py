@@ -48,10 +48,6 @@ class PortUnavailable(Exception):  # noqa: N818 - it names a condition
     """A port cannot be opened. The message says which one and why."""
 
 
-class HostUnresolved(PortUnavailable):
-    """The host name to listen on does not resolve. Unlike other failures, this may be temporary."""
-
-
 _LISTEN_ADVICE = 'check the host, or set host.listen_address to 0.0.0.0, "::" or a local address'
 
 _OPTIONS: dict[zmq.SocketOption, int] = {
@@ -134,9 +130,7 @@ def listen(host: str, port: int) -> tcp.socket:
             on_error.pop_all()
     except OSError as error:
         problem = f"cannot listen at {join_endpoint(host, port)}: {error.strerror}"
-        if isinstance(error, tcp.gaierror):
-            raise HostUnresolved(f"{problem}; {_LISTEN_ADVICE}") from error
-        if error.errno == errno.EADDRNOTAVAIL:
+        if isinstance(error, tcp.gaierror) or error.errno == errno.EADDRNOTAVAIL:
             problem += f"; {_LISTEN_ADVICE}"
         raise PortUnavailable(problem) from error
     listener.settimeout(0)  # accept() must not block if the client has already gone

@@ -41,7 +41,7 @@ def node() -> None:
     examples=["kvorum node run node2 --config /etc/kvorum/config.yaml --data /var/lib/kvorum"],
     exit_codes={
         ExitCode.OK: "Stopped by a signal.",
-        ExitCode.FAILED: "The node crashed or its disk failed. Restart it.",
+        ExitCode.FAILED: "The node crashed, or its disk or address is unavailable. Restart it.",
         ExitCode.INVALID: "The node cannot start, and its log says why. Do not restart it.",
     },
 )
@@ -101,6 +101,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
             notifier,
             gateway_counters,
             counts_downtime=counts_downtime,
+            is_unattended=not supervisor_pid,
         )
     raise click.exceptions.Exit(code)
 

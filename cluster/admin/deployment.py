@@ -265,6 +265,7 @@ def _write_backup_units(target: Path, options: UnitOptions, hosts: int) -> None:
         # In a bucket, the backups of all hosts count toward --keep.
         retention = f"--keep {BUCKET_HOURS_KEPT * hosts} --keep-daily {BUCKET_DAYS_KEPT}"
         service = service.replace(f"{LOCAL_BACKUPS} --keep 7", f"{options.backups} {retention}")
+        service = service.replace(f"RequiresMountsFor={LOCAL_BACKUPS}\n", "")
         # A backup is staged in a temporary file, and /tmp may be in memory.
         environment = f"Environment=TMPDIR=/var/tmp\nEnvironmentFile=/etc/kvorum/{CREDENTIALS}"
         service = service.replace(f"ReadWritePaths={LOCAL_BACKUPS}", environment)

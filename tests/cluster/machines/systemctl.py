@@ -65,7 +65,7 @@ def main(action: str, *words: str) -> None:
     RUN.mkdir(exist_ok=True)
     for word in (word for word in words if word != "--now"):
         name = word if "." in word else f"{word}.service"
-        unit = ConfigParser(interpolation=None)
+        unit = ConfigParser(interpolation=None, strict=False)  # keys may be repeated
         unit.read_string((UNITS / name).read_text())
         if name.endswith(".timer"):
             assert (UNITS / name).with_suffix(".service").exists()

@@ -37,6 +37,11 @@ STAND_INS = {
     "python": f'exec {sys.executable} "$@"',
     "systemctl": f'exec {sys.executable} -S {Path(__file__).with_name("systemctl.py")} "$@"',
     "sudo": 'exec "$@"',
+    # See systemctl.py for the capability.
+    "runuser": """
+        user=$2 read=+dac_read_search; shift 3
+        exec setpriv --reuid $user --inh-caps $read --ambient-caps $read "$@"
+    """,
     "scp": r"""
         [ $1 = -r ] && shift
         case $2 in \[*) host=${2#?}; host=${host%]:} ;; *) host=${2%%:*} ;; esac

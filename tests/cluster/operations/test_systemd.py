@@ -13,6 +13,7 @@ import pytest
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.cluster.testing import Cluster
+from kvorum.host.logging import EventLog
 from kvorum.host.systemd import Notifier
 from kvorum.net.keys import make_key
 from tests.ports import reserve_base_port
@@ -54,13 +55,31 @@ def test_node_is_ready_without_its_peers_and_reports_why_it_waits(tmp_path, mana
     assert b"STOPPING=1\nSTATUS=stopping" in iter(lambda: manager.recv(1_000), None)
 
 
-def test_node_that_cannot_listen_is_never_ready(tmp_path, manager):
+def test_node_that_cannot_listen_is_never_ready_and_asks_for_a_restart(tmp_path, manager):
     base_port = reserve_base_port(3)
     with ExitStack() as stack:
         stack.enter_context(socket.create_server(("127.0.0.1", base_port + 1)))
-        assert run_node(stack, tmp_path, base_port).wait(DEADLINE_S) == 2
+        assert run_node(stack, tmp_path, base_port).wait(DEADLINE_S) == 1
     assert manager.recv(1_000) == b"STATUS=starting"
     assert manager.recv(1_000).startswith(b"STATUS=refused: cannot listen at")
+
+
+def test_node_without_its_address_asks_for_a_restart(tmp_path, monkeypatch):
+    monkeypatch.setenv("KVORUM_HOST_LISTEN_ADDRESS", "203.0.113.9")
+    with ExitStack() as stack:
+        assert run_node(stack, tmp_path, reserve_base_port(3)).wait(DEADLINE_S) == 1
+
+
+def test_only_the_journal_gets_priorities_instead_of_timestamps(capfd, monkeypatch):
+    log = EventLog("node1", "info", "human")
+    stream = os.fstat(sys.stderr.fileno())
+    monkeypatch.setenv("JOURNAL_STREAM", f"{stream.st_dev}:{stream.st_ino}")
+    log.event("failed", "error", trace="a\nb")
+    assert capfd.readouterr().err == "<3>error   node1 failed trace=a\n<3>    b\n"
+
+    monkeypatch.setenv("JOURNAL_STREAM", "1:1")
+    log.event("failed", "error")
+    assert capfd.readouterr().err[:4].isdigit()
 
 
 def test_supervisor_is_ready_once_its_cluster_serves(tmp_path, manager):
