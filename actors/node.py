@@ -22,6 +22,7 @@ from ..host.audit import AuditLog
 from ..host.failed_entry import FailedEntry, FailedEntryFile
 from ..host.first_start import end_first_start
 from ..host.internal_errors import InternalErrorLog
+from ..host.last_address import Addressing, record_address
 from ..host.limits import check_process_limits
 from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, is_outdated
@@ -103,7 +104,7 @@ With Python's default interval, a busy thread slows a request's round trip from 
 """
 
 
-def run(
+def run(  # noqa: PLR0913 - all but the first three are optional
     config: Config,
     name: str,
     data: Path,
@@ -112,6 +113,7 @@ def run(
     gateway_counters: Callable[[], CounterList] | None = None,
     *,
     counts_downtime: bool = False,
+    addressing: Addressing | None = None,
     is_unattended: bool = False,
 ) -> int:
     """Run one node in the foreground until it gets a signal or fails, and return its exit code.
@@ -125,6 +127,7 @@ def run(
         gateway_counters: Returns the health of the node's etcd gateway, if it has one.
         counts_downtime: Whether the time for which the node was stopped counts for leases and
             TTLs. The node must be its cluster's only member.
+        addressing: What to record as the last address, once the node runs as a member.
         is_unattended: Whether a service manager runs the node; see `refusal_code`.
     """
     sys.setswitchinterval(SWITCH_INTERVAL_S)
@@ -134,7 +137,7 @@ def run(
     try:
         check_process_limits()
         process = NodeProcess(
-            config, name, data, log, partitioned or Event(), notifier, gateway_counters
+            config, name, data, log, partitioned or Event(), notifier, gateway_counters, addressing
         )
         identity = Identity(process.key.cluster, process.address.node_id)
         check_not_renamed(process.path, identity)
@@ -392,6 +395,9 @@ class Node:
         self._release_entries()
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         transport = self._transport = open_peer_port(self._process, self._member_keys, bootstrap)
+        # The port is open, so this is not a mistyped address.
+        if self._process.addressing and self._address.client_port:
+            record_address(self._directory.path, self._process.addressing)
         search = MemberSearch(self._process)
         store = Store(
             rafts, config.raft.tick_ms, time.monotonic_ns, InternalErrorLog(self._log).report

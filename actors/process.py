@@ -16,6 +16,7 @@ import zmq
 
 from ..config import Config
 from ..host.key_generation import check_generation, record_generation
+from ..host.last_address import Addressing
 from ..host.logging import EventLog
 from ..host.outdated import describe_outdated, mark_outdated
 from ..host.signals import stop_signals
@@ -93,6 +94,7 @@ class NodeProcess:
         partitioned: While this is set, all traffic to and from other nodes is dropped.
         notifier: Notifies systemd when the node's ports are open, and when the node stops.
         gateway_counters: Returns the health of the node's etcd gateway, if it has one.
+        addressing: What the node records as its last address.
 
     Attributes:
         key: The cluster key. The main thread updates it, and the actors follow on their next tick.
@@ -113,9 +115,11 @@ class NodeProcess:
         partitioned: Event,
         notifier: Notifier,
         gateway_counters: Callable[[], CounterList] | None,
+        addressing: Addressing | None = None,
     ) -> None:
         self.config = config
         self.address = config.node(name)
+        self.addressing = addressing
         self._key_source = follow_key(data)
         self.key = self._key_source.current()
         check_generation(data, self.key)

@@ -15,6 +15,7 @@ from ..config import Config, ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 from ..net.keys import read_cluster_id, write_private_file
+from .last_address import LastAddress, previous_address
 
 FILE = "members.json"
 
@@ -105,11 +106,25 @@ def read_members_file(data: Path) -> KnownMembers:
 
 
 def read_known_members(config: Config) -> KnownMembers:
-    """Like `read_members_file`, but without the addresses that `config.moved_from` replaces."""
+    """Like `read_members_file`, but without the addresses that `config.moved_from` replaces.
+
+    A directory that may be a copy gets no addresses, because they would lead to the original.
+    """
     known = read_members_file(config.data_directory)
+    moves = (unexplained_move(config, node, known) for node in config.nodes)
+    if known.updated and any(last and not last.is_local_original for last in moves):
+        return known._replace(updated=())
     replaced = {(node.node_id, config.moved_from.get(node.name)) for node in config.nodes}
     current = (node for node in known.updated if (node.node_id, node.client) not in replaced)
     return known._replace(updated=tuple(current))
+
+
+def unexplained_move(config: Config, node: NodeAddress, known: KnownMembers) -> LastAddress | None:
+    """Like `previous_address`, but None if `moved_from` or members.json explains the change."""
+    last = previous_address(config.data_directory, node)
+    if last is None or config.moved_from.get(node.name) == last.addressing.client:
+        return None
+    return None if node._replace(zone="") in known.updated else last
 
 
 def write_members_file(data: Path, members: KnownMembers) -> None:

@@ -2,6 +2,7 @@
 
 member       the owner's identity and bootstrap state; locked while the directory is open
 member.key   the node's secret key, from which this directory's ID (its incarnation) is derived
+address      where the node last ran (host/last_address.py)
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
 regions/     the states of the peers in sharded spaces (storage/peers.py)
@@ -28,6 +29,7 @@ from .lmdb_env import copy_environment, open_environment, open_log
 MEMBER_KEY = "member.key"
 
 _ENVIRONMENTS = (LOG, STATE)
+_ADDRESS = "address"
 _CREATING = "creating"
 _SUPERVISOR_SUFFIXES = {".log", ".pid"}
 
@@ -203,7 +205,7 @@ def copy_peer(environment: lmdb.Environment, node: Path, identity: Identity) -> 
 
 def _check_no_foreign_files(path: Path) -> None:
     names = {child.name for child in path.iterdir() if child.suffix not in _SUPERVISOR_SUFFIXES}
-    if foreign := names - {MEMBER_FILE, MEMBER_KEY, _CREATING, *_ENVIRONMENTS}:
+    if foreign := names - {MEMBER_FILE, MEMBER_KEY, _ADDRESS, _CREATING, *_ENVIRONMENTS}:
         raise StorageUnusable(f"{path} is not empty: {min(foreign)} is not a Kvorum file")
 
 

@@ -12,11 +12,13 @@ import click
 from ...actors.sidecars import Gateway, run_sidecars
 from ...cluster.local.control import send_request
 from ...cluster.local.data_directory import is_detached
-from ...cluster.local.handle import Selector
+from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.local.parent import listen_to_parent
 from ...gateways.etcd.sidecar import Sidecar
 from ...gateways.web.settings import PageSettings
+from ...host.last_address import Addressing
 from ...host.logging import EventLog
+from ...host.members_file import read_members_file, unexplained_move
 from ...host.systemd import Notifier
 from ...net.resolver import connect_locally
 from ...platforms import exit_with_parent, mark_as_daemon
@@ -67,6 +69,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     address = config.node(name)
     # An attached process may hold leases that it could not renew while the node was stopped.
     counts_downtime = cluster.is_private and is_detached(cluster.data)
+    # This precedes the gateways, which would forward requests to the original of a copy.
+    addressing = _check_address(cluster, name, notifier, is_unattended=not supervisor_pid)
     connect_locally(config, address)
     log, partitioned = (
         EventLog(name, config.logging.level, config.logging.format),
@@ -101,9 +105,31 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
             notifier,
             gateway_counters,
             counts_downtime=counts_downtime,
+            addressing=addressing,
             is_unattended=not supervisor_pid,
         )
     raise click.exceptions.Exit(code)
+
+
+def _check_address(
+    cluster: ClusterHandle, name: str, notifier: Notifier, *, is_unattended: bool
+) -> Addressing:
+    """Exit if the node may be a copy of one at another address."""
+    config = cluster.config
+    address = config.node(name)
+    configured = next((each for each in cluster.configured if each.name == name), address)
+    is_generated = cluster.selector.nodes is not None or cluster.selector.base_port is not None
+    if last := unexplained_move(config, configured, read_members_file(cluster.data)):
+        with importing():
+            from ...actors.moved import check_move  # noqa: PLC0415 - loads most of the server
+
+        log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
+        code = check_move(
+            config, name, last, log, is_generated=is_generated, is_unattended=is_unattended
+        )
+        if code is not None:
+            raise click.exceptions.Exit(code)
+    return Addressing(address.client, configured.client, is_generated)
 
 
 @node.command(examples=["kvorum node start node2"])

@@ -216,12 +216,16 @@ def config_differences(view: ClusterStatus) -> Iterator[str]:
 
 
 def _describe_move(view: ClusterStatus, member: ListedMember) -> str:
+    problem = (
+        f"the cluster expects {member.name} at {member.client}, unlike the config. If the"
+        " configured nodes are copies of another cluster's disks, stop them, and use `kvorum"
+        " bootstrap --from` with a new key"
+    )
     if view.leader or member.node in view.statuses:
-        return f"{member.name} has moved to {member.client}: update the config file"
+        return f"{problem}. Only if you moved {member.name} there, change its configured address"
     return (
-        f"the cluster expects {member.name} at {member.client}, so the config may be outdated. If"
-        f' the config is right, add `{member.name}: "{member.client}"` to its moved_from setting'
-        " on every host, and restart the nodes"
+        f'{problem}. If {member.name} has left that address, add `{member.name}: "{member.client}"`'
+        " to moved_from on every host, and restart the nodes"
     )
 
 

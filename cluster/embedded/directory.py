@@ -22,7 +22,7 @@ from ...config import (
     split_endpoint,
     without_address,
 )
-from ...host import first_start, members_file
+from ...host import first_start, last_address, members_file
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
@@ -109,6 +109,7 @@ def create_member(
 
 def set_address(data: Path, node: NodeAddress) -> None:
     """Record a new address for the directory's node, which must be stopped."""
+    last_address.forget_address(data / node.name)
     settings = yaml.safe_load((data / EMBEDDED_CONFIG).read_text())
     zone = settings["nodes"][0].get("zone", "")
     _write_config(data, settings, node._replace(zone=zone))

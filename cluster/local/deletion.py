@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
-from ...host import failed_entry, first_start, key_generation, members_file, outdated
+from ...host import failed_entry, first_start, key_generation, last_address, members_file, outdated
 from ...host.audit import audit_files
 from ...net import keys
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
@@ -28,7 +28,7 @@ from .data_directory import (
 
 NODE_FILES = (
     *("log", "state", "state.new", "state.damaged", "regions", "creating", "crash.log"),
-    *(failed_entry.FILE, outdated.FILE, "member.key", MEMBER_FILE),
+    *(failed_entry.FILE, last_address.FILE, outdated.FILE, "member.key", MEMBER_FILE),
 )
 """What a node creates in its own directory.
 

@@ -91,11 +91,13 @@ class ClusterHandle(NamedTuple):
             added since the config file was written.
         selector: The command-line options, such as `--data`, that select this cluster.
         embedded_node: The name of the directory's own node, if `kvorum.open` created it.
+        configured: The nodes as the config lists them.
     """
 
     config: Config
     selector: Selector
     embedded_node: str = ""
+    configured: tuple[NodeAddress, ...] = ()
 
     @classmethod
     def select(cls, selector: Selector, *, use_record: bool = True) -> Self:
@@ -134,7 +136,8 @@ class ClusterHandle(NamedTuple):
             )
             config = selector.load({**(record.variables or {}), **setting_variables(os.environ)})
         config = config.with_data_directory(data)
-        return cls(config.with_nodes(read_known_members(config).nodes(config.nodes)), selector)
+        members = read_known_members(config).nodes(config.nodes)
+        return cls(config.with_nodes(members), selector, configured=config.nodes)
 
     @classmethod
     def _select_embedded(cls, selector: Selector, data: Path) -> Self:
@@ -145,7 +148,7 @@ class ClusterHandle(NamedTuple):
         selector = selector._replace(config=data / EMBEDDED_CONFIG, data=data)
         config = selector.load({})
         members = read_known_members(config).nodes(config.nodes)
-        return cls(config.with_nodes(members), selector, config.nodes[0].name)
+        return cls(config.with_nodes(members), selector, config.nodes[0].name, config.nodes)
 
     @property
     def data(self) -> Path:

@@ -1,0 +1,149 @@
+"""Decides whether a node with a new address has moved, or may be a copy. It contacts nobody."""
+
+import signal
+import time
+from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
+from threading import Event
+
+from ..config import Config, ConfigError
+from ..host.last_address import LastAddress
+from ..host.logging import EventLog
+from ..host.signals import stop_signals
+from ..host.systemd import Notifier
+from ..kv.region.replica import load_machine
+from ..kv.state.machine import StateMachine
+from ..messages.meta import MemberAddress
+from ..messages.peer import SYSTEM_REGION, AppendEntries, Heartbeat
+from ..net.member_key import create_member_key, read_member_keys
+from ..net.sockets import Socket
+from ..storage.boot import load_region
+from ..storage.directory import lock_node, open_environments
+from ..storage.errors import Damaged, OutOfSpace
+from ..storage.identity import Identity, MemberFile
+from ..storage.log import LogStore
+from ..storage.state import StateStore
+from .connections.peers import PeerTransport
+from .loop import Actor, Handler
+from .ports import new_bootstrap
+from .process import CORRUPTION_ERRORS, FATAL_ERRORS, FINISHED, NodeProcess, refusal_code
+
+LEADER_WAIT_S = 3.0
+
+MAY_BE_A_COPY = (
+    "{name} last ran at {old}, but is configured at {new}. It may be a copy of a running node, so"
+    " it contacts nobody. To copy a cluster, start empty nodes with a new key, and run `kvorum"
+    " bootstrap --from BACKUP`. If the node has really moved, run `kvorum member move {name} {new}`"
+    " and start it again. If that finds no leader, list every moved node in each host's config, as"
+    ' in `moved_from: {{{name}: "{old}"}}`'
+)
+
+
+def check_move(
+    config: Config,
+    name: str,
+    last: LastAddress,
+    log: EventLog,
+    *,
+    is_generated: bool,
+    is_unattended: bool,
+) -> int | None:
+    """Return None if the node may run at its address in `config`, and otherwise an exit code."""
+    try:
+        process = NodeProcess(config, name, config.data_directory, log, Event(), Notifier(), None)
+        identity = Identity(process.key.cluster, process.address.node_id)
+        with closing(lock_node(process.path, identity, create_member_key)) as member:
+            if _is_explained_by_data(process, member, last, is_generated=is_generated):
+                return None
+            return _wait_for_leader(process, member, last)
+    except (*FATAL_ERRORS, ConfigError, OSError) as error:
+        log.event("refused", "error", reason=error)
+        return refusal_code(error, is_unattended=is_unattended)
+
+
+def _is_explained_by_data(
+    process: NodeProcess, member: MemberFile, last: LastAddress, *, is_generated: bool
+) -> bool:
+    node = process.address
+    has_new_base_port = is_generated or last.addressing.is_generated
+    if has_new_base_port and last.is_local_original:
+        return True
+    try:
+        recorded = _recorded_members(member)
+    except (Damaged, OutOfSpace, *CORRUPTION_ERRORS):
+        return False
+    if own := recorded.get(node.node_id):
+        moved_from = process.config.moved_from.get(node.name)
+        return own.peer == node.peer or own.client == moved_from
+    return has_new_base_port and not recorded  # such a copy has no address of the original
+
+
+def _recorded_members(member: MemberFile) -> Mapping[int, MemberAddress]:
+    """Return the members that were added or moved, as of the end of the node's log."""
+    directory = open_environments(member)
+    try:
+        with closing(StateStore(directory.state)) as state:
+            _, base, entries, _ = load_region(LogStore(directory.log), state, SYSTEM_REGION)
+            machine = load_machine(StateMachine, state, base)
+            for index, entry in enumerate(entries, base.last_included_index + 1):
+                if index > machine.applied_index:
+                    machine.apply(index, entry)
+    finally:
+        directory.close_environments()
+    return {node: each for node, each in machine.catalog.members.items() if each and each.peer}
+
+
+def _wait_for_leader(process: NodeProcess, member: MemberFile, last: LastAddress) -> int | None:
+    """A node that was down during `member move` learns of it when the leader calls it here."""
+    was_called = Event()
+    handlers = {number: signal.getsignal(number) for number in stop_signals()}
+    code = process.run_actors([("moved", partial(LeaderListener, process, member, was_called))])
+    for number, handler in handlers.items():  # the node runs in another `NodeProcess`
+        signal.signal(number, handler)
+    if code != FINISHED:
+        return code
+    if was_called.is_set():
+        return None
+    node = process.address
+    old = last.addressing.client
+    raise ConfigError(MAY_BE_A_COPY.format(name=node.name, old=old, new=node.client))
+
+
+class LeaderListener(Actor):
+    """Listens on the peer port until a leader calls, for at most `LEADER_WAIT_S`."""
+
+    def __init__(self, process: NodeProcess, member: MemberFile, was_called: Event) -> None:
+        super().__init__()
+        self._process = process
+        self._was_called = was_called
+        self._transport = PeerTransport(
+            process.context,
+            process.key,
+            read_member_keys(process.path, member.state.incarnation, process.key),
+            process.address.node_id,
+            process.config.listen_address(process.address, "peer"),
+            endpoints={},
+            bootstrap=new_bootstrap(process, member.state),
+            partitioned=process.partitioned,
+        )
+        self._deadline = time.monotonic() + LEADER_WAIT_S
+
+    def sockets(self) -> dict[Socket, Handler]:
+        """Return the peer port's socket, with its message handler."""
+        return {self._transport.listener.router: self._on_peer}
+
+    def tick(self) -> None:
+        """Give up at the deadline."""
+        if time.monotonic() >= self._deadline:
+            self._process.finish()
+
+    def close(self) -> None:
+        """Close the peer port."""
+        self._transport.close()
+
+    def _on_peer(self, frames: list[bytes]) -> None:
+        messages, _ = self._transport.receive(frames)
+        if any(isinstance(message, Heartbeat | AppendEntries) for message in messages):
+            self._was_called.set()
+            self._process.finish()

@@ -1,0 +1,89 @@
+"""A node starts at a new address only if it has moved there, and is not a copy."""
+
+import shutil
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from select import select
+
+import pytest
+
+from tests.cluster.harness.deployment import COMMAND_S, Deployment
+from tests.ports import reserve_base_port
+from tests.waiting import until
+
+pytestmark = pytest.mark.exhaustive
+
+
+@pytest.fixture
+def site(tmp_path) -> Iterator[Deployment]:
+    with closing(Deployment(tmp_path)) as site:
+        yield site
+
+
+def move(site: Deployment, node: int, slot: int) -> None:
+    """Do what `member move` does, without waiting for the node, and update the config."""
+    base = site.base_port
+    with site.clerk() as clerk:
+        peer = f"{site.host(node)}:{base + 100 + slot}"
+        clerk.admin.set_member(node, f"node{node}", site.endpoint(slot), peer, force=True)
+    file = site.directory / "config.yaml"
+    for first in (base, base + 100):
+        file.write_text(file.read_text().replace(str(first + node), str(first + slot)))
+
+
+@pytest.mark.parametrize("has_base_port", [pytest.param(False, marks=pytest.mark.slow), True])
+def test_a_copy_with_new_addresses_contacts_nobody(site, tmp_path_factory, has_base_port):
+    site.up(1)
+    site.run("member", "add", "node2")
+    site.run("down")
+    with ExitStack() as stack:
+        copy = stack.enter_context(closing(Deployment(tmp_path_factory.mktemp("copy"))))
+        shutil.copytree(site.directory / "data", copy.directory / "data")
+        copy.configure(1, 2)
+        ports = [site.base_port + offset for offset in (1, 2, 101, 102)]
+        original = [stack.enter_context(socket.create_server(("127.0.0.1", n))) for n in ports]
+        options = ["--base-port", str(copy.base_port)] if has_base_port else []
+
+        refusal = copy.run("up", "--detach", *options, code=2)
+        copy.run("status", code=1)
+
+        assert select(original, [], [], 0)[0] == []
+    for remedy in ("member move", "moved_from", "bootstrap --from"):
+        assert remedy in refusal
+
+
+def test_a_local_cluster_with_an_added_member_moves_to_another_base_port_and_back(site):
+    site.up(1)
+    site.run("member", "add", "node2")
+    for options in (["--base-port", str(reserve_base_port(2))], []):
+        site.run("down")
+        site.run("up", "--detach", *options)
+        site.wait_for_voters(2)
+
+
+def test_a_node_of_an_earlier_version_starts_at_any_address(site):
+    site.up(1)
+    site.run("down")
+    (site.directory / "data/node1/address").unlink()
+    site.base_port = reserve_base_port(1)
+    site.up(1)
+
+
+def test_a_node_finds_its_move_in_its_own_log(site):
+    site.up(1)
+    site.run("down")
+    with site.unsupervised(["node1"]):
+        move(site, 1, 5)
+    site.run("up", "--detach")
+
+
+def test_a_node_that_was_down_learns_of_its_move_from_the_leader(site):
+    site.up(3)
+    record = site.directory / "data/node3/address"
+    until(record.exists)
+    site.run("down")
+    with site.unsupervised(["node1", "node2"]):
+        move(site, 3, 5)
+        with site.unsupervised(["node3"]):
+            until(lambda: site.endpoint(5) in record.read_text(), COMMAND_S)
