@@ -66,8 +66,8 @@ def _is_explained_by_data(
     process: NodeProcess, member: MemberFile, last: LastAddress, *, is_generated: bool
 ) -> bool:
     node = process.address
-    has_new_base_port = is_generated or last.addressing.is_generated
-    if has_new_base_port and last.is_local_original:
+    uses_base_port = is_generated or last.addressing.is_generated
+    if uses_base_port and last.is_local_original:
         return True
     try:
         recorded = _recorded_members(member)
@@ -76,7 +76,8 @@ def _is_explained_by_data(
     if own := recorded.get(node.node_id):
         moved_from = process.config.moved_from.get(node.name)
         return own.peer == node.peer or own.client == moved_from
-    return has_new_base_port and not recorded  # such a copy has no address of the original
+    # Without recorded members, a copy knows only its new addresses, and cannot reach the original.
+    return uses_base_port and not recorded
 
 
 def _recorded_members(member: MemberFile) -> Mapping[int, MemberAddress]:
