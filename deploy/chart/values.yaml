@@ -13,6 +13,9 @@ keySecret: ""  # required: the name of a secret with the file cluster.key, from 
 # Let `helm install` create a new cluster if all volumes are empty. Upgrades and rollbacks never do.
 # Leave it off with Argo CD and `helm template`, and run `kvorum bootstrap` once instead.
 bootstrap: false
+# With `bootstrap`, create the cluster from a backup: a bucket's URL, /var/backups/kvorum for the
+# backups' claim, or one file in either.
+bootstrapFrom: ""
 
 # The number of nodes. Run `kvorum member add` after raising it, and `kvorum member remove` before
 # lowering it.
@@ -40,7 +43,7 @@ storage:  # each node's volume; Kubernetes refuses to change these in an upgrade
 
 resources:  # of each node
   requests: {cpu: 500m, memory: 512Mi}
-jobResources:  # of the backups and the bootstrap
+jobResources:  # of the jobs; with a bucket, their ephemeral storage must hold one backup
   requests: {cpu: 100m, memory: 128Mi}
 
 # These apply to the jobs as well as the nodes.
@@ -89,15 +92,15 @@ maintenance: false  # run the pods without their nodes, for `kvorum recover`
 
 backups:
   enabled: true
+  location: ""  # s3://BUCKET/PATH, gs://... or az://...; empty: a claim in this namespace
+  credentialsSecret: ""  # a secret with the provider's variables; also used for bootstrapFrom
   schedule: "17 3 * * *"
-  keep: 7
-  deadlineSeconds: 7200  # a stuck job would block all later ones
-  storage:
+  keep: 7  # the newest backups
+  keepDaily: 0  # also the last one of this many days; if both are 0, nothing is deleted
+  deadlineSeconds: 7200  # a stuck job would block all later ones; also limits bootstrapFrom
+  storage:  # the claim, if there is no location
     size: 50Gi
     className: null
-  after:  # runs after each backup, and reads /var/backups/kvorum; if it fails, the job fails
-    container: {}  # as in a pod, without a name: image, args, env, volumeMounts and so on
-    volumes: []  # as in a pod; the names config, key, tmp and backups are taken
 
 networkPolicy:  # each list has the form of a NetworkPolicy's `from`; an empty one admits nobody
   enabled: false

@@ -94,29 +94,52 @@ volumes:
   - {name: tmp, emptyDir: {}}
 {{- end }}
 
-{{- define "kvorum.securityContext" -}}
-readOnlyRootFilesystem: true
-allowPrivilegeEscalation: false
-capabilities: {drop: [ALL]}
-{{- end }}
-
 {{/* What Kvorum's containers have in common. Further variables may follow. */}}
 {{- define "kvorum.container" -}}
 image: {{ include "kvorum.image" . | quote }}
 imagePullPolicy: {{ .Values.imagePullPolicy }}
 securityContext:
-  {{- include "kvorum.securityContext" . | nindent 2 }}
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: {drop: [ALL]}
 env: # unlike arguments, these also apply to the commands of `kubectl exec`
   - {name: KVORUM_CONFIG, value: /etc/kvorum/config.yaml}
   - {name: KVORUM_DATA, value: /var/lib/kvorum}
   {{- include "kvorum.settingVariables" . | trim | nindent 2 }}
 {{- end }}
 
-{{/* The mounts with which a job finds the nodes, and logs in as the operator. */}}
-{{- define "kvorum.jobMounts" -}}
-- {name: key, mountPath: /var/lib/kvorum, readOnly: true}
-- {name: config, mountPath: /etc/kvorum, readOnly: true}
-- {name: tmp, mountPath: /tmp}
+{{/*
+The template of a job's pod, which logs in as the operator. Takes the context, the container's name,
+and the location of the backups that it uses, or "". Further variables and the command may follow.
+*/}}
+{{- define "kvorum.jobPod" -}}
+{{- $container := index . 1 -}}
+{{- $location := index . 2 -}}
+{{- $usesClaim := hasPrefix "/" $location -}}
+{{- $ := first . -}}
+metadata:
+  labels:
+    {{- include "kvorum.podLabels" $ | nindent 4 }}
+spec:
+  restartPolicy: Never
+  {{- include "kvorum.pod" $ | nindent 2 }}
+    {{- if $usesClaim }}
+    - {name: backups, persistentVolumeClaim: {claimName: {{ include "kvorum.name" $ }}-backups}}
+    {{- end }}
+  containers:
+    - name: {{ $container }}
+      resources: {{ $.Values.jobResources | default dict | toJson }}
+      volumeMounts:
+        - {name: key, mountPath: /var/lib/kvorum, readOnly: true}
+        - {name: config, mountPath: /etc/kvorum, readOnly: true}
+        - {name: tmp, mountPath: /tmp} # a backup passes through it on its way to a bucket
+        {{- if $usesClaim }}
+        - {name: backups, mountPath: /var/backups/kvorum}
+        {{- end }}
+      {{- if and $location $.Values.backups.credentialsSecret }}
+      envFrom: [{secretRef: {name: {{ quote $.Values.backups.credentialsSecret }}}}]
+      {{- end }}
+      {{- include "kvorum.container" $ | nindent 6 }}
 {{- end }}
 
 {{/* The spec of a claim, given a `storage` value. */}}

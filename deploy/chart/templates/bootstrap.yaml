@@ -5,6 +5,10 @@ job again. The job therefore needs a permit, which only an installation grants, 
 a rollback or an uninstallation deletes.
 */ -}}
 {{- $name := printf "%s-bootstrap" (include "kvorum.name" .) }}
+{{- $source := .Values.bootstrapFrom | default "" }}
+{{- if and $source .Release.IsInstall (not .Values.bootstrap) }}
+{{- fail "bootstrapFrom needs bootstrap=true. To install on volumes that have data, pass --set bootstrapFrom=" }}
+{{- end }}
 {{- if and .Values.bootstrap .Release.IsInstall }}
 apiVersion: batch/v1
 kind: Job
@@ -12,17 +16,17 @@ metadata:
   name: {{ $name }}
   {{- include "kvorum.metadata" . | nindent 2 }}
 spec:
+  {{- if $source }}
+  activeDeadlineSeconds: {{ int .Values.backups.deadlineSeconds }}
+  backoffLimit: 3
+  {{- else }}
   activeDeadlineSeconds: 900
+  {{- end }}
   template:
-    metadata:
-      labels:
-        {{- include "kvorum.podLabels" . | nindent 8 }}
-    spec:
-      restartPolicy: Never
-      {{- include "kvorum.pod" . | nindent 6 }}
-      containers:
-        - name: bootstrap
-          {{- include "kvorum.container" . | nindent 10 }}
+    {{- include "kvorum.jobPod" (list . "bootstrap" $source) | nindent 4 }}
+            {{- if $source }}
+            - {name: SOURCE, value: {{ quote $source }}}
+            {{- end }}
             - name: PERMIT
               valueFrom: {configMapKeyRef: {name: {{ $name }}, key: permit, optional: true}}
           command:
@@ -33,11 +37,12 @@ spec:
                 echo "only helm install may bootstrap, so nothing was changed"
                 exit 0
               fi
+              {{- if $source }}
+              kvorum bootstrap --timeout 600 --from "$SOURCE"
+              {{- else }}
               # Code 2 is final. It usually means that the volumes already hold a cluster.
               kvorum bootstrap --timeout 600 || [ $? = 2 ]
-          resources: {{ .Values.jobResources | default dict | toJson }}
-          volumeMounts:
-            {{- include "kvorum.jobMounts" . | nindent 12 }}
+              {{- end }}
       terminationGracePeriodSeconds: 1 # the shell ignores SIGTERM, and must not outlive its permit
 ---
 apiVersion: v1

@@ -30,7 +30,6 @@ EVERYTHING: dict[str, Any] = {
     "networkPolicy": {"enabled": True},
     "monitoring": {"podMonitor": True, "rules": True, "dashboard": True, "labels": {"a": "b"}},
     "serviceAccount": {"create": True},
-    "backups": {"after": {"container": {"image": "rclone"}}},
 }
 
 
@@ -127,7 +126,7 @@ def test_pods_are_spread_by_the_label_that_tells_a_node_its_zone(objects):
 def test_every_pod_is_hardened_and_no_service_selects_a_job(objects):
     nodes, *jobs = pods_of(objects)
     for pod in (each["spec"] for each in (nodes, *jobs)):
-        for container in pod["containers"] + pod.get("initContainers", []):
+        for container in pod["containers"]:
             assert container["securityContext"] == {
                 "readOnlyRootFilesystem": True,
                 "allowPrivilegeEscalation": False,
@@ -162,7 +161,7 @@ def test_a_platforms_values_reach_every_pod_and_change_no_selector(objects):
         assert ("ServiceAccount", spec["serviceAccountName"]) in changed
         assert "runAsUser" not in spec["securityContext"]
         assert spec["securityContext"]["fsGroup"] == 1000680000
-        assert variable in spec.get("initContainers", spec["containers"])[0]["env"]
+        assert variable in spec["containers"][0]["env"]
     for key, item in objects.items():
         for field in {"selector", "podSelector", "volumeClaimTemplates"} & {*item.get("spec", ())}:
             assert changed[key]["spec"][field] == item["spec"][field]
@@ -195,18 +194,30 @@ def test_the_chart_works_as_a_subchart(tmp_path):
     assert not helm("template", chart=tmp_path, kvorum={"enabled": False}).strip()
 
 
-def test_the_container_after_a_backup_can_read_the_backups_but_not_the_key(objects):
-    spec = pods_of(objects)[-1]["spec"]
-    (backup,), (after,) = spec["initContainers"], spec["containers"]
+def test_only_the_jobs_get_a_buckets_credentials_and_they_need_no_claim():
+    backups = {"location": "s3://a/b", "credentialsSecret": "bucket", "keep": 0, "keepDaily": 3}
+    objects = render(bootstrap=True, bootstrapFrom="s3://a/c", backups=backups)
+    nodes, *jobs = pods_of(objects)
+    restore, backup = (job["spec"]["containers"][0] for job in jobs)
 
-    assert backup["args"][:2] == ["backup", "run"]
-    assert [mount["name"] for mount in after["volumeMounts"]] == ["backups", "tmp"]
+    assert nodes == node_pod()
+    assert "kvorum-backups" not in str(objects)
+    assert backup["args"] == ["backup", "run", "s3://a/b", "--keep-daily=3"]
+    assert {"name": "SOURCE", "value": "s3://a/c"} in restore["env"]
+    for container in (restore, backup):
+        assert container["envFrom"] == [{"secretRef": {"name": "bucket"}}]
+        assert {"name": "tmp", "mountPath": "/tmp"} in container["volumeMounts"]
+
+
+def test_a_copy_of_the_former_default_values_still_works():
+    assert render(backups={"after": {"container": {}, "volumes": []}}) == render()
 
 
 def test_only_an_installation_with_permission_bootstraps():
     assert "kvorum bootstrap" in helm("template", bootstrap=True)
     assert "kvorum bootstrap" not in helm("template")
     assert "kvorum bootstrap" not in helm("template", "--is-upgrade", bootstrap=True)
+    assert "s3://a" not in helm("template", "--is-upgrade", bootstrap=True, bootstrapFrom="s3://a")
 
 
 def test_a_rollback_restores_the_bootstrap_job_without_its_permit(objects):
@@ -283,8 +294,9 @@ def test_a_null_value_is_rejected_by_name_or_left_out():
         ({"image": ""}, "set image"),
         ({"image": {"repository": "kvorum"}}, "image.tag or image.digest"),
         ({"extraEnv": [{"name": "KVORUM_RAFT_HEARTBEAT_MS", "value": "5000"}]}, "extraEnv"),
-        ({"backups": {"after": {"container": {"args": ["copy"]}}}}, "image"),
-        ({"backups": {"after": {"volumes": [{"name": "config"}]}}}, "volume config"),
+        ({"backups": {"after": {"container": {"image": "rclone"}}}}, "set backups.location"),
+        ({"backups": {"location": "/tmp"}}, "location"),
+        ({"bootstrapFrom": "s3://a"}, "bootstrap=true"),
         ({"etcd": {"enabled": True}, "config": {"etcd": {"client_crl": "a"}}}, "client_crl"),
         ({"resources": {"limits": {"memory": None}}}, "memory"),
         ({"keySecret": ""}, "set keySecret"),
