@@ -5,6 +5,7 @@ docs/guides/operations/doctor.md lists the thresholds.
 """
 
 import math
+import os
 import shlex
 import socket
 import stat
@@ -546,11 +547,22 @@ def _key_files(survey: Survey) -> Iterator[Finding]:
     modes = {file: mode for file in files if (mode := _mode(file)) is not None}
     for file, mode in modes.items():
         if mode & 0o066:
-            result, who = (FAILED, "every user") if mode & 0o006 else (WARNING, "its group")
-            fix = f"Run `chmod 600 {shlex.quote(str(file))}`."
-            yield finding(result, f"{file} has mode {mode:o}, so {who} can access it", fix)
+            yield _shared_key_file(file, mode)
     if modes and not any(mode & 0o066 for mode in modes.values()):
         yield finding(OK, "readable only by their owner")
+
+
+def _shared_key_file(file: Path, mode: int) -> Finding:
+    finding = partial(Finding, "key files", THIS_HOST)
+    is_public = mode & 0o006
+    result, who = (FAILED, "every user") if is_public else (WARNING, "its group")
+    problem = f"{file} has mode {mode:o}, so {who} can access it"
+    if not os.statvfs(file).f_flag & os.ST_RDONLY:
+        return finding(result, problem, f"Run `chmod 600 {shlex.quote(str(file))}`.")
+    if is_public:
+        return finding(result, problem, "It is mounted read-only, so mount it with mode 440.")
+    # A Kubernetes secret belongs to root, so a pod can read it only through its group.
+    return finding(OK, f"{file} is mounted read-only, for its owner and group")
 
 
 def _sentence(text: str) -> str:

@@ -1,9 +1,11 @@
 """`kvorum doctor` on real hosts and clusters."""
 
 import json
+import os
 import resource
 import socket
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -66,6 +68,16 @@ def test_a_host_is_checked_before_its_first_start(make_cluster, doctor, tmp_path
             *((check, "node1") for check in ("node", "free space", "encryption")),
             ("key files", "this host"),
         }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "result"), [(0o440, "ok"), (0o444, "failed")])
+def test_chmod_is_not_advised_for_a_read_only_key(mode, result, tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=os.ST_RDONLY))
+    finding = checks._shared_key_file(tmp_path / "cluster.key", mode)
+
+    assert finding.result == result
+    assert "chmod" not in finding.fix
 
 
 def test_a_cluster_is_healthy_until_its_links_and_nodes_fail(make_cluster, doctor, capsys):
