@@ -37,7 +37,7 @@ etcd:
   tlsSecret: ""  # a secret with tls.crt and tls.key; if set, etcd clients must use TLS
   clientCertificates: false  # require certificates that are signed by that secret's ca.crt
 
-storage:  # each node's volume; Kubernetes refuses to change these in an upgrade
+storage:  # each node's volume; an upgrade alone cannot change it, so see the guide
   size: 10Gi
   className: null  # null: the default class
 
