@@ -30,9 +30,18 @@ TIMEOUT_S = 300
 UPGRADE = "helm upgrade kvorum deploy/chart --reset-then-reuse-values"
 NODES = "--selector app.kubernetes.io/component=node"
 AWAIT_ROLLOUT = "kubectl rollout status statefulset/kvorum"
+DESTROY = """
+    helm uninstall kvorum --wait --cascade foreground
+    kubectl delete pvc --selector app.kubernetes.io/instance=kvorum
+"""
 OLD_CHART_COMMIT = "c716c0a0"  # its pods share their settings
-RCLONE_IMAGE = "rclone/rclone:1.73"
-RCLONE_CONFIG = "[backups]\ntype = s3\nprovider = Rclone\nendpoint = http://s3:8080\n"
+BUCKET_VARIABLES = {
+    "AWS_ACCESS_KEY_ID": "test",
+    "AWS_SECRET_ACCESS_KEY": "only-for-tests",
+    "AWS_REGION": "us-east-1",
+    "AWS_ALLOW_HTTP": "true",
+}
+S3_SERVER = "weed server -dir=/tmp -s3 -master.volumeSizeLimitMB=64 -volume.max=100"
 SMALL_REQUESTS = "resources.requests.cpu=200m"  # so that five nodes fit on two cores
 
 
@@ -45,9 +54,9 @@ def guide(heading: str, language: str = "sh") -> str:
     return "".join(blocks)
 
 
-def back_up() -> str:
-    """Return the guide's commands that take a backup now."""
-    return guide("Copy a backup out").partition("kubectl create job backup-copy")[0]
+def runbook(heading: str) -> str:
+    """Return the code in a section, after the functions that it may call."""
+    return guide("What to keep elsewhere") + guide(heading)
 
 
 def say(text: str) -> None:
@@ -84,31 +93,47 @@ class Rehearsal:
         self._run("kubectl exec kvorum-0 -- clerk put greeting hello")
         say("repaired a failed installation")
 
-    def copy_to_object_storage(self, rclone_image: str) -> None:
-        values = guide("To object storage", "yaml").replace(RCLONE_IMAGE, rclone_image)
-        (self._namespace.directory / "copy.yaml").write_text(values)
-        (self._namespace.directory / "rclone.conf").write_text(RCLONE_CONFIG)
+    def back_up_to_bucket(self, s3_image: str) -> None:
+        endpoint = f"http://s3.{self._namespace.name}:8333"
+        variables = BUCKET_VARIABLES | {"AWS_ENDPOINT_URL": endpoint}
+        lines = "".join(f"{name}={value}\n" for name, value in variables.items())
+        (self._namespace.directory / "bucket.env").write_text(lines)
         server = {
             "name": "s3",
-            "image": rclone_image,
-            "args": ["serve", "s3", "/tmp", "--addr", ":8080"],
-            "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1},
+            "image": s3_image,
+            "command": S3_SERVER.split(),
+            "env": [{"name": name, "value": value} for name, value in BUCKET_VARIABLES.items()],
+            "readinessProbe": {"tcpSocket": {"port": 8333}, "periodSeconds": 1},
         }
         spec = {"securityContext": {"runAsUser": 1000}, "containers": [server]}
         self._namespace.start_pod("s3", spec)
-        self._run("kubectl expose pod s3 --port 8080")
-        self._run(guide("To object storage") + back_up())
-        self._run("kubectl exec s3 -- sh -c 'cat /tmp/my-bucket/kvorum/*' > copied.kvorum")
-        self._run("kvorum backup verify copied.kvorum")
+        self._run("kubectl expose pod s3 --port 8333")
+        create_bucket = "s3.bucket.create -name backups\n"
+        self._run("kubectl exec -i s3 -- sh -c 'weed shell -master $HOSTNAME:9333'", create_bucket)
+        self._run(guide("To a bucket") + guide("Back up"))
+        say("backed up to S3")
 
-        self._run(f"{UPGRADE} --set backups.after.container.args={{no-such-command}}")
-        self._run(back_up().replace("condition=Complete", "condition=Failed"))
-        say("copied a backup to S3; a failed copy has failed its job")
+    def lose_site(self, heading: str, interrupt_before: str) -> None:
+        """The backup has the greeting "hello"."""
+        self._run(guide("What to keep elsewhere") + "save_values kvorum-values.yaml")
+        self._run(DESTROY)
+        self._interrupt(runbook(heading), interrupt_before)
+        self._run(runbook(heading))
+        self._run(AWAIT_ROLLOUT)
+        assert self._run("kubectl exec kvorum-0 -- clerk get greeting").strip() == "hello"
+
+        self._run("kubectl exec kvorum-0 -- clerk put greeting newer")
+        pods = self._pods(".metadata.uid")
+        self._run(runbook(heading))
+        self._run(f"{UPGRADE} --wait")
+        assert self._run("kubectl exec kvorum-0 -- clerk get greeting").strip() == "newer"
+        assert self._pods(".metadata.uid") == pods
+        self._run("kubectl exec kvorum-0 -- clerk put greeting hello")
+        say(f"came back {heading.lower()}; a repetition and an upgrade changed nothing")
 
     def install_old_chart(self, old_image: str) -> None:
         self._run(f"""
-            helm uninstall kvorum --wait --cascade foreground
-            kubectl delete pvc --selector app.kubernetes.io/instance=kvorum
+            {DESTROY}
             kubectl delete pod/s3 secret/kvorum-key
             rm -r new-key
             git -C {shlex.quote(str(ROOT))} archive --prefix old/ {OLD_CHART_COMMIT} deploy | tar x
@@ -156,6 +181,7 @@ class Rehearsal:
                 restart = f"kubectl rollout restart statefulset/kvorum; {AWAIT_ROLLOUT}"
                 self._measure(f"rollout {number}", restart, new_pods=3)
             self._set_bad_setting()
+            self._try_to_drop_voters()
             self._measure("growing", guide("Grow"), new_pods=2, voters=5)
             self._undo_stuck_upgrade()
             self._measure("upgrade", upgrade, new_pods=5, voters=5)
@@ -172,9 +198,21 @@ class Rehearsal:
             kubectl delete pod kvorum-1
             {AWAIT_ROLLOUT}
             kubectl exec kvorum-1 -- kvorum status
-            {back_up()}
+            {guide("Back up")}
         """
         self._measure("deleting a pod after a bad setting", script, new_pods=1)
+
+    def _try_to_drop_voters(self) -> None:
+        pods = self._pods(".metadata.uid")
+        self._run(f"{UPGRADE} --set replicas=1", fails=True)
+        assert "drop kvorum-1, kvorum-2" in self._run("kubectl logs job/kvorum-check-replicas")
+        save = guide("What to keep elsewhere") + "save_values saved.yaml; cat saved.yaml"
+        assert "replicas: 1" not in self._run(save)
+        self._run(UPGRADE)
+        assert "check-replicas" in self._run("helm rollback kvorum", fails=True)
+        assert self._pods(".metadata.uid") == pods
+        self._run(r"helm rollback kvorum $(helm history kvorum | awk '/\tdeployed/ {print $1}')")
+        say("refused to drop two voters")
 
     def _undo_stuck_upgrade(self) -> None:
         """The chart cannot know that a node needs more memory, so the last pod crashes."""
@@ -189,7 +227,7 @@ class Rehearsal:
             kubectl wait pod/kvorum-0 --for=condition=Ready --timeout=5m
             kubectl exec kvorum-0 -- sh -c 'test -z "$KVORUM_LOGGING_LEVEL"'
             kubectl exec kvorum-0 -- sh -c '! grep debug "$KVORUM_CONFIG"'
-            {back_up()}
+            {guide("Back up")}
             {guide("Undo an upgrade")}
         """
         self._measure("undoing a stuck upgrade", script, new_pods=1, voters=5)
@@ -215,16 +253,28 @@ class Rehearsal:
 
     def survive_disasters(self) -> None:
         with self._keeping_data("reinstalled"):
-            self._run(guide("Copy a backup out"))
+            self._run(guide("Back up"))
             claims = "kubectl get pvc --output jsonpath={..uid}"
             before = self._run(claims)
-            self._run(guide("Uninstall"))
+            self._interrupt(runbook("Uninstall"), "helm install")
+            self._run(runbook("Uninstall"))
             assert self._run(claims) == before
         with self._keeping_data("restored a backup"):
-            self._run(guide("Restore"))
+            restore = runbook("Restore")
+            self._run("kubectl scale statefulset kvorum --replicas 0")
+            self._run(restore.replace("from=/var/", "from=/mistyped/"), fails=True)
+            assert self._run(claims) == before
+            for command in ("kubectl delete pvc", "mv restoring.yaml"):
+                self._interrupt(restore, command)
+            self._run(restore)
+            assert "\nTo confirm" in self._run(restore, fails=True)
         with self._keeping_data("recovered from a lost quorum"):
             self._run("kubectl delete pvc/data-kvorum-{1,2} pod/kvorum-{1,2}")
-            self._run(guide("Recover from a lost quorum"))
+            recover = guide("Recover from a lost quorum")
+            for command in ("key=$(", "restart maintenance=false"):
+                self._interrupt(recover, command)
+            public_key = self._run(recover).split()[-1]
+            assert self._run(recover).split()[-1] == public_key
         with self._writing():
             say("the application writes again")
 
@@ -236,8 +286,13 @@ class Rehearsal:
         self._run("helm rollback kvorum 1")
         self._run("kubectl wait job/kvorum-bootstrap --for=condition=Complete --timeout=5m")
         wait_until(lambda: self._pods(".status.phase") == ["Running"] * 3, "all pods run")
-        self._run(guide("Argo CD and `helm template`"))  # it would fail if a cluster existed
+        self._run("kubectl exec kvorum-0 -- kvorum bootstrap")  # it would fail if a cluster existed
         say("neither an upgrade nor a rollback has bootstrapped the empty volumes")
+
+    def _interrupt(self, script: str, before: str) -> None:
+        stopping = script.replace(before, f"exit 130; {before}")
+        errors = self._run(stopping, fails=True)
+        assert errors.endswith("+ exit 130\n"), errors
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
@@ -294,7 +349,7 @@ def main() -> None:
     parser.add_argument("--context", required=True, help="the cluster's context in your kubeconfig")
     parser.add_argument("--image", required=True, help="an image of deploy/Dockerfile")
     parser.add_argument("--old-image", help="the image to upgrade from; default: the same")
-    parser.add_argument("--rclone-image", default=RCLONE_IMAGE, help="default: %(default)s")
+    parser.add_argument("--s3-image", default="chrislusf/seaweedfs", help="default: %(default)s")
     parser.add_argument("--keep", action="store_true", help="do not delete the namespace")
     options = parser.parse_args()
     for program in ("git", "kubectl", "helm", "prometheus"):
@@ -310,7 +365,10 @@ def main() -> None:
         rehearsal = Rehearsal(namespace, prometheus)
         rehearsal.repair_installation()
         rehearsal.open_page()
-        rehearsal.copy_to_object_storage(options.rclone_image)
+        namespace.run(guide("Back up") + runbook("Copy the backups out"))
+        rehearsal.lose_site("From copied backups", interrupt_before="kubectl exec kvorum-0")
+        rehearsal.back_up_to_bucket(options.s3_image)
+        rehearsal.lose_site("From a bucket", interrupt_before="helm install")
         rehearsal.install_old_chart(options.old_image or options.image)
         rehearsal.use_stale_dns()
         rehearsal.change_under_load()
