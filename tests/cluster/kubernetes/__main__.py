@@ -301,6 +301,7 @@ class Rehearsal:
         (container,) = spec["containers"]
         container["env"].append({"name": "KVORUM_PUBLIC_KEY", "value": public_key})
         container.update(self._namespace.python_container("shop", writer))
+        container["resources"] = {"requests": {"cpu": "100m"}}  # or a busy machine starves it
         self._namespace.start_pod("shop", spec | self._dns)
         wait_until(self._pauses, "the client writes")
         yield
