@@ -71,6 +71,9 @@ def main() -> int:
     imports.own_process()
     try:
         with imports.importing():
+            from kvorum.platforms import avoid_slow_encryption  # noqa: PLC0415
+
+            avoid_slow_encryption()  # before anything imports ZeroMQ
             from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415
 
         return run()  # inside the try, because commands import their dependencies on demand

@@ -11,6 +11,7 @@ from io import TextIOWrapper
 
 import click
 
+from ...platforms import avoid_slow_encryption
 from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..imports import own_process
@@ -84,6 +85,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run a command line and return its exit code."""
     if argv is None:
         own_process()
+        avoid_slow_encryption()
     if isinstance(sys.stdin, TextIOWrapper):
         sys.stdin.reconfigure(errors="surrogateescape")  # keys need not be valid UTF-8
     return run(root, argv)

@@ -89,6 +89,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_disk_reads(survey),
         *_peers(survey),
         *_fsync(survey),
+        *_processor(survey),
         *_free_space(survey),
         *_unreturned_space(survey),
         *_room_for_replicas(survey),
@@ -415,6 +416,16 @@ def _room_for_replicas(survey: Survey) -> Iterator[Finding]:
         detail = f"no node has the free disk space for a new replica of {count:,} of the regions"
         fix = f"Add a node, or free disk space on one without a replica, to leave {room}."
         yield finding(CLUSTER, WARNING, detail, fix)
+
+
+def _processor(survey: Survey) -> Iterator[Finding]:
+    if survey.has_slow_encryption:
+        detail = "the libsodium in pyzmq 27.3 or newer slows this Xeon by up to a quarter"
+        fix = (
+            "Install libsodium 1.0.21 or older (libsodium23 on Debian and Ubuntu), and restart the"
+            " nodes on this host."
+        )
+        yield Finding("processor", THIS_HOST, WARNING, detail, fix)
 
 
 def _descriptors(survey: Survey) -> Iterator[Finding]:

@@ -21,7 +21,13 @@ from ...messages.health import (
 )
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
-from ...platforms import command_line, descriptor_limit_of, hard_descriptor_limit
+from ...platforms import (
+    command_line,
+    descriptor_limit_of,
+    hard_descriptor_limit,
+    is_slowed_by_avx512,
+    sodium_without_avx512,
+)
 from ..local.handle import ClusterHandle
 from ..status.failed_entries import FailedEntries
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
@@ -60,6 +66,7 @@ class Survey:
     leader: NodeFacts | None = None
     heartbeats_ms: Mapping[int, float | None] = field(default_factory=dict)
     syncs_ms: list[float] | OSError | None = None  # on this host
+    has_slow_encryption: bool = False  # on this host
     status: ClusterStatus | None = None
 
     @property
@@ -124,6 +131,7 @@ def survey_local(cluster: ClusterHandle, timeout_s: float = TIMEOUT_S) -> Survey
             _inspect_locally(node, config, directory)
     if any(node.is_local for node in survey.nodes):
         survey.syncs_ms = syncs()
+        survey.has_slow_encryption = is_slowed_by_avx512() and not sodium_without_avx512()
     return survey
 
 
