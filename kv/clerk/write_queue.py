@@ -9,11 +9,11 @@ from collections import deque
 from collections.abc import Sequence
 from itertools import islice
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from ...messages.client import BatchResult, Operation, Result, WriteRequest
+from ...messages.client import BatchResult, Operation, WriteRequest
 from ...messages.client_codec import OPERATIONS_MAX
 from ...messages.errors import ErrorCode
 from ...messages.peer import SYSTEM_REGION
@@ -28,8 +28,8 @@ from ..commands import (
 )
 from ..commands.command import approximate_size
 from ..commands.noop import Noop
-from ..commands.spec import Cost
-from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token, Unknown, new_ok, rejected
+from ..commands.spec import Cost, opcodes_where
+from .outcomes import NEVER, Completion, Failed, Outcome, Token, Unknown, new_ok, rejected
 
 REQUEST_BYTES = 256 * 1024
 """The target size of a request. A larger write is sent alone."""
@@ -40,6 +40,8 @@ TRANSMISSIONS_MAX = 1_024
 Beyond this limit, the oldest request is forgotten. The client must then assume that the writes in
 that request may have been executed.
 """
+
+_RETURN_REVISION = opcodes_where(lambda spec: spec.returns_revision)
 
 NOOP = encode(Noop())
 
@@ -220,21 +222,27 @@ class WriteQueue:
         """
         self.has_unacknowledged = any(map(_RESULTS, executed))
         count = min(through + 1 - self._first, self._ever_sent)
-        outcomes = _outcomes(executed, self._first, self._first + count - 1)
-        if count <= 0 or len(outcomes) != count:
+        results = _results(executed, self._first, self._first + count - 1)
+        if count <= 0 or len(results) != count:
             return []  # some of the results are in another response
         completed: list[Completion] = []
         size = 0
         popleft = self._calls.popleft
-        for outcome in outcomes:
+        for revision, code, value in results:
             call = popleft()
             size += call.size
             if call.token is None:
                 continue
-            if type(outcome) is Ok and type(outcome.value) is tuple:
-                completed.append((call.token, _decoded(call.operation, outcome)))
+            outcome: Outcome
+            if code:
+                outcome = rejected(code, value)
+            elif value is None and call.operation[OPCODE] in _RETURN_REVISION:
+                outcome = new_ok((revision, revision))
+            elif type(value) is tuple:
+                outcome = _decoded(call.operation, value, revision)
             else:
-                completed.append((call.token, outcome))
+                outcome = new_ok((value, revision))
+            completed.append((call.token, outcome))
         self._first += count
         self._ever_sent -= count
         self._bytes -= size
@@ -400,37 +408,30 @@ class WriteQueue:
         self._bytes = sum(call.size for call in self._calls)
 
 
-def _outcomes(executed: Sequence[BatchResult], first: int, last: int) -> list[Outcome]:
-    """Return the outcome of each write from sequence number `first` to `last`, inclusive.
+def _results(executed: Sequence[BatchResult], first: int, last: int) -> list[tuple[int, int, Any]]:
+    """Return the fields of each write's `Result`, from sequence number `first` through `last`.
 
     The list ends early at the first write that has no result in `executed`.
     """
-    outcomes: list[Outcome] = []
+    found: list[tuple[int, int, Any]] = []
     for last_sequence, revision, results in executed:
-        sequence, end = first + len(outcomes), min(last_sequence, last)
+        sequence, end = first + len(found), min(last_sequence, last)
         if end < sequence:
             continue
         if not results:  # each write created one revision and has no other result
             offset = revision - last_sequence
             revisions = range(offset + sequence, offset + end + 1)
-            outcomes += [new_ok((each, each)) for each in revisions]
+            found += [(each, 0, None) for each in revisions]
             continue
         offset = last_sequence + 1 - len(results)
         if offset > sequence:
             break
-        outcomes += map(_outcome, results[sequence - offset : end + 1 - offset])
-    return outcomes
+        found += results[sequence - offset : end + 1 - offset]
+    return found
 
 
-def _outcome(result: Result) -> Outcome:
-    revision, code, value = result
-    if code:
-        return rejected(code, value)
-    return new_ok((revision if value is None else value, revision))
-
-
-def _decoded(operation: Operation, outcome: Ok) -> Outcome:
+def _decoded(operation: Operation, value: object, revision: int) -> Outcome:
     try:
-        return new_ok((decode_result(operation, outcome.value), outcome.revision))
+        return new_ok((decode_result(operation, value), revision))
     except (TypeError, ValueError):
         return Unknown(ErrorCode.BAD_VERSION)

@@ -23,7 +23,7 @@ from ...messages.payload import (
     SessionOpen,
     SessionWrite,
 )
-from ..commands import OPCODE, PUT, TRANSACTION, decode
+from ..commands import COMMANDS, OPCODE, PUT, TRANSACTION, decode
 from ..commands.command import Rejected, Sliced
 from ..commands.transaction import METADATA_TARGETS, Compare
 from .budget import SESSION_STEPS_MAX, EntryBudget
@@ -194,7 +194,7 @@ class WriteExecutor:
         if type(request) is AuditedWrite:
             machine.trail.on_executed(request, operation, value, is_admin=txn.guard is None)
         txn.commit()
-        if value is None and _USERS in txn.written.values():
+        if COMMANDS[operation[OPCODE]].returns_revision and _USERS in txn.written.values():
             value = machine.users_revision
         return _OK, value, txn.cost
 

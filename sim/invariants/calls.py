@@ -14,7 +14,7 @@ from typing import Any
 
 from ...kv.clerk.follow_up import follow_up, is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
-from ...kv.commands import decode, decode_result, encode, is_write
+from ...kv.commands import COMMANDS, OPCODE, decode, decode_result, encode, is_write
 from ...kv.commands.command import Command, Key, Rejected, Value
 from ...kv.commands.delete import Delete
 from ...kv.commands.get import Get
@@ -306,7 +306,9 @@ class ClientCalls:
             return
         executed = call.executed
         assert executed is not None, f"outcome: succeeded, but was never executed: {call}"
-        result = executed.revision if executed.value is None else executed.value
+        result = executed.value
+        if result is None and COMMANDS[call.operation[OPCODE]].returns_revision:
+            result = executed.revision
         result = decode_result(call.operation, result)
         if not is_complete(call.operation, result):
             self._stats["transactions completed by follow-up reads"] += 1

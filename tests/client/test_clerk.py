@@ -32,6 +32,7 @@ from kvorum import (
     op,
 )
 from kvorum.kv.clerk.op import Item
+from kvorum.kv.commands.noop import Noop
 from tests.client.conftest import actor_of, results_kept, run_in_fork
 from tests.waiting import DEADLINE_S, until
 
@@ -620,3 +621,7 @@ def test_a_write_sees_when_it_was_logged_and_a_read_cannot_write(clerk):
     assert before <= logged_ms <= clerk.call(op.wall_clock())
     with pytest.raises(InvalidRequest):
         clerk.call(op.txn(then=[op.delete("k")], consistency="stale"))
+
+
+def test_a_write_returns_the_revision_only_if_its_command_declares_that(clerk):
+    assert clerk.batch([op.put("k", "v"), op.Request(Noop())]) == [clerk.revision, None]
