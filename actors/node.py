@@ -32,7 +32,7 @@ from ..host.systemd import Notifier
 from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.downtime import downtime_command
-from ..kv.region.host import Limits
+from ..kv.region.host import SLICE_STEPS, Limits
 from ..kv.region.replica import RegionSetup, load_machine
 from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
@@ -571,6 +571,7 @@ def _limits(config: Config) -> Limits:
         history_ms=config.storage.history_ms,
         history_bytes=config.storage.history_bytes,
         quota_bytes=config.storage.quota_bytes,
+        slice_steps=SLICE_STEPS,
         quotas=Quotas(
             bytes_per_space=config.quotas.bytes_per_space,
             leases_per_user=config.quotas.leases_per_user,

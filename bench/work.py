@@ -23,10 +23,11 @@ from ..kv.clerk.reads import ReadCall
 from ..kv.clerk.router import Router
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import encode
-from ..kv.region.host import Limits
+from ..kv.region.host import SLICE_STEPS, Limits
 from ..messages import client_codec, envelope
 from ..messages.client import WAIT
 from ..messages.local import LogWritten, StateFlushed
+from ..messages.payload import NO_QUOTAS
 from ..messages.peer import SYSTEM_REGION, PeerMessage
 from ..sim import wiring
 from .report import markdown
@@ -41,6 +42,11 @@ LIMITS = Limits(
     reads_max=65_536,
     history_ms=600_000,
     history_bytes=2**28,
+    slice_steps=SLICE_STEPS,
+    quotas=NO_QUOTAS,
+    quota_bytes=0,
+    watches_per_user=0,
+    reserve_bytes=2**26,
 )
 
 

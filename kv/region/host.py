@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 from ...messages.client import ClientReply, ErrorResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, FlushReason, ToDefragmenter, ToRaft, ToStateWriter
-from ...messages.payload import NO_QUOTAS, PeerFlags, Quotas
+from ...messages.payload import PeerFlags, Quotas
 from ..audit.auditor import Auditor
 from ..containment import Containment
 from ..shares import Shares, is_within_share
@@ -36,9 +36,15 @@ _ALERTING_CODES = ErrorCode.NOT_LEADER, ErrorCode.OVERLOADED, ErrorCode.DISK_FUL
 Otherwise Prometheus would miss the first increase of each counter.
 """
 
+SLICE_STEPS = 5_000
+"""The work of about 5 ms."""
+
 
 class Limits(NamedTuple):
-    """A node's limits, from the `limits` and `storage` sections of the configuration."""
+    """A node's limits, from the `limits` and `storage` sections of the configuration.
+
+    No field has a default, which would silently replace a setting that the node does not pass.
+    """
 
     key_bytes_max: int
     value_bytes_max: int
@@ -47,11 +53,11 @@ class Limits(NamedTuple):
     reads_max: int  # waiting read requests per region
     history_ms: int  # history is compacted when it is older than this,
     history_bytes: int  # or when this much has been written since
-    quota_bytes: int = 0  # 0 for no quota
-    slice_steps: int = 5_000  # the work of applying entries, or of reading, in one turn (5 ms)
-    quotas: Quotas = NO_QUOTAS
-    watches_per_user: int = 0  # on this node; 0 for no quota
-    reserve_bytes: int = 67_108_864  # of the disk
+    quota_bytes: int  # 0 for no quota
+    slice_steps: int  # the work of applying entries, or of reading, in one turn
+    quotas: Quotas
+    watches_per_user: int  # on this node; 0 for no quota
+    reserve_bytes: int  # of the disk
 
 
 class LargeReply(NamedTuple):

@@ -260,6 +260,9 @@ class SimulatedNode(Process):
             reads_max=plan.reads_max,
             history_ms=plan.history_ms,
             history_bytes=HISTORY_BYTES,
+            quota_bytes=0,
+            watches_per_user=0,
+            reserve_bytes=2**26,
             slice_steps=plan.slice_steps,
             quotas=plan.quotas if self.number % 2 else NO_QUOTAS,
         )

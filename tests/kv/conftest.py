@@ -11,7 +11,7 @@ from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.host import Limits
+from kvorum.kv.region.host import SLICE_STEPS, Limits
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server
@@ -37,7 +37,7 @@ from kvorum.messages.local import (
     ReadIndexResponse,
     RoleChanged,
 )
-from kvorum.messages.payload import Payload, encode_payload
+from kvorum.messages.payload import NO_QUOTAS, Payload, encode_payload
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION, Entry
 from kvorum.sim.invariants.model import Model
 from kvorum.sim.nodes.store import SimulatedStore, StateDisk
@@ -61,6 +61,11 @@ LIMITS = Limits(
     reads_max=3,
     history_ms=600_000,
     history_bytes=1_000_000,
+    slice_steps=SLICE_STEPS,
+    quotas=NO_QUOTAS,
+    quota_bytes=0,
+    watches_per_user=0,
+    reserve_bytes=2**26,
 )
 LAYOUT = Layout()
 

@@ -19,7 +19,6 @@ from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Append
 from kvorum.kv.commands.scan import Scan, ScanResult
 from kvorum.kv.commands.transaction import BranchResult, Transaction
-from kvorum.kv.region.host import Limits
 from kvorum.kv.server.server import Server
 from kvorum.kv.state.keyspace import Keyspaces
 from kvorum.kv.state.machine import StateMachine
@@ -45,12 +44,13 @@ from kvorum.sim.wiring import node_info, system_region, unwrapped
 from kvorum.storage.mvcc.database import DictDatabase
 from kvorum.storage.mvcc.keyspace import Keyspace
 from tests.kv.conftest import FLUSH_LIMITS, LAYOUT
+from tests.kv.conftest import LIMITS as BASE_LIMITS
 
 KEYS = (b"x", b"y")
 NODES = (1, 2, 3)
 STEP_S = 0.005
 PADDINGS = 0, 0, 0, 50, 150, 300  # the last one exceeds the size limit
-LIMITS = Limits(
+LIMITS = BASE_LIMITS._replace(
     key_bytes_max=16,
     value_bytes_max=200,
     pending_bytes_max=600,

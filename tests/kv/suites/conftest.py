@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk
-from kvorum.kv.region.host import Limits
 from tests.kv.conftest import LAYOUT
+from tests.kv.conftest import LIMITS as BASE_LIMITS
 from tests.kv.direct import DirectCluster
 
-LIMITS = Limits(
+LIMITS = BASE_LIMITS._replace(
     key_bytes_max=16_384,
     value_bytes_max=1_048_576,
     pending_bytes_max=8_388_608,
