@@ -155,15 +155,17 @@ class Backup:
                 if timeout > CUT_S_MAX:
                     raise BackupError(_NO_CUT_MESSAGE) from error
                 continue
-            spaces: tuple[ListedSpace, ...]
-            catalog: CatalogPage
-            page, spaces, self._clock_ms, catalog, *cuts = result.results
+            results = iter(result.results)
+            page: op.Page[bytes] = next(results)
+            spaces: tuple[ListedSpace, ...] = next(results)
+            self._clock_ms: int = next(results)
+            catalog: CatalogPage = next(results)
             excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
             sharded = [
                 each.name for each in spaces if each.is_sharded and each.name not in excluded
             ]
             if sharded == names:
-                self._unread = dict(zip(names, cuts, strict=True))
+                self._unread = dict(zip(names, results, strict=True))
                 retain_unsharded(clerk, page.revision)
                 return page.revision, spaces
             names = sharded
@@ -261,7 +263,7 @@ class Backup:
                 then=[op.time_to_live(lease, keys=False) for lease in leases],
                 consistency="linearizable",
             )
-            infos = clerk.space("").call(reads).results
+            infos: list[op.LeaseInfo | None] = clerk.space("").call(reads).results
             for lease, info in zip(leases, infos, strict=True):
                 ttls_ms[lease] = round(1000 * info.ttl) if info else 1
         # A key or lease that has expired since the backup began gets 1 ms, because 0 means no TTL.

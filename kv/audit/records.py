@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from ...messages import access
 from ...messages.client import Operation
@@ -11,8 +11,8 @@ from ...messages.errors import ErrorCode
 from ..commands import COMMANDS, OPCODE, OPCODES, decode
 from ..commands.command import Command
 from ..commands.spans import spans_of
-from ..commands.transaction import Transaction
-from ..commands.two_phase import Decide
+from ..commands.transaction import BranchResult, Transaction
+from ..commands.two_phase import Decide, Vote
 from ..commands.watch import Changes
 
 TEXT_BYTES_MAX, LIST_LENGTH_MAX = 128, 32
@@ -59,14 +59,15 @@ def text(name: bytes) -> str:
     return shown if len(name) <= TEXT_BYTES_MAX else f"{shown}... ({len(name)} bytes)"
 
 
-def describe_executed(command: Command, result: Any) -> Iterator[Action]:  # noqa: ANN401
+def describe_executed(command: Command, result: object) -> Iterator[Action]:
     """Describe the audited commands that took effect, including those inside a transaction."""
     if type(command) is Transaction:
-        succeeded, results, *_ = result
-        branch = command.then if succeeded else command.otherwise
-        for nested, its_result in zip(branch, results, strict=True):
+        assert isinstance(result, tuple)
+        outcome = BranchResult(*result)
+        branch = command.then if outcome.succeeded else command.otherwise
+        for nested, its_result in zip(branch, outcome.results, strict=True):
             yield from describe_executed(nested, its_result)
-    elif type(command) is Decide and result.result:
+    elif type(command) is Decide and isinstance(result, Vote) and result.result:
         yield from describe_executed(command.part, result.result)
     elif COMMANDS[OPCODES[type(command)]].audit and result is not False:
         yield _describe_audited(command)

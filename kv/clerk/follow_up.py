@@ -182,7 +182,8 @@ def _complete_revision(changes: Changes, page: ChangesResult) -> FollowUpReads[C
     rows = list(page.rows)
     previous = list(page.previous)
     while page.offset:
-        page = yield changes._replace(after=page.revision, offset=page.offset)
+        next_page: ChangesResult = yield changes._replace(after=page.revision, offset=page.offset)
+        page = next_page
         rows += page.rows
         previous += page.previous
     return ChangesResult(page.revision, tuple(rows), tuple(previous))
