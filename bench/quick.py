@@ -1,13 +1,13 @@
 """Measures the latency, throughput and failover of a temporary three-node cluster.
 
-This is what `make bench` runs. If etcd is installed, the two systems take turns. The clients are
-the tasks of one Python process, which share one connection.
+This is what `make bench` runs. If etcd is installed, the two systems take turns, each with a new
+cluster. The clients are the tasks of one Python process, which share one connection.
 """
 
 import argparse
 import sys
+import time
 from collections.abc import Mapping
-from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
@@ -19,6 +19,7 @@ from .report import Results, markdown, medians
 from .systems.base import Load, System
 from .systems.etcd import InstalledEtcd
 from .systems.kvorum import CHECKOUT, Kvorum, git_commit
+from .turns import SETTLE_S
 from .workloads import QUICK, VALUE_BYTES, leader_gap
 
 KEYS = 1_000
@@ -57,14 +58,11 @@ def main() -> int:
     """Run the benchmark, print its table, save its chart, and return the exit code."""
     arguments = _arguments()
     raise_on_termination()  # so that all nodes are stopped
+    systems: dict[str, type[System]] = {"Kvorum": Kvorum}
+    if InstalledEtcd.server():
+        systems[InstalledEtcd.version()] = InstalledEtcd
     try:
-        with ExitStack() as stack:
-            _show_progress("Starting three nodes of Kvorum")
-            systems: dict[str, System] = {"Kvorum": stack.enter_context(Kvorum())}
-            if InstalledEtcd.server():
-                _show_progress(f"Starting three nodes of {InstalledEtcd.version()}")
-                systems[InstalledEtcd.version()] = stack.enter_context(InstalledEtcd())
-            results = _measure(systems, arguments.rounds)
+        results = _measure(systems, arguments.rounds)
     except KeyboardInterrupt:
         return 130
     _report(results, arguments.rounds, arguments.chart)
@@ -87,22 +85,26 @@ def _show_progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
-def _measure(systems: Mapping[str, System], rounds: int) -> Results:
+def _measure(systems: Mapping[str, type[System]], rounds: int) -> Results:
     results: Results = {}
-    schedule = rounds * [(name, step) for name in systems for step in (*LOADS, FAILOVER)]
-    for number, (name, step) in enumerate(schedule, 1):
-        _show_progress(f"[{number}/{len(schedule)}] {name}: {step}")
-        system = systems[name]
-        result = _fail_over(system) if step == FAILOVER else system.run(LOADS[step])
-        if result.get("failed"):
-            sys.exit(f"{result['failed']:,} requests to {name} failed; {system.last_log_line()}")
-        results.setdefault(step, {}).setdefault(name, []).append(result)
+    schedule = rounds * list(systems)
+    for number, name in enumerate(schedule, 1):
+        turn = f"[{number}/{len(schedule)}] {name}"
+        _show_progress(f"{turn}: starting three nodes")
+        with systems[name]() as system:
+            time.sleep(SETTLE_S)
+            for step in (*LOADS, FAILOVER):
+                _show_progress(f"{turn}: {step}")
+                results.setdefault(step, {}).setdefault(name, []).append(_run(system, step))
     return results
 
 
-def _fail_over(system: System) -> LoadResult:
-    result = leader_gap(system, QUICK._replace(keys=KEYS, watch_s=0))
-    system.restart_killed_nodes()
+def _run(system: System, step: str) -> LoadResult:
+    if step == FAILOVER:
+        return leader_gap(system, QUICK._replace(keys=KEYS, watch_s=0))
+    result = system.run(LOADS[step])
+    if result.get("failed"):
+        sys.exit(f"{result['failed']:,} requests to {system.name} failed; {system.last_log_line()}")
     return result
 
 

@@ -2,7 +2,7 @@
 
     python -m kvorum.bench.versus [--quick] [--rows put-1000,get-1,gap] [--save]
 
-All systems run at once, but only one is under load at a time. Each round runs every workload (one
+One system runs at a time, and the others are paused meanwhile. Each round runs every workload (one
 table row) on every system, and the tables show the medians over the rounds. The `keys`, `gap` and
 `idle` workloads start a fresh cluster each time.
 """
@@ -32,6 +32,7 @@ from .systems.base import Load, System, SystemFailed
 from .systems.etcd import Etcd, PlainEtcd
 from .systems.gateway import EtcdGateway
 from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
+from .turns import Turns
 from .workloads import (
     FRESH_ROWS,
     FULL,
@@ -171,20 +172,24 @@ def _run_loads(
 ) -> None:
     with ExitStack() as stack:
         running = {name: stack.enter_context(factory()) for name, factory in systems.items()}
+        turns = stack.enter_context(Turns())
+        for name, system in running.items():
+            turns.add(name, system.pids())
         for name in running:
-            _print_result(0, "fill", name, _run_alone(name, running, fill_load(size.keys)))
+            _print_result(0, "fill", name, _run_alone(name, running, turns, fill_load(size.keys)))
         for number, row, name in _schedule(rows, list(running), size.rounds):
             load = row_load(row, size)
             if running[name].supports(load) and (not only_summary or _has_headline(row, name)):
-                result = _run_alone(name, running, load)
+                result = _run_alone(name, running, turns, load)
                 _record(results, number, row, name, result)
 
 
-def _run_alone(name: str, running: Mapping[str, System], load: Load) -> LoadResult:
-    """Benchmark one system, after waiting for the other systems to become idle."""
+def _run_alone(name: str, running: Mapping[str, System], turns: Turns, load: Load) -> LoadResult:
+    """Benchmark one system, once the others have finished their flushes and are paused."""
     for other, system in running.items():
         if other != name:
             system.wait_until_idle()
+    turns.give_to(name)
     return running[name].run(load)
 
 

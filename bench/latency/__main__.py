@@ -3,7 +3,7 @@
     python -m kvorum.bench.latency [--profiles zones slow-disk regions]
 
 Each node has its own disk, and is one round trip away from the other nodes and from the clients.
-It must run as root, and takes about five minutes.
+It must run as root, and takes about nine minutes.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from ..machine import describe_machine
 from ..systems.base import SystemFailed, run_command
 from ..systems.etcd import PROGRAMS
 from ..systems.kvorum import CHECKOUT, git_commit
+from ..turns import Turns
 from .loads import LOADS, measure_cluster, measure_puts
 from .systems import NODES, install_hint, start_embedded, start_etcd, start_kvorum, start_redis
 from .testbed import Testbed
@@ -49,6 +50,7 @@ class Comparison(NamedTuple):
     title: str
     kvorum: Callable[[float], list[float]]
     other: Callable[[float], list[float]]
+    systems: tuple[str, str]  # their names in `Testbed.turns`
 
 
 def main() -> None:
@@ -98,7 +100,7 @@ def _run_profile(profile: Profile, rounds: int, seconds: float) -> None:
         testbed = Testbed(cleanup)
         try:
             for comparison in _start_systems(testbed, profile):
-                kvorum_ms, other_ms = _medians(comparison, rounds, seconds)
+                kvorum_ms, other_ms = _medians(comparison, testbed.turns, rounds, seconds)
                 figures = f"{kvorum_ms:.1f} | {other_ms:.1f} | {kvorum_ms / other_ms:.2f}"
                 print(f"| {label} | {comparison.title} | {figures} |", flush=True)
         except CalledProcessError as error:
@@ -117,6 +119,7 @@ def _start_systems(testbed: Testbed, profile: Profile) -> list[Comparison]:
             load.title,
             partial(measure_cluster, kvorum.gateway if load.uses_gateway else kvorum, load),
             partial(measure_cluster, etcd, load),
+            ("kvorum", "etcd"),
         )
         for load in LOADS
     ]
@@ -124,15 +127,22 @@ def _start_systems(testbed: Testbed, profile: Profile) -> list[Comparison]:
         "An embedded node's puts against Redis's, without a network",
         partial(measure_puts, start_embedded(testbed, disks[1])),
         partial(measure_puts, start_redis(testbed, disks[1])),
+        ("embedded", "redis"),
     )
+    testbed.cleanup.enter_context(testbed.turns)  # last, so that all resume before they are stopped
     return [*on_clusters, on_one_host]
 
 
-def _medians(comparison: Comparison, rounds: int, seconds: float) -> tuple[float, float]:
+def _medians(
+    comparison: Comparison, turns: Turns, rounds: int, seconds: float
+) -> tuple[float, float]:
     kvorum: list[float] = []
     other: list[float] = []
+    kvorum_name, other_name = comparison.systems
     for _ in range(rounds):
+        turns.give_to(kvorum_name)
         kvorum += comparison.kvorum(seconds)
+        turns.give_to(other_name)
         other += comparison.other(seconds)
     return median(kvorum), median(other)
 

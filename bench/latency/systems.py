@@ -19,6 +19,7 @@ from ...net.keys import install_key, make_key
 from ..systems.base import run_command, until
 from ..systems.etcd import PROGRAMS
 from ..systems.kvorum import CHECKOUT
+from ..turns import supervisor_of
 from .testbed import REMOTE_HOST, Testbed
 
 NODES = (1, 2, 3)
@@ -98,8 +99,9 @@ def start_etcd(testbed: Testbed, disks: dict[int, Path]) -> EtcdApi:
     """Start an etcd member on each disk, without TLS."""
     peers = {node: f"http://{REMOTE_HOST}:{ETCD_PEER_PORT + node}" for node in NODES}
     members = ",".join(f"node{node}={url}" for node, url in peers.items())
+    pids = []
     for node in NODES:
-        testbed.start(
+        pid = testbed.start(
             str(PROGRAMS / "etcd"),
             f"--name=node{node}",
             f"--data-dir={disks[node] / 'etcd'}",
@@ -110,6 +112,8 @@ def start_etcd(testbed: Testbed, disks: dict[int, Path]) -> EtcdApi:
             f"--listen-client-urls=http://0.0.0.0:{ETCD_CLIENT_PORT + node}",
             "--log-level=error",
         )
+        pids.append(pid)
+    testbed.turns.add("etcd", pids)
     return EtcdApi(ETCD_CLIENT_PORT)
 
 
@@ -123,10 +127,12 @@ def start_kvorum(testbed: Testbed, disks: dict[int, Path]) -> KvorumApi:
         return [sys.executable, str(CHECKOUT / "launcher.py"), *words, *options]
 
     key = make_key(testbed.directory)
+    pids = []
     for node in NODES:
         (disks[node] / "kvorum").mkdir()
         install_key(disks[node] / "kvorum", key)
-        testbed.start(*command(node, "node", "run", f"node{node}"))
+        pids.append(testbed.start(*command(node, "node", "run", f"node{node}")))
+    testbed.turns.add("kvorum", pids)
     run_command(*command(1, "bootstrap"))
     return KvorumApi(run_command(*command(1, "key", "show")))
 
@@ -136,13 +142,14 @@ def start_embedded(testbed: Testbed, disk: Path) -> Put:
     data = disk / "embedded"
     db = api.open(data, timeout=TIMEOUT_S)
     testbed.cleanup.callback(shut_down, ClusterHandle.select(Selector(data=data)))
+    testbed.turns.add("embedded", [supervisor_of(data)])
     return testbed.cleanup.enter_context(db).put
 
 
 def start_redis(testbed: Testbed, disk: Path) -> Put:
     """Start a Redis server that syncs every write, and return its client's `set`."""
     options = "--save", "", "--appendonly", "yes", "--appendfsync", "always"
-    testbed.start("redis-server", "--dir", str(disk), *options)
+    testbed.turns.add("redis", [testbed.start("redis-server", "--dir", str(disk), *options)])
     until(lambda: _succeeds("redis-cli", "ping"), "Redis starts")
     put: Put = testbed.cleanup.enter_context(import_module("redis").Redis("127.0.0.1")).set
     return put

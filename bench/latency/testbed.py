@@ -7,6 +7,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ..systems.base import END_WITH_PARENT, ENVIRONMENT, run_command, until
+from ..turns import Turns
 
 REMOTE_HOST = "10.99.0.2"
 """An address that leads back to this machine through the slow link."""
@@ -21,6 +22,7 @@ class Testbed:
 
     def __init__(self, cleanup: ExitStack) -> None:
         self.cleanup = cleanup
+        self.turns = Turns()
         self.directory = Path(cleanup.enter_context(TemporaryDirectory(prefix="bench-latency-")))
         fuse_options = run_command("pkg-config", "--cflags", "--libs", "fuse3").split()
         self._disk_program = self._compile("disk", *fuse_options)
@@ -50,8 +52,8 @@ class Testbed:
         self.cleanup.callback(run_command, "umount", "--lazy", str(disk))
         return disk
 
-    def start(self, *command: str) -> None:
-        """Run a program in the background."""
+    def start(self, *command: str) -> int:
+        """Run a program in the background, and return its process ID."""
         with (self.directory / "log").open("ab") as log:
             process = subprocess.Popen(  # noqa: S603 - a trusted command
                 [*END_WITH_PARENT, *command],
@@ -63,6 +65,7 @@ class Testbed:
             )
         self.cleanup.callback(process.wait)
         self.cleanup.callback(process.kill)
+        return process.pid
 
     def last_log_lines(self) -> str:
         """Return the latest output of the background programs."""

@@ -16,8 +16,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ..machine import describe_machine
+from ..turns import Turns
 from .systems import PEERS, Peer
 from .workloads import WORKLOADS, Round
+
+SETTLE_S = 0.5
+"""A single server needs no election after a pause."""
 
 Samples = dict[str, dict[Peer, list[float]]]
 
@@ -54,9 +58,13 @@ def main() -> None:
 
 def _measure(peers: list[Peer], rows: list[str], rounds: int, seconds: float) -> Samples:
     samples: Samples = defaultdict(lambda: defaultdict(list))
-    for row, number, peer in product(dict.fromkeys(rows), range(rounds), peers):
-        for name, figure in WORKLOADS[row](Round(peer, f"{row}-{number}", seconds)).items():
-            samples[name][peer].append(figure)
+    with Turns(SETTLE_S) as turns:
+        for peer in peers:
+            turns.add(peer, peer.pids)
+        for row, number, peer in product(dict.fromkeys(rows), range(rounds), peers):
+            turns.give_to(peer)
+            for name, figure in WORKLOADS[row](Round(peer, f"{row}-{number}", seconds)).items():
+                samples[name][peer].append(figure)
     return samples
 
 

@@ -24,6 +24,7 @@ from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.testing import reserve_ports
 from ...config import local_nodes
 from ..systems.base import END_WITH_PARENT, STOP_S, run_command, until
+from ..turns import supervisor_of
 from .job import handle_job, run_job
 
 TASKS = 32
@@ -66,6 +67,7 @@ class Peer(ABC):
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        self.pids: list[int] = []  # of its servers
 
     @classmethod
     def install_hint(cls) -> str:
@@ -105,6 +107,7 @@ class Peer(ABC):
         server = subprocess.Popen(  # noqa: S603 - a trusted command
             END_WITH_PARENT + command, stdout=log, stderr=log, cwd=self.directory, **options
         )
+        self.pids.append(server.pid)
         cleanup.callback(server.wait, STOP_S)
         cleanup.callback(server.send_signal, signal.SIGINT)
 
@@ -120,6 +123,7 @@ class Kvorum(Peer):
         self._db = api.open(self.directory, timeout=TIMEOUT_S)
         cleanup.callback(shut_down, ClusterHandle.select(Selector(data=self.directory)))
         cleanup.enter_context(self._db)
+        self.pids.append(supervisor_of(self.directory))
 
     def store(self) -> Store:
         return Store(self._db.put, self._db.get)

@@ -3,14 +3,12 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
@@ -148,13 +146,6 @@ class System(ABC):
                 stderr=log,
             )
 
-    def restart_killed_nodes(self) -> None:
-        """Start the nodes that are not running, and wait until they accept connections."""
-        for node in self.nodes:
-            if self._processes[node.name].poll() is not None:
-                self.start(node)
-                until(partial(_is_listening, node), f"{node.name} has restarted")
-
     def wait_until_ready(self) -> None:
         """Wait until a write succeeds."""
         self.run(Load("put", 1, 1, 16, 1, total=1, timeout_s=START_S))
@@ -249,11 +240,6 @@ class System(ABC):
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _is_listening(node: NodeAddress) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex((node.host, node.client_port)) == 0
 
 
 def run_command(*command: str, env: Mapping[str, str] | None = None) -> str:
