@@ -6,7 +6,7 @@
 set -eu
 
 # The newest Python 3.x for which every dependency has a wheel. tests/rules/test_wheels.py checks it.
-NEWEST_WITH_WHEELS=14
+NEWEST_WITH_WHEELS=15
 
 LOG=.venv/install.log
 

@@ -41,9 +41,13 @@ jobs:
         # As root, so that the tests can create network namespaces and mount small disks.
         run: sudo make check PYTHON="$(command -v python)"
 
-  # This job has not been run yet. Update docs/reference/platforms.md once it has passed.
-  macos:
-    runs-on: macos-15
+  # These jobs have not been run yet. Update docs/reference/platforms.md once they have passed.
+  other-platforms:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
