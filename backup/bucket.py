@@ -42,8 +42,8 @@ class Bucket:
             self._store = from_url(self._url, retry_config={"retry_timeout": RETRY_TIME})
         except (BaseError, ValueError):
             raise ConfigError(
-                f"cannot use {self}: check the URL, and that the provider's environment variables"
-                " are complete and valid"
+                f"cannot use {self}: check the URL, that the provider's environment variables"
+                " are complete and valid, and that this host has CA certificates"
             ) from None
 
     def __str__(self) -> str:

@@ -7,10 +7,10 @@ COPY . /src
 RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir '/src[cloud,etcd]'
 
 FROM python:3.11-slim
-# Some Xeons run faster with this library than with the one in pyzmq.
+# Buckets need the certificates. Some Xeons run faster with this libsodium than with pyzmq's.
 # hadolint ignore=DL3008
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends libsodium23 \
+    && apt-get install --yes --no-install-recommends ca-certificates libsodium23 \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/kvorum /opt/kvorum
 # A new named volume takes its owner and mode from the directory that it is mounted on.
