@@ -33,7 +33,7 @@ BENCHMARKS = (
     Benchmark(
         "latency",
         "How long does a request take on cloud disks, and across zones?",
-        "5 minutes",
+        "9 minutes",
         "root, gcc, libfuse3-dev, Redis and `make etcd-reference`",
     ),
     Benchmark(
@@ -49,6 +49,12 @@ BENCHMARKS = (
         "How long does it take to load data, back it up, replace a node and restore?",
         "5 minutes",
         "Go",
+    ),
+    Benchmark(
+        "backups",
+        "How much longer does a backup take in a bucket than in a directory?",
+        "5 minutes",
+        "a bucket's URL and credentials",
     ),
     Benchmark(
         "capacity compare",
