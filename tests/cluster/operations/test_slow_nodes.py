@@ -205,6 +205,8 @@ def test_bulk_commands_outlast_a_pause_of_all_nodes_and_say_that_they_wait(site)
         pids = site.pids()
         with site.spawn(*command) as process:
             assert process.stdout
+            if "restore" in command:
+                assert "reading backup" in process.stdout.readline()
             until(has_begun)
             with frozen(pids):
                 for _ in range(2):  # the second notice comes well after the ordinary timeout
