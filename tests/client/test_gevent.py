@@ -33,8 +33,11 @@ def app(environ, start_response):
 
 HOOKS = """
 def post_fork(server, worker):  # gunicorn patches after this hook
-    from app import db, scheduler
+    from app import db
     db.get("runs")
+
+def post_worker_init(worker):
+    from app import scheduler
     scheduler.start()
 """
 
