@@ -8,6 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import fields, replace
 
+from .file import parse_yaml
 from .nodes import parse_nodes
 from .settings import (
     DISTINCTIVE_SETTINGS,
@@ -19,7 +20,6 @@ from .settings import (
     check_not_internal,
     check_ports,
 )
-from .strict_yaml import parse_yaml
 from .values import ConfigError, convert
 
 PREFIX = "KVORUM_"

@@ -19,7 +19,6 @@ from .settings import (
     Config,
     check_not_internal,
 )
-from .strict_yaml import parse_yaml
 from .values import ConfigError, convert, invalid, suggest
 
 
@@ -103,3 +102,10 @@ def _unknown_setting(prefix: str, key: object, allowed: Collection[str]) -> Conf
         f"{section}.{each}" for each, section in SECTION_BY_SETTING.items() if each not in HIDDEN
     ]
     return ConfigError(f"unknown setting {key}: {suggest(key, allowed, nested)}")
+
+
+def parse_yaml(text: str) -> object:
+    """Call `strict_yaml.parse`. Most clients read no settings, and PyYAML is slow to import."""
+    from .strict_yaml import parse  # noqa: PLC0415
+
+    return parse(text)

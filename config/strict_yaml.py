@@ -8,7 +8,7 @@ import yaml
 from .values import ConfigError
 
 
-def parse_yaml(text: str) -> object:
+def parse(text: str) -> object:
     """Return a document. Raise ValueError if it is malformed, or ConfigError for a repeated key."""
     try:
         return _StrictLoader(text).get_single_data()

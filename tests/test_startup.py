@@ -41,7 +41,7 @@ def test_clerk_get_loads_few_modules(endpoint):
     modules = imported(done.stderr)
     assert "kvorum.cli.clerk.reads" in modules
     assert len(ours(modules)) <= 240
-    assert not modules & {"lmdb", "prometheus_client", "rich"}
+    assert not modules & {"lmdb", "prometheus_client", "rich", "yaml"}
     assert not modules & {"kvorum.cluster", "kvorum.raft"}
 
 

@@ -14,7 +14,10 @@ from ...client.codecs import resolve_codec
 from ...client.opening import Opening
 from ...client.options import OpenOptions
 from ...client.target import TIMEOUT_S, parse_endpoints
-from ...config import is_ip_address
+from ...config import (
+    is_ip_address,
+    strict_yaml,  # noqa: F401 - or `open` would import it, to read the settings
+)
 from ...kv.clerk.op import Duration
 from ...kv.clerk.op.values import Codec, V
 from ...platforms import check_platform
