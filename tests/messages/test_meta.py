@@ -59,3 +59,11 @@ def test_only_a_restores_own_sessions_get_into_a_closed_cluster():
     assert kept_out(ClosedBy.NOTHING) == [False, False, False]
     assert kept_out(ClosedBy.RESTORE) == [True, True, False]
     assert kept_out(ClosedBy.IMPORT) == [True, True, True]
+
+
+def test_a_backup_counts_as_restored_once_its_own_restore_has_finished():
+    begun = BackupRecord(restore_fingerprint=7)
+    finished = begun._replace(is_restore_finished=True)
+
+    assert finished.has_restored(7)
+    assert not finished.has_restored(8) and not begun.has_restored(7)
