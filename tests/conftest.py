@@ -25,6 +25,7 @@ pytest.register_assert_rewrite(*(f"tests.{path.stem}" for path in Path(__file__)
 import zmq  # noqa: E402 - checked above
 from hypothesis import settings  # noqa: E402
 
+from kvorum.actors.clerk.relay import logger  # noqa: E402
 from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms import raise_descriptor_limit  # noqa: E402
@@ -94,6 +95,13 @@ def _forbid_default_ports() -> Iterator[None]:
         patch.setattr(zmq.Socket, "connect", guarded_connect)
         yield
     assert not attempts, "the test connected to a default port: use tests/ports.py"
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """Exclude the records of earlier tests, which the clerk's log thread may still be handling."""
+    logger.flush(timeout=30)
+    return caplog
 
 
 @pytest.fixture(scope="session", autouse=True)

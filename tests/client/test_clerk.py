@@ -252,7 +252,7 @@ def test_after_a_bug_in_its_thread_the_next_call_starts_a_new_one(clerk, monkeyp
             call("bug")
         assert clerk.put("bug", "1") and not connections.descriptors
 
-    assert "ZeroDivisionError" in caplog.text
+    until(lambda: "ZeroDivisionError" in caplog.text)
 
 
 def test_errors_name_the_limit_that_was_exceeded(clerk):
