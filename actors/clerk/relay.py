@@ -32,7 +32,8 @@ class Relay:
 
     def join(self, timeout: float) -> None:
         """Wait for the calls that have been posted, unless the caller is one of them."""
-        if self._running.locked() and threading.current_thread().name != self._thread_name:
+        is_busy = not self._calls.empty() or self._running.locked()
+        if is_busy and threading.current_thread().name != self._thread_name:
             finished = new_wakeups()
             self.post(partial(finished.put, None))
             wait_for_wakeup(finished, timeout)
