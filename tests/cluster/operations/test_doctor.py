@@ -121,6 +121,19 @@ def test_one_endpoint_is_enough_to_see_the_whole_cluster(make_cluster, capsys):
     assert "2 of 3 nodes up" in output and "config" not in output
 
 
+@pytest.mark.parametrize(
+    ("is_slowed", "library", "result"),
+    [(True, None, "warning"), (True, "libsodium.so.23", None), (False, None, None)],
+)
+def test_libsodium_is_advised_only_where_it_would_help(
+    make_cluster, doctor, monkeypatch, is_slowed, library, result
+):
+    monkeypatch.setattr("kvorum.cluster.doctor.survey.is_slowed_by_avx512", lambda: is_slowed)
+    monkeypatch.setattr("kvorum.cluster.doctor.survey.sodium_without_avx512", lambda: library)
+    cluster = make_cluster(1, start=False)
+    assert doctor(*local(cluster)).get(("processor", "this host")) == result
+
+
 @needs_prlimit
 def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, doctor, monkeypatch):
     cluster = make_cluster(1, **SLOW_ELECTIONS)
