@@ -95,6 +95,10 @@ class LargeEtcd(PlainEtcd):
         (member_id,) = (member["ID"] for member in members if member["name"] == node.name)
         self._control(leader, "member", "remove", f"{member_id:x}")
         self._control(leader, "member", "add", node.name, f"--peer-urls=http://{node.peer}")
+        # The new member exits if the peer that it asks has not applied those changes yet.
+        for peer in self.nodes:
+            if peer != node:
+                self._control(peer, "get", "any key")
         self.start(node, prefix=["env", "ETCD_INITIAL_CLUSTER_STATE=existing"])
         self._control(node, "get", "any key")
 
