@@ -47,10 +47,12 @@ def _read_restored(source: Target) -> list[str | None]:
     file.seek(0)
     with Cluster(1) as cluster:
         operator = operator_target(load(None, data=cluster.directory))
+        target = operator._replace(endpoints=cluster.endpoints)
         backup = BackupReader(file)
-        target = restore.restore_target(operator._replace(endpoints=cluster.endpoints), backup)
-        with Clerk(target, timeout=DEADLINE_S) as clerk:
+        with Clerk(restore.restore_target(target, backup), timeout=DEADLINE_S) as clerk:
             restore.restore_backup(clerk, backup)
+        # A read across regions is a transaction, which the restore's clerk may no longer run.
+        with Clerk(target, timeout=DEADLINE_S) as clerk:
             return clerk.space(SHARDED_SPACE).with_codec("text").get_many(KEYS, None)
 
 
