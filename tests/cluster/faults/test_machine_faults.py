@@ -204,6 +204,8 @@ def test_a_removal_is_refused_if_the_quorum_would_need_an_exhausted_disk(make_cl
         cluster.leader(among=[1, 2])
         fill_disk(disk)
         cluster.resume(3)
+        # If it was the leader, it refuses writes until it hears of its successor.
+        until(lambda: cluster.status(3).role == "follower", what="node 3 follows")
         for number in range(32):  # these use up the reserve too
             clerk.put(f"key{number}", os.urandom(RESERVE_BYTES // 32))
 
