@@ -28,6 +28,7 @@ def test_basic_4b(make_cluster):
     generic(make_cluster, clients=1, nodes=3, rounds=1)
 
 
+@pytest.mark.serial
 def test_speed_4b(make_cluster):
     """A write takes well under a heartbeat interval, so nothing waits for a tick."""
     cluster = make_cluster(

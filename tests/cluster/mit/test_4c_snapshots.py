@@ -51,6 +51,7 @@ def test_snapshot_size_4c(make_cluster):
     assert max(grown) < 30_000_000 / 10, "disk usage grew with the 30 MB of overwrites"
 
 
+@pytest.mark.serial
 def test_speed_4c(make_cluster):
     """Writes stay faster than a heartbeat despite frequent flushes and truncation."""
     cluster = make_cluster(3, **SNAPSHOTS)
