@@ -214,8 +214,6 @@ class AsyncClaimer(BaseClaimer):
                 self._surveys.skip()
                 self._idleness.on_key_found(self._idleness.key, revision)
                 return
-        # Workers of older versions join without deleting the census.
-        self._surveys.distrust_census()
         await self.survey()
 
     async def _find_lease(self) -> ClaimLease:

@@ -59,8 +59,7 @@ class ClaimTime(NamedTuple):
 class WorkerNote(Struct, frozen=True):
     """The value of a worker's key, which tells monitoring tools who runs a job, and since when.
 
-    A claim rewrites it at most once a second. The value is empty instead if the worker runs an
-    older version, or if the store is full.
+    A claim rewrites it at most once a second. The value is empty instead if the store is full.
     """
 
     holder: str  # host:pid

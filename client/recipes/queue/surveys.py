@@ -38,7 +38,7 @@ CROWD_WORKERS = 10
 """A queue with this many workers is crowded."""
 
 CENSUS_TTL_S = 60
-"""The census expires, because workers of older versions can come and go without deleting it."""
+"""The census expires, because a restore or an import can add claims without deleting it."""
 
 
 class Listing(NamedTuple):
@@ -105,10 +105,6 @@ class Surveys:
         """Leave the survey to the worker that has the turn."""
         self._is_unfinished = False
 
-    def distrust_census(self) -> None:
-        """List the claims in the next survey, whatever the census says."""
-        self._trusts_census = False
-
     def read(self, own_prefix: bytes) -> Request[op.TxnResult]:
         """Return a read that checks the census, or lists the claims if there is none to trust."""
         tickets = self._tickets
@@ -131,7 +127,7 @@ class Surveys:
         census, alive, own_claims = result.results
         if census == b"%d" % alive:
             return Listing(alive, [], own_claims, is_from_census=True)
-        self.distrust_census()
+        self._trusts_census = False
         return None
 
     def end(self, listing: Listing, revision: int) -> Request[Any] | None:

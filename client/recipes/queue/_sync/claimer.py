@@ -215,8 +215,6 @@ class Claimer(BaseClaimer):
                 self._surveys.skip()
                 self._idleness.on_key_found(self._idleness.key, revision)
                 return
-        # Workers of older versions join without deleting the census.
-        self._surveys.distrust_census()
         self.survey()
 
     def _find_lease(self) -> ClaimLease:
