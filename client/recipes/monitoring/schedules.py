@@ -53,10 +53,9 @@ def read_schedules(clerk: Clerk, scheduler: bytes) -> list[ScheduleStatus]:
 
 
 def _read_attempts(clerk: Clerk, store: JobStore, draft: Draft) -> list[Attempt]:
-    """Return a job's attempts, newest first, at least back to the last success in its history."""
+    """Return a job's attempts, newest first, at least back to the last finished one."""
     attempts = drive(store.recent(draft, RECENT_ATTEMPTS), clerk.call)
-    if len(attempts) == RECENT_ATTEMPTS and latest_success(attempts) is None:
-        # Schedulers of older versions record a success only in the history.
+    if len(attempts) == RECENT_ATTEMPTS and all(each.outcome == "running" for each in attempts):
         attempts = drive(store.history(draft.name), clerk.call)
     return attempts[::-1]
 

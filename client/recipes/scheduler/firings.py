@@ -225,8 +225,7 @@ class Draft:
         revision: The revision at which it was read.
         leases: The lease of each live claim, by the claim's name.
         stored: The state's key as it was read, or None if the job is unknown.
-        stored_success: The value of the job's `success` key, if it has one.
-        success: The last success as it was read. An older scheduler leaves it only in the state.
+        success: The value of the job's `success` key, if it has one.
     """
 
     def __init__(self, name: str, items: list[Item[bytes]], now_ms: int, revision: int = 0) -> None:
@@ -242,12 +241,10 @@ class Draft:
         self.leases = {claim: item.lease for claim, item in by_suffix.items()}
         self.state = json.decode(self.stored.value, type=JobState) if self.stored else JobState()
         self.attempts = self.state.expire(by_suffix, now_ms)
-        self.stored_success = json.decode(success.value, type=Success) if success else None
-        last = [self.state.last] if self.state.last else []
-        self.success = latest_success(last, self.stored_success)
+        self.success = json.decode(success.value, type=Success) if success else None
 
 
-def latest_success(attempts: Iterable[Attempt], known: Success | None = None) -> Success | None:
+def latest_success(attempts: Iterable[Attempt], known: Success | None) -> Success | None:
     """Return the latest success among some attempts and one that is already known."""
     successes = [
         Success(each.number, each.finished_at)

@@ -1,7 +1,7 @@
 """The steps that read and write the keys of a scheduler, for both kinds of clerk.
 
 job/NAME//state          a `JobState`, as JSON
-job/NAME//success        the last `Success`, which older versions would drop from the state
+job/NAME//success        the last `Success`, which the history may have forgotten
 job/NAME//claim/CLAIM    attached to the lease of a running attempt
 history/NAME//SLOT       the latest attempts, in a ring
 """
@@ -57,7 +57,7 @@ class JobStore:
             for each in draft.attempts
         ]
         success = latest_success(draft.attempts, draft.success)
-        if success != draft.stored_success:
+        if success != draft.success:
             records.append(op.put(self.prefix + directory + b"success", json.encode(success)))
         is_unchanged = op.mod_revision(key) == (stored.mod_revision if stored else 0)
         result = yield op.txn([is_unchanged, *when], [op.put(key, value), *records, *then])

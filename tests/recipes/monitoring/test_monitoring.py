@@ -235,10 +235,8 @@ def test_the_largest_jobs_are_listed_in_a_space_without_history(clerk):
     assert [job.id for job in QueueReader(db, b"large").jobs("waiting")] == ids
 
 
-@pytest.mark.parametrize("recorded_by", ["this version", "an older version"])
-def test_the_last_success_survives_later_failures(db, monkeypatch, recorded_by):
-    if recorded_by == "this version":  # the history forgets it
-        monkeypatch.setattr("kvorum.client.recipes.scheduler.keys.HISTORY_MAX", RECENT_ATTEMPTS)
+def test_the_last_success_survives_later_failures(db, monkeypatch):
+    monkeypatch.setattr("kvorum.client.recipes.scheduler.keys.HISTORY_MAX", RECENT_ATTEMPTS)
     scheduler = db.scheduler()
     results = ["only one"]
     scheduler.cron(RARELY, name="job")(lambda: results.pop())
@@ -247,11 +245,28 @@ def test_the_last_success_survives_later_failures(db, monkeypatch, recorded_by):
         (success,) = scheduler.history("job")
         for _ in range(RECENT_ATTEMPTS + 1):
             run_once(scheduler)
-    if recorded_by == "an older version":
-        assert db.delete("scheduler//job/job//success")
 
     assert schedule(db).last_success_at == success.finished_at
     assert "IndexError" in schedule(db).failure.error
+
+
+def test_a_failure_is_found_behind_many_overlapping_runs(db):
+    scheduler = db.scheduler()
+    may_finish = threading.Event()
+    numbers = count()
+
+    @scheduler.every(0.05, overlap=True)
+    def job():
+        if next(numbers) == 0:
+            raise ValueError("the first run")
+        may_finish.wait(60)
+
+    with scheduler:
+        until(lambda: len(scheduler.jobs()[0].running) > RECENT_ATTEMPTS)
+        status = schedule(db)
+        may_finish.set()
+
+    assert "the first run" in status.failure.error
 
 
 def test_a_long_run_is_no_incident_unless_it_hangs_or_is_lost_twice(db, monkeypatch):
