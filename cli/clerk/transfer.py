@@ -234,7 +234,7 @@ def _expiry_reader(
 def _format_line(item: Item, expires_at: float | None) -> bytes:
     fields = json_field("key", item.key) | json_field("value", item.value)
     if expires_at is not None:
-        # Older versions read only `ttl`, which must be positive even if the key is overdue.
+        # `ttl` is the limit if the importer's clock is behind, and must be positive.
         fields["ttl"] = max(0.001, round(expires_at - time.time(), 3))
         fields["expires_at"] = round(expires_at, 3)
     if item.lease:

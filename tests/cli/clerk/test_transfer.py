@@ -64,7 +64,7 @@ def test_an_import_skips_leased_and_expired_keys_and_keeps_other_ends(run, clerk
         "end/leased": {"leased": True},
         "end/expired": {"ttl": 600, "expires_at": now - 1},
         "end/running": {"ttl": 6_000, "expires_at": now + 600},
-        "end/older export": {"ttl": 600},
+        "end/only a ttl": {"ttl": 600},
         "end/clock behind": {"ttl": 600, "expires_at": now + 6_000},
     }
     clerk.delete_prefix("end/")
