@@ -10,9 +10,6 @@ from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
 from ...kv.clerk.op.values import Duration
 from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
-from ...messages.health import (
-    health_of,
-)
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, InternalError, NotApplied, WrongVersion
@@ -100,11 +97,8 @@ def read_clients(
 def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
     """Have a node replace its files with compact copies. Return why it could not, or else "".
 
-    `timeout` applies to reaching the node, and not to the copy. An older node is left as it is.
+    `timeout` applies to reaching the node, and not to the copy.
     """
-    counters: wire.Counters = yield from ask(endpoint, wire.CountersRequest, timeout)
-    if not health_of(dict(counters.counters)).can_defragment:
-        return ""
     yield from _log_in(endpoint, timeout)
     response: wire.DefragmentResponse = yield from ask(
         endpoint, wire.DefragmentRequest, DEFRAGMENT_TIMEOUT_S

@@ -154,7 +154,7 @@ def closed_problem(closed_by: int) -> Problem | None:
 
 
 def node_problems(health: NodeHealth) -> list[Problem]:
-    """Return a node's problems, the most serious first. An older node may not report them all."""
+    """Return a node's problems, the most serious first."""
     problems = []
     if health.is_superseded:
         problems.append(SUPERSEDED)

@@ -16,7 +16,7 @@ from ...client import Target, op
 from ...client._sync.clerk import Clerk
 from ...client.admin.monitor import ClusterStatus, describe_silent
 from ...client.admin.region_info import RegionInfo
-from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable, WrongVersion
+from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
 from ...client.target import TIMEOUT_S, operator_target
 from ...config import (
     DAMAGED,
@@ -69,10 +69,6 @@ _REBUILD_RISK = (
     "too few voters are healthy to continue without {name}, and the quorum is lost permanently"
     " unless the others return with their data: start them first, or use --force to risk losing"
     " the writes that only {name} has"
-)
-_NOT_UPGRADED = (
-    "cannot give {name} a zone until every member runs a version that supports zones: upgrade and"
-    " start all members first, or omit --zone"
 )
 _REJECTIONS: dict[ErrorCode | None, str] = {
     ErrorCode.LAST_VOTER: "{name} is the last voter and cannot be removed",
@@ -398,10 +394,6 @@ class MemberChanges:
             while True:
                 try:
                     clerk.call(request)
-                except WrongVersion as error:
-                    if error.code != ErrorCode.UNSUPPORTED:
-                        raise
-                    raise ConfigError(_NOT_UPGRADED.format(name=name)) from None
                 except MembershipRejected as error:
                     template = self._explanation(error, node_id, risk)
                     if time.monotonic() - started >= self._patience_s(error, template):
