@@ -38,7 +38,7 @@ class ProcessReport:
     reason: str  # why the process last exited unexpectedly
     responds: bool = False  # to the supervisor's status requests
     waiting_reason: str = ""  # why the node cannot form or join the cluster yet
-    is_starting_or_stopping: bool | None = None  # None if an older supervisor did not report it
+    is_starting_or_stopping: bool = False
 
 
 Processes = Mapping[str, ProcessReport]

@@ -5,7 +5,7 @@ import os
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 import zmq
@@ -17,7 +17,6 @@ from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..launch.detach import start_daemon
 from ..local.data_directory import (
-    SOCKET,
     UNINSTALLED_MARKER,
     has_running_node,
     has_supervisor,
@@ -128,7 +127,6 @@ def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
     deadline = time.monotonic() + RELEASE_S
     settled_by = time.monotonic() + START_TIMEOUT_S
     while has_supervisor(cluster.data):
-        _check_can_reach_supervisor(cluster.data)
         try:
             report = cluster.request("report").get(cluster.embedded_node)
         except NoSupervisorError:  # it may be just starting or exiting
@@ -146,21 +144,6 @@ def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
                 return True
             time.sleep(POLL_INTERVAL_S)
     return False
-
-
-def _check_can_reach_supervisor(data: Path) -> None:
-    """Raise `DirectoryLocked` if the supervisor belongs to another user, unless this is root.
-
-    Older versions of `kvorum up` allowed root to start the embedded node of another user.
-    """
-    with suppress(FileNotFoundError):
-        owner = (data / SOCKET).stat().st_uid
-        if os.geteuid() not in (0, owner):
-            raise DirectoryLocked(
-                f"user {owner} is running the node in {data}, so this user cannot connect: run"
-                f" `kvorum down --data {data}` as that user, and then"
-                f" `chown -R {os.geteuid()} {data}`"
-            )
 
 
 def _check_can_start(cluster: ClusterHandle) -> None:

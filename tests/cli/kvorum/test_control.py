@@ -30,4 +30,4 @@ def test_responses_keep_their_bytes(response, body):
 def test_another_version_may_omit_a_newer_field_or_add_one():
     body = ENCODED.replace(b"is_starting_or_stopping", b"later_field")
 
-    assert decode_response(body).nodes["node1"].is_starting_or_stopping is None
+    assert decode_response(body).nodes["node1"] == RUNNING

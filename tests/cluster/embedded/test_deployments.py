@@ -222,10 +222,6 @@ def test_only_the_owner_reaches_the_node_even_after_root_restarts_it(stack):
             b"PermissionError" in subprocess.run(command, capture_output=True, check=False).stderr
         )
 
-    os.chown(data / SOCKET, 0, 0)  # as if root had started the supervisor
-    command = [*owner, sys.executable, "-c", f"import kvorum; kvorum.open({str(data)!r})"]
-    assert b"user 0 is running" in subprocess.run(command, capture_output=True, check=False).stderr
-
     run(data, "kvorum", "down")
     assert "belongs to user 54321" in run(data, "kvorum", "up", "--detach", code=2)
 
