@@ -6,7 +6,7 @@ and other commands can find them.
 """
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 from zlib import crc32
@@ -85,7 +85,8 @@ def read_members_file(data: Path) -> KnownMembers:
         " removed, move the file away and start the added nodes with `kvorum member add`"
     )
     try:
-        cluster_id, updated, removed, checksum = json.loads((data / FILE).read_text())
+        *content, checksum = json.loads((data / FILE).read_text())
+        cluster_id, updated, removed = content
         members = KnownMembers(
             cluster_id,
             tuple(NodeAddress(*raw) for raw in updated),
@@ -100,7 +101,7 @@ def read_members_file(data: Path) -> KnownMembers:
         ) from None
     except (ValueError, TypeError, RecursionError):
         raise corrupt from None
-    if checksum != _checksum(members):
+    if checksum != _checksum(content):
         raise corrupt
     return members if empty.cluster_id in ("", cluster_id) else empty
 
@@ -129,18 +130,9 @@ def unexplained_move(config: Config, node: NodeAddress, known: KnownMembers) -> 
 
 def write_members_file(data: Path, members: KnownMembers) -> None:
     """Record membership changes in the data directory's members.json, atomically and durably."""
-    text = json.dumps([*_stored_form(members), _checksum(members)], indent=1) + "\n"
+    text = json.dumps([*members, _checksum(members)], indent=1) + "\n"
     write_private_file(data / FILE, text, mode=0o644)
 
 
-def _checksum(members: KnownMembers) -> int:
-    return crc32(json.dumps(_stored_form(members)).encode())
-
-
-def _stored_form(members: KnownMembers) -> list[object]:
-    """Leave out the zones, which the cluster records, and which older versions could not read."""
-
-    def rows(nodes: Nodes) -> list[object]:
-        return [(n.name, n.node_id, n.host, n.client_port, n.peer_port) for n in nodes]
-
-    return [members.cluster_id, rows(members.updated), rows(members.removed)]
+def _checksum(content: Sequence[object]) -> int:
+    return crc32(json.dumps(content).encode())
