@@ -2,7 +2,7 @@
 
 A copy has the original's keys and knows the members' addresses, so they would accept it. The
 cluster's member list cannot serve as this record: it lacks the initial members, and may name a
-proxy. A node without a record, such as one that was just upgraded, accepts any address.
+proxy. A node without a record, such as one that has never run, accepts any address.
 """
 
 import json

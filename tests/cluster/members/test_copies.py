@@ -62,14 +62,6 @@ def test_a_local_cluster_with_an_added_member_moves_to_another_base_port_and_bac
         site.wait_for_voters(2)
 
 
-def test_a_node_of_an_earlier_version_starts_at_any_address(site):
-    site.up(1)
-    site.run("down")
-    (site.directory / "data/node1/address").unlink()
-    site.base_port = reserve_base_port(1)
-    site.up(1)
-
-
 def test_a_node_finds_its_move_in_its_own_log(site):
     site.up(1)
     site.run("down")
