@@ -84,9 +84,7 @@ class Kvorum(System):
         endpoints = (node.client for node in self.nodes)
         processes = max(1, min(load.clients // PROCESS_CLIENTS, load.conns, os.cpu_count() or 1))
         command = [sys.executable, "-m", "kvorum.bench.load", "--processes", str(processes)]
-        if "--keep" in (self._tree / "bench/load.py").read_text():  # older ones always keep keys
-            command.append("--keep")
-        return [*command, *load.arguments(endpoints)]
+        return [*command, "--keep", *load.arguments(endpoints)]
 
     def leader(self) -> str:
         """Wait until the nodes agree on a leader, and return its name."""
