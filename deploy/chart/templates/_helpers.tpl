@@ -89,7 +89,6 @@ volumes:
   - name: config
     configMap:
       name: {{ include "kvorum.name" . }}
-      items: [{key: nodes.yaml, path: config.yaml}]
   - {name: key, secret: {secretName: {{ quote $secret }}, defaultMode: 0440}}
   - {name: tmp, emptyDir: {}}
 {{- end }}

@@ -1,8 +1,3 @@
-{{- /* Ignoring this value would silently end the copies that survive the loss of the site. */ -}}
-{{- if (.Values.backups.after | default dict).container }}
-{{- fail "backups.after has been replaced: set backups.location to your bucket's URL, and backups.credentialsSecret to a secret with its credentials. Then remove backups.after from your values, or pass --set backups.after=null" }}
-{{- end }}
-
 {{- if .Values.backups.enabled }}
 {{- $name := include "kvorum.name" . }}
 {{- $location := .Values.backups.location | default "/var/backups/kvorum" }}

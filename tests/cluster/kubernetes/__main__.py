@@ -2,7 +2,7 @@
 
     python -m tests.cluster.kubernetes --context CONTEXT --image IMAGE
 
-It needs git, kubectl, helm and prometheus, and a cluster with IPv4 and the domain cluster.local.
+It needs kubectl, helm and prometheus, and a cluster with IPv4 and the domain cluster.local.
 """
 
 import argparse
@@ -34,7 +34,6 @@ DESTROY = """
     helm uninstall kvorum --wait --cascade foreground
     kubectl delete pvc --selector app.kubernetes.io/instance=kvorum
 """
-OLD_CHART_COMMIT = "c716c0a0"  # its pods share their settings
 BUCKET_VARIABLES = {
     "AWS_ACCESS_KEY_ID": "test",
     "AWS_SECRET_ACCESS_KEY": "only-for-tests",
@@ -57,6 +56,11 @@ def guide(heading: str, language: str = "sh") -> str:
 def runbook(heading: str) -> str:
     """Return the code in a section, after the functions that it may call."""
     return guide("What to keep elsewhere") + guide(heading)
+
+
+def upgrade_with(setting: str) -> str:
+    """Return the guide's upgrade with a new setting, which replaces the pods of any image."""
+    return guide("Upgrade").replace("--set ", f"--set config.{setting},")
 
 
 def say(text: str) -> None:
@@ -131,17 +135,16 @@ class Rehearsal:
         self._run("kubectl exec kvorum-0 -- clerk put greeting hello")
         say(f"came back {heading.lower()}; a repetition and an upgrade changed nothing")
 
-    def install_old_chart(self, old_image: str) -> None:
+    def install_again(self, image: str) -> None:
         self._run(f"""
             {DESTROY}
             kubectl delete pod/s3 secret/kvorum-key
             rm -r new-key
-            git -C {shlex.quote(str(ROOT))} archive --prefix old/ {OLD_CHART_COMMIT} deploy | tar x
         """)
         install = guide("Install").replace("--set ", f"--set {SMALL_REQUESTS},")
-        self._run(f"IMAGE={old_image}\n{install.replace('deploy/chart', 'old/deploy/chart')}")
+        self._run(f"IMAGE={image}\n{install}")
         self._run(guide("Connect an application"))
-        say(f"installed the chart of {OLD_CHART_COMMIT}")
+        say(f"installed {image}")
 
     def open_page(self) -> None:
         commands = (
@@ -174,9 +177,8 @@ class Rehearsal:
         self._run(f"kubectl delete pods {NODES}; {AWAIT_ROLLOUT}")
 
     def change_under_load(self) -> None:
-        upgrade = guide("Upgrade").replace("--set ", "--set config.storage.history_ms=60000,")
         with self._writing():
-            self._measure("upgrade of the chart", guide("Upgrade"), new_pods=3)
+            self._measure("upgrade", upgrade_with("storage.history_ms=120000"), new_pods=3)
             for number in (1, 2):
                 restart = f"kubectl rollout restart statefulset/kvorum; {AWAIT_ROLLOUT}"
                 self._measure(f"rollout {number}", restart, new_pods=3)
@@ -184,7 +186,8 @@ class Rehearsal:
             self._try_to_drop_voters()
             self._measure("growing", guide("Grow"), new_pods=2, voters=5)
             self._undo_stuck_upgrade()
-            self._measure("upgrade", upgrade, new_pods=5, voters=5)
+            upgrade = upgrade_with("storage.history_ms=60000")
+            self._measure("upgrading again", upgrade, new_pods=5, voters=5)
             self._measure("shrinking", guide("Shrink"), new_pods=0)
             self._measure("growing again", guide("Grow"), new_pods=2, voters=5)
             self._measure("shrinking again", guide("Shrink"), new_pods=0)
@@ -353,7 +356,7 @@ def main() -> None:
     parser.add_argument("--s3-image", default="chrislusf/seaweedfs", help="default: %(default)s")
     parser.add_argument("--keep", action="store_true", help="do not delete the namespace")
     options = parser.parse_args()
-    for program in ("git", "kubectl", "helm", "prometheus"):
+    for program in ("kubectl", "helm", "prometheus"):
         if not shutil.which(program):
             parser.error(f"{program} is not installed")
     if not options.context:
@@ -370,7 +373,7 @@ def main() -> None:
         rehearsal.lose_site("From copied backups", interrupt_before="kubectl exec kvorum-0")
         rehearsal.back_up_to_bucket(options.s3_image)
         rehearsal.lose_site("From a bucket", interrupt_before="helm install")
-        rehearsal.install_old_chart(options.old_image or options.image)
+        rehearsal.install_again(options.old_image or options.image)
         rehearsal.use_stale_dns()
         rehearsal.change_under_load()
         rehearsal.rotate_key()

@@ -44,7 +44,7 @@ def of_kind(objects: Objects, kind: str) -> list[Any]:
 
 def config_of(objects: Objects, directory, name: str = "kvorum") -> Config:
     file = directory / "config.yaml"
-    file.write_text(objects["ConfigMap", name]["data"]["nodes.yaml"])
+    file.write_text(objects["ConfigMap", name]["data"]["config.yaml"])
     (node,) = objects["StatefulSet", name]["spec"]["template"]["spec"]["containers"]
     return load(file, environment={each["name"]: each.get("value") for each in node["env"]})
 
@@ -209,10 +209,6 @@ def test_only_the_jobs_get_a_buckets_credentials_and_they_need_no_claim():
         assert {"name": "tmp", "mountPath": "/tmp"} in container["volumeMounts"]
 
 
-def test_a_copy_of_the_former_default_values_still_works():
-    assert render(backups={"after": {"container": {}, "volumes": []}}) == render()
-
-
 def test_only_an_installation_with_permission_bootstraps():
     assert "kvorum bootstrap" in helm("template", bootstrap=True)
     assert "kvorum bootstrap" not in helm("template")
@@ -294,7 +290,6 @@ def test_a_null_value_is_rejected_by_name_or_left_out():
         ({"image": ""}, "set image"),
         ({"image": {"repository": "kvorum"}}, "image.tag or image.digest"),
         ({"extraEnv": [{"name": "KVORUM_RAFT_HEARTBEAT_MS", "value": "5000"}]}, "extraEnv"),
-        ({"backups": {"after": {"container": {"image": "rclone"}}}}, "set backups.location"),
         ({"backups": {"location": "/tmp"}}, "location"),
         ({"bootstrapFrom": "s3://a"}, "bootstrap=true"),
         ({"etcd": {"enabled": True}, "config": {"etcd": {"client_crl": "a"}}}, "client_crl"),
