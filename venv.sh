@@ -111,7 +111,7 @@ create() {
 install() {
     echo "make: installing Kvorum with the extras $1 into .venv"
     [ -e .venv/bin/pip ] || .venv/bin/python -m ensurepip --default-pip >/dev/null # uv omits pip
-    # With --prefer-binary, pip takes an older version if the newest has no wheel for this system.
+    # With --prefer-binary, pip takes an earlier release if the newest has no wheel for this system.
     .venv/bin/python -m pip install --disable-pip-version-check --no-compile --prefer-binary \
         --editable ".[$1]" >"$LOG" 2>&1 || explain_failure
 }
