@@ -64,7 +64,6 @@ def _syncs(file: Path, writes: int) -> list[float]:
 def _log_writes(directory: Path, batch: int, writes: int) -> list[float]:
     node = open_node(directory, Identity("bench", 1))
     log = LogStore(node.log)
-    log.enable_redo()
     random = Random(1)
     entries = [Entry(1, COMMAND, random.randbytes(VALUE_BYTES)) for _ in range(batch)]
     elapsed = []

@@ -81,7 +81,6 @@ class Applied(NamedTuple):
 
     region: int
     applied_index: int
-    feature_level: int = 1  # of the state machine
 
 
 class StateSaved(NamedTuple):
@@ -261,7 +260,6 @@ class WriteLog(NamedTuple):
     base: Snapshot | None  # compact the log up to here
     first_index: int  # `entries` replace everything from this index on
     entries: tuple[Entry, ...]
-    feature_level: int = 1  # the cluster has reached at least this level
 
 
 class LogWritten(NamedTuple):

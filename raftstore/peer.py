@@ -145,7 +145,6 @@ class Peer:
         self._handover: TimeoutNow | None = None  # see `_is_early_handover`
         self._health_check: HealthCheck | None = None
         self._member_command_index = 0  # of the last membership command that this server appended
-        self._feature_level = 1  # as last reported by the state machine
         self._output = PeerTurn([], [], [])
 
     @property
@@ -414,7 +413,6 @@ class Peer:
             write.base,
             write.first_index,
             write.entries,
-            self._feature_level,
         )
 
     def _explain(self, reason: RoleChangeReason | None) -> str:
@@ -477,7 +475,6 @@ class Peer:
         self._output.to_writer.append(self._log_request(write))
 
     def _on_applied(self, message: Applied) -> None:
-        self._feature_level = message.feature_level
         core.applied(self.raft, message.applied_index)
         if self._handover and not has_unapplied_change(self.raft):
             core.step(self.raft, self._handover)

@@ -16,15 +16,8 @@ from ..messages.hello import MemberStage, MemberState, parse_initial_members
 from ..platforms import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
-FORMAT = 10
-"""The version of the on-disk format. It is frozen: see "Changing a format" in CONTRIBUTING.md."""
-
-REDO_FORMAT = f"{FORMAT} at feature level 2"
-"""The format of a log with a redo area (storage/redo.py).
-
-An older version must refuse such a log before it votes or writes, because it may not see the last
-acknowledged write. The format is all that it checks so early, and its error message shows the text.
-"""
+FORMAT = 11
+"""The version of the on-disk format; see "Changing a format" in CONTRIBUTING.md."""
 
 MEMBER_FILE = "member"
 
@@ -36,7 +29,7 @@ class Identity(NamedTuple):
 
     cluster: str  # the random cluster ID, because two clusters may have the same name
     node: int
-    format: int | str = FORMAT
+    format: int = FORMAT
 
     def encode(self) -> bytes:
         """Serialize the identity for storage in an LMDB environment."""
@@ -50,17 +43,10 @@ class Identity(NamedTuple):
             Damaged: It does not match its checksum.
         """
         try:
-            owner = decode_identity(stored)
+            owner = Identity(**_parse_line(stored))
         except _PARSE_ERRORS as error:
             raise Damaged(path.name, "the identity record does not match its checksum") from error
-        if owner.format == REDO_FORMAT:
-            owner = owner._replace(format=FORMAT)
         _check_owner(path, owner, self)
-
-
-def decode_identity(stored: bytes) -> Identity:
-    """Decode the identity in an LMDB environment."""
-    return Identity(**_parse_line(stored))
 
 
 class MemberFile:
@@ -103,7 +89,7 @@ class MemberFile:
             _check_owner(self.directory, owner, self.identity)
             members = parse_initial_members(fields["initial_members"])
             stage, admin = MemberStage(fields["stage"]), fields["initial_admin"]
-            starts_closed = fields.get("starts_closed", False)  # older versions did not write it
+            starts_closed = fields["starts_closed"]
             self.state = MemberState(fields["incarnation"], stage, members, admin, starts_closed)
         except _PARSE_ERRORS as error:
             raise StorageUnusable(
@@ -175,6 +161,15 @@ def check_not_renamed(directory: Path, identity: Identity) -> None:
             )
 
 
+def describe_other_format(path: Path, found: int, expected: int) -> str:
+    """Explain what to do with data that this version cannot read."""
+    return (
+        f"{path} uses storage format {found}; this version requires {expected}: back it up with the"
+        " previous version, move it aside, and run `kvorum bootstrap --from BACKUP` with its"
+        " cluster.key (add --embedded for `kvorum.open`). If you can lose it, run `kvorum wipe`"
+    )
+
+
 def has_joined(directory: Path) -> bool:
     """Return whether a node's directory has taken part in a cluster. The node may be running."""
     try:
@@ -203,10 +198,7 @@ def _parse_line(line: bytes) -> dict[str, Any]:
 
 def _check_owner(path: Path, owner: Identity, expected: Identity) -> None:
     if owner.format != expected.format:
-        raise StorageUnusable(
-            f"{path} uses storage format {owner.format}; this version requires {expected.format}:"
-            " take a backup with the version that wrote it, and restore that into a new cluster"
-        )
+        raise StorageUnusable(describe_other_format(path, owner.format, expected.format))
     if owner.cluster != expected.cluster:
         raise StorageUnusable(
             f"{path} belongs to cluster {owner.cluster}, not to {expected.cluster}: check that the"

@@ -18,7 +18,7 @@ from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
 from . import lmdb_file
 from .address_space import RAISE_LIMIT_HINT, REGION_MAP_BYTES_MIN, map_sizes
 from .errors import Damaged, DiskFailed, OutOfAddressSpace, OutOfSpace, StorageUnusable
-from .identity import Identity, decode_identity
+from .identity import Identity
 from .lmdb_file import META_PAGES
 from .page_finder import PageFinder
 from .progress import report_progress
@@ -444,8 +444,7 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
     copy = _open(path, READERS_MAX, source.info()["map_size"], metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
-        original = decode_identity(txn.get(IDENTITY_KEY, b""))
-        txn.put(IDENTITY_KEY, identity._replace(format=original.format).encode())
+        txn.put(IDENTITY_KEY, identity.encode())
 
 
 def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:

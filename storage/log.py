@@ -6,7 +6,7 @@ ID of the peer. If a region moves away from a node and back, its new peer theref
 An entry's key is its region and index, each as 8 big-endian bytes. Its value is the term, kind and
 payload, followed by a CRC-32 of key and value, which detects both flipped bits and misplaced pages.
 The hard state and the compaction base are in the root database, which every commit rewrites anyway.
-So are the redo area and the number of the last write (storage/redo.py), if the log has them.
+So are the redo area and the number of the last write (storage/redo.py).
 """
 
 import struct
@@ -33,7 +33,6 @@ from ..messages.peer import (
 )
 from . import redo
 from .errors import LOG, Damaged, OutOfSpace
-from .identity import REDO_FORMAT, decode_identity
 from .lmdb_env import IDENTITY_KEY, RESERVE_BYTES, Disk, is_unused
 from .lmdb_file import keys_of_database
 
@@ -110,31 +109,11 @@ class LogStore:
     def __init__(self, environment: lmdb.Environment, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.disk = Disk(environment, reserve_bytes)
         self._ranges: dict[int, EntryRange] = {}  # a cache, by region
+        self._last_write = 0
+        self._redo_area: redo.RedoArea | None = None  # without it, every write syncs twice
         self._open_entries()
-        self._last_write: int | None = None  # writes are numbered once the log has a redo area
-        self._redo_area: redo.RedoArea | None = None  # set while small writes sync only once
         self._redo_lost_writes()
-
-    def enable_redo(self) -> None:
-        """Sync small writes only once from now on. Older versions can no longer open the log.
-
-        Does nothing if the file has an unknown layout.
-
-        Raises:
-            OutOfSpace: The disk has no room for the redo area.
-        """
-        if not self.disk.has_known_layout:
-            return
-        if self._last_write is None:
-            self.disk.check_space()
-            with self.disk.transaction() as txn:
-                identity = decode_identity(txn.get(IDENTITY_KEY, b""))
-                txn.put(IDENTITY_KEY, identity._replace(format=REDO_FORMAT).encode())
-                txn.put(_REDO_AREA, bytes(redo.AREA_BYTES))
-                txn.put(*_last_write_row(0))
-            self._last_write = 0
-        offset = self.disk.find_large_value(_REDO_AREA)
-        self._redo_area = redo.RedoArea(self.disk.path / "data.mdb", offset)
+        self._open_redo_area()
 
     def load(self, region: int) -> LoadedLog:
         """Read a region's log. A region that was never written has an empty one.
@@ -231,8 +210,7 @@ class LogStore:
         """Replace the log's file with the copy from `Disk.write_copy`."""
         self.disk.switch_to_copy()
         self._open_entries()
-        if self._redo_area:
-            self.enable_redo()  # the area is now in another file, at another offset
+        self._open_redo_area()  # it is now in another file, at another offset
 
     def unused_bytes(self) -> int:
         """Return how many bytes can be written before the file has to grow."""
@@ -244,20 +222,27 @@ class LogStore:
 
     def _open_entries(self) -> None:
         with self.disk.transaction() as txn:
-            self._entries = self.disk.environment.open_db(_ENTRIES, txn, create=is_unused(txn))
+            is_new = is_unused(txn)
+            self._entries = self.disk.environment.open_db(_ENTRIES, txn, create=is_new)
+            if is_new:
+                txn.put(_REDO_AREA, bytes(redo.AREA_BYTES))
+                txn.put(*_last_write_row(0))
             self.disk.track_databases([self._entries])
             cursor = txn.cursor(self._entries)
             self._last_region = int.from_bytes(cursor.key()[:8]) if cursor.last() else 0
 
+    def _open_redo_area(self) -> None:
+        if self.disk.has_known_layout:
+            offset = self.disk.find_large_value(_REDO_AREA)
+            self._redo_area = redo.RedoArea(self.disk.path / "data.mdb", offset)
+
     def _redo_lost_writes(self) -> None:
         try:
             with self.disk.environment.begin() as txn:
-                area = txn.get(_REDO_AREA)
-                last_write = txn.get(_LAST_WRITE)
-            if area is None and last_write is None:
-                return
-            self._last_write = int.from_bytes(_checked_body(_LAST_WRITE, last_write or b""))
-            records = redo.records_after(area or b"", self._last_write)
+                area = txn.get(_REDO_AREA, b"")
+                last_write = txn.get(_LAST_WRITE, b"")
+            self._last_write = int.from_bytes(_checked_body(_LAST_WRITE, last_write))
+            records = redo.records_after(area, self._last_write)
         except (ValueError, lmdb.Error) as error:
             raise Damaged(LOG, error) from error
         # These commits leave the records alone, so the power may fail again at any point.
@@ -277,10 +262,6 @@ class LogStore:
         self, redo_data: bytes | None = None
     ) -> Iterator["lmdb.Transaction[bytes]"]:
         """Run a durable transaction that changes a log. With `redo_data`, it syncs only once."""
-        if self._last_write is None:
-            with self.disk.transaction() as txn:
-                yield txn
-            return
         number = self._last_write + 1
         try:
             with self.disk.transaction(can_redo=redo_data is not None) as txn:

@@ -6,7 +6,6 @@ from typing import Protocol
 
 from ..messages.local import DiskSpace, LogWritten, WriteLog
 from ..messages.peer import HardState, Snapshot
-from . import redo
 from .errors import OutOfSpace
 from .log import LogWrite
 
@@ -24,9 +23,6 @@ class Log(Protocol):
 
     def reset(self, region: int, hard_state: HardState, snapshot: Snapshot, /) -> None:
         """Empty a region's log so that it continues after `snapshot`, or raise `OutOfSpace`."""
-
-    def enable_redo(self) -> None:
-        """Sync small writes only once from now on, or raise `OutOfSpace`."""
 
     def delete_compacted(self) -> None:
         """Free the space of compacted entries."""
@@ -92,7 +88,6 @@ class LogWriter:
         self._log_event = log_event
         self._held: dict[int, WriteLog] = {}  # by region; each has at most one write in flight
         self._space = DiskSpace(has_space=True)
-        self._has_enabled_redo = False
 
     @property
     def has_held_writes(self) -> bool:
@@ -105,8 +100,6 @@ class LogWriter:
         appends = []
         for write in batch:
             assert write.region not in self._held, "two writes in flight for one region"
-            if write.feature_level >= redo.FEATURE_LEVEL and not self._has_enabled_redo:
-                self._enable_redo()
             if write.snapshot is None:
                 appends.append(write)
             else:
@@ -136,11 +129,6 @@ class LogWriter:
         held, self._held = self._held, {}
         return responses + self.write(list(held.values()))
 
-    def _enable_redo(self) -> None:
-        with suppress(OutOfSpace):  # writes sync twice until there is room
-            self._log.enable_redo()
-            self._has_enabled_redo = True
-
     def _commit(self, writes: list[WriteLog], responses: list[LogResponse]) -> None:
         started = self._clock()
         try:
@@ -161,7 +149,7 @@ class LogWriter:
         self._log.write_all(
             [
                 LogWrite(region, hard_state, base, first_index, entries)
-                for region, _, hard_state, _, base, first_index, entries, _ in writes
+                for region, _, hard_state, _, base, first_index, entries in writes
             ]
         )
 

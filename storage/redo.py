@@ -24,9 +24,6 @@ from zlib import crc32
 
 from .lmdb_file import PAGE_HEADER_BYTES
 
-FEATURE_LEVEL = 2
-"""The feature level from which a log may have a redo area."""
-
 SLOTS = 2
 SLOT_BYTES = 65_536
 

@@ -102,8 +102,7 @@ class Applier:
         """Tell Raft the applied index, if it has changed."""
         if self._unreported_bytes is not None:
             self._unreported_bytes = None
-            machine = self._replica.machine
-            applied = Applied(self._replica.id, machine.applied_index, machine.feature_level)
+            applied = Applied(self._replica.id, self._replica.machine.applied_index)
             self._host.outbox.to_raft.append(applied)
 
     def _run(self) -> None:

@@ -115,9 +115,6 @@ class SimulatedLog:
             self._disk.logs.setdefault(region, LogDisk()).reset(region, hard_state, snapshot)
         self._stats["writes"] += 1
 
-    def enable_redo(self) -> None:
-        """Do nothing: a simulated write is atomic, and has no separate syncs."""
-
     def delete_compacted(self) -> None:
         """Do nothing: compaction deletes entries immediately."""
 

@@ -110,7 +110,6 @@ class LogUser:
         payloads = [b"", b"entry", *[FILLER * (PAGE_BYTES // 4)] * 4, FILLER * PAGE_BYTES]
         with closing(open_log(path, IDENTITY)) as environment:
             log = LogStore(environment)
-            log.enable_redo()  # it repeats a write that a damaged meta page has undone
             log.write(7, HardState(1, 2, 0), None, 1, commands(1, b"other"))
             log.write(0, HardState(1, 2, 0), None, 1, commands(1, *payloads))
             log.write(0, HardState(1, 2, 3), position(1), 8, commands(1, b"last"))

@@ -12,8 +12,7 @@ import pytest
 from kvorum.storage import lmdb_file
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import STATE, Damaged
-from kvorum.storage.identity import REDO_FORMAT, decode_identity
-from kvorum.storage.lmdb_env import IDENTITY_KEY, open_environment
+from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.log import LogStore
 from kvorum.storage.page_cache import PageCache
 from kvorum.storage.state import StateStore
@@ -43,7 +42,6 @@ def test_a_node_works_on_files_of_an_unknown_layout(directory):
     entries = tuple(commands(1, b"entry"))
     with patch.object(lmdb_file, "ENGINE", 1), closing(open_node(directory, IDENTITY)) as node:
         log = LogStore(node.log)
-        log.enable_redo()
         log.write(0, HARD_STATE, None, 1, entries)
         with closing(StateStore(node.state)) as state:
             fill(state, 1, {b"key": b"value"})
@@ -53,8 +51,6 @@ def test_a_node_works_on_files_of_an_unknown_layout(directory):
         assert not state.disk.has_known_layout
         assert pairs(state) == [(b"key", b"value")]
         assert LogStore(node.log).load(0).entries == entries
-        with node.log.begin() as txn:
-            assert decode_identity(txn.get(IDENTITY_KEY, b"")).format != REDO_FORMAT
 
 
 @needs_known_layout

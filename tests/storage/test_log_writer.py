@@ -7,11 +7,9 @@ import pytest
 from kvorum.messages.local import DiskSpace, LogWritten, WriteLog
 from kvorum.messages.peer import HardState
 from kvorum.storage import lmdb_env, reserve
-from kvorum.storage.identity import FORMAT, REDO_FORMAT, decode_identity
 from kvorum.storage.log import LogStore
 from kvorum.storage.log_writer import LogWriter
 from tests.storage.fakes import commands, position
-from tests.storage.pages import needs_known_layout
 
 RESERVE_BYTES = 1 << 20
 FULL = DiskSpace(has_space=False, has_space_for_deletions=False)
@@ -110,29 +108,3 @@ def test_a_slow_write_is_timed_and_logged(disk):
 
     assert writer.write([append(0)]) == [LogWritten(0, 1, 10**9)]
     assert events == [("slow_disk", {"write_ms": 1000})]
-
-
-@needs_known_layout
-def test_older_versions_can_open_the_log_until_feature_level_2(disk, environment):
-    disk.writer.write([append(0)])
-    assert stored_format(environment) == FORMAT
-
-    disk.writer.write([append(7)._replace(feature_level=2)])
-    assert stored_format(environment) == REDO_FORMAT
-
-
-@needs_known_layout
-def test_a_vote_does_not_wait_until_the_redo_area_fits(disk, environment):
-    write = vote(0)._replace(feature_level=2)
-    disk.free_bytes = 0
-    assert disk.writer.write([write]) == [LogWritten(0, 1)]
-    assert stored_format(environment) == FORMAT
-
-    disk.free_bytes = 8 * RESERVE_BYTES
-    disk.writer.write([write])
-    assert stored_format(environment) == REDO_FORMAT
-
-
-def stored_format(environment):
-    with environment.begin() as txn:
-        return decode_identity(txn.get(lmdb_env.IDENTITY_KEY)).format

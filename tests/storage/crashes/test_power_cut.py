@@ -14,8 +14,7 @@ import pytest
 from kvorum.messages.peer import HardState
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import LOG, Damaged, DiskFailed, OutOfSpace
-from kvorum.storage.identity import REDO_FORMAT, decode_identity
-from kvorum.storage.lmdb_env import IDENTITY_KEY, copy_environment, open_log
+from kvorum.storage.lmdb_env import copy_environment, open_log
 from kvorum.storage.log import LogStore
 from kvorum.storage.redo import DATA_BYTES_MAX
 from tests.smalldisk import fill_disk
@@ -87,16 +86,13 @@ class RecordedEnvironment:
 class Host:
     """A log on a simulated disk, where a power failure may lose anything that was not synced."""
 
-    def __init__(self, directory: Path, *, has_redo: bool = True) -> None:
+    def __init__(self, directory: Path) -> None:
         self._path = directory / LOG
-        self._has_redo = has_redo
         self._open()
 
     def _open(self) -> None:
         self.disk = RecordedEnvironment(open_log(self._path, IDENTITY))
         self.log = LogStore(self.disk)  # type: ignore[arg-type]
-        if self._has_redo:
-            self.log.enable_redo()
 
     def restart(self, image: bytes) -> list[Sync]:
         """Restart from a disk image, and return the syncs of the recovery."""
@@ -123,12 +119,11 @@ def summary(log: LogStore | MemoryLog) -> list[object]:
     return [(hard_state, base, len(entries), hash(entries)) for hard_state, base, entries in loaded]
 
 
-@pytest.mark.parametrize("has_redo", [False, True])
 @pytest.mark.parametrize("seed", range(10))
-def test_a_power_failure_loses_nothing_that_was_acknowledged(seed, has_redo, directory):
+def test_a_power_failure_loses_nothing_that_was_acknowledged(seed, directory):
     """The power fails at each step of a write, after it, and at each step of the recovery."""
     random = Random(seed)
-    host, model = Host(directory, has_redo=has_redo), MemoryLog()
+    host, model = Host(directory), MemoryLog()
     for _ in range(30):
         old = summary(model)
         regions = random.choice([(0,), (0,), (7,), REGIONS])
@@ -154,17 +149,15 @@ def recover(host: Host, image: bytes, random: Random) -> list[object]:
     return recovered
 
 
-def test_the_power_may_fail_while_the_redo_area_is_created(directory):
+def test_the_power_may_fail_while_the_log_is_created(directory):
     random = Random(0)
-    host = Host(directory, has_redo=False)
-    host.append(1, b"a")
+    host = Host(directory)
 
-    for sync in 5 * host.syncs_of(host.log.enable_redo):
+    for sync in 5 * host.disk.syncs:
         host.restart(sync.interrupt(random))
-        host.log.enable_redo()
-        host.append(2, b"b")
+        host.append(1, b"a")
         host.restart(host.disk.durable)
-        assert host.payloads() == [b"a", b"b"]
+        assert host.payloads() == [b"a"]
 
 
 @pytest.mark.parametrize(
@@ -181,7 +174,7 @@ def test_only_a_large_append_syncs_twice(size, syncs, directory):
 
 
 @pytest.mark.slow
-def test_a_record_keeps_the_format_of_feature_level_2(directory):
+def test_a_record_keeps_its_format(directory):
     host = Host(directory)
     host.append(1, b"a")
     host.log.write(0, HardState(3, 2, 1), position(1), 2, commands(3, b"b"))
@@ -205,7 +198,7 @@ def test_a_record_is_not_repeated_after_a_snapshot_has_replaced_the_log(director
 
 
 @pytest.mark.slow
-def test_a_compact_copy_keeps_its_records_and_its_format(directory):
+def test_a_compact_copy_keeps_its_records(directory):
     host = Host(directory)
     host.append(1, b"a")
     host.disk.close()
@@ -219,15 +212,11 @@ def test_a_compact_copy_keeps_its_records_and_its_format(directory):
     host.restart(host.disk.durable)
 
     assert host.payloads() == [b"a", b"b"]
-    with host.disk.begin() as txn:
-        assert decode_identity(txn.get(IDENTITY_KEY)).format == REDO_FORMAT
 
 
 def test_the_power_may_fail_after_the_first_write_to_a_defragmented_log(directory):
-    host = Host(directory, has_redo=False)
-    host.append(1, bytes(100_000))
-    host.log.enable_redo()
-    host.append(1, b"a")  # frees the pages before the redo area, so that the copy moves it
+    host = Host(directory)
+    host.append(1, b"a")
     host.log.disk.write_copy()
     host.log.switch_to_copy()
     host.disk = host.log.disk.environment = RecordedEnvironment(host.log.disk.environment)  # type: ignore[assignment]
@@ -269,7 +258,6 @@ def test_a_log_recovers_on_a_full_disk(small_disk, is_last_commit_undone):
     entries = commands(1, bytes(50_000))
     with closing(open_node(small_disk / "n1", IDENTITY)) as node:
         log = LogStore(node.log, 0)
-        log.enable_redo()
         meta_pages = file.read_bytes()[:META_PAGES_BYTES]
         log.write(0, HARD_STATE, None, 1, entries)
         fill_disk(small_disk)
