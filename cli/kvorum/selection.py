@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ...cluster.local.data_directory import check_format
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
@@ -76,6 +77,7 @@ def select_to_start(selector: Selector) -> ClusterHandle:
         selector = selector._replace(log_format="json")
     cluster = ClusterHandle.select(selector, use_record=False)
     cluster.check_embedded_owner()
+    check_format(cluster.data)
     cluster.check_embedded_settings()
     if cluster.config.etcd.port:
         require_etcd_extra()

@@ -26,7 +26,7 @@ from ...host import first_start, last_address, members_file
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
-from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, has_supervisor
+from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, check_format, has_supervisor
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
 DEBIAN_OWN_HOST = "127.0.1.1"
@@ -38,7 +38,10 @@ _SETUP_FILES = (first_start.FILE, keys.FILE, members_file.FILE, EMBEDDED_CONFIG,
 
 
 def check(data: Path, key: keys.ClusterKey | None) -> None:
-    """Raise an `OpenError` unless the directory is missing, empty or an embedded node's."""
+    """Raise an `OpenError` unless the directory is missing, empty or an embedded node's.
+
+    Data in another format is a `ConfigError`.
+    """
     existing = next(path for path in (data, *data.parents) if path.exists())
     if not existing.is_dir():
         raise ForeignDirectory(f"{existing} is not a directory: choose another path")
@@ -63,6 +66,7 @@ def check(data: Path, key: keys.ClusterKey | None) -> None:
             f"{data} contains {min(foreign)}, and was not created by kvorum.open: choose an empty"
             " directory"
         )
+    check_format(data)
     if key and keys.FILE in names and not _shares_secret(keys.read_key(data), key):
         raise WrongKey(
             f"the key is not that of the cluster in {data}: pass the output of `kvorum key export`"

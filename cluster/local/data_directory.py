@@ -12,6 +12,13 @@ from typing import NamedTuple
 
 from ...config import LAUNCHER_RECORD, ConfigError
 from ...host.processes import POLL_INTERVAL_S, wait_until
+from ...storage.identity import (
+    FORMAT,
+    MEMBER_FILE,
+    describe_other_format,
+    node_directories,
+    read_owner,
+)
 from ...storage.lmdb_env import RESERVE, free_bytes
 
 LOCK = "launcher.lock"
@@ -72,6 +79,14 @@ def check_recovery_finished(data: Path) -> None:
         )
 
 
+def check_format(data: Path) -> None:
+    """Raise `ConfigError` if a node's data has another format. Call this before writing to it."""
+    for node in node_directories(data):
+        owner = read_owner(node) if os.access(node / MEMBER_FILE, os.R_OK) else None
+        if owner and owner.format != FORMAT:
+            raise ConfigError(describe_other_format(data, owner.format, FORMAT))
+
+
 def has_supervisor(data: Path) -> bool:
     """Whether a supervisor is running for this directory."""
     return _is_locked(data / LOCK)
@@ -79,7 +94,7 @@ def has_supervisor(data: Path) -> bool:
 
 def has_running_node(data: Path, name: str) -> bool:
     """Whether a process has this node's data open."""
-    return _is_locked(data / name / "member")
+    return _is_locked(data / name / MEMBER_FILE)
 
 
 def is_attached(data: Path) -> bool:
