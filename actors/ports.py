@@ -20,7 +20,6 @@ from ..messages.client import (
     BootstrapRequest,
     ClientReply,
     ClientRequest,
-    ClosedBootstrapRequest,
     Counters,
     CountersRequest,
     ErrorResponse,
@@ -133,7 +132,7 @@ class StandbyPort:
             return self._status(request.request_id)
         if isinstance(request, CountersRequest) and not request.request_id:
             return Counters(0, VERSION_COUNTERS)  # a client wants only the version
-        if isinstance(request, BootstrapRequest | ClosedBootstrapRequest):
+        if isinstance(request, BootstrapRequest):
             secret = operator_secret(self._key.secret).hex().encode()
             offered = request.secret.encode().split(b",", 1)  # two during a key rotation
             if not any(hmac.compare_digest(each, secret) for each in offered):
@@ -142,7 +141,7 @@ class StandbyPort:
                 self._audit.write(self._auditor.take())
                 return ErrorResponse(0, request.request_id, ErrorCode.UNAUTHENTICATED, "")
             self._permitted_until = time.monotonic() + PERMIT_S
-            self.starts_closed = isinstance(request, ClosedBootstrapRequest)
+            self.starts_closed = request.starts_closed
             return self._status(request.request_id)
         if isinstance(request, WriteRequest):
             return ErrorResponse(request.session, request.first_sequence, ErrorCode.NOT_LEADER, "")

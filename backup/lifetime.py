@@ -21,7 +21,7 @@ class Lifetime(NamedTuple):
 
     had_lease: bool
     ttl_s: float | None  # what was left when it was saved
-    expires_at: float = math.inf  # in Unix seconds; older exports do not record it
+    expires_at: float = math.inf  # in Unix seconds; a hand-written import may give only the TTL
 
     def remaining(self, now: float) -> float | Skip | None:
         """Return the TTL of a copy that is made now, None for no TTL, or why to make no copy."""

@@ -34,10 +34,6 @@ NOT_EMPTY = (
     " --space, --prefix or --region. Otherwise restore into a new cluster, or use --force to merge"
     " the whole backup, which overwrites every newer value of its keys"
 )
-TOO_OLD = (
-    "some nodes are too old for this restore, so nothing was written: upgrade all nodes, make sure"
-    " that they are running, and repeat the command"
-)
 OVER_QUOTA = (
     "the backup exceeds storage.quota_bytes or quotas.bytes_per_space: raise that setting, restart"
     " the nodes, and repeat this command. The cluster serves no keys until then"
@@ -114,8 +110,6 @@ def _close(clerk: Clerk, backup: BackupReader) -> None:
     except NotApplied as error:
         if error.code is ErrorCode.NOT_EMPTY:
             raise BackupError(NOT_EMPTY) from None
-        if error.code is ErrorCode.UNSUPPORTED:
-            raise BackupError(TOO_OLD) from None
         if error.code is ErrorCode.IMPORTING:
             raise BackupError(f"the cluster is closed for a different file: {error}") from None
         raise

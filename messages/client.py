@@ -15,7 +15,7 @@ from msgspec import Meta
 from .history import Row
 from .peer import SYSTEM_REGION
 
-VERSION = 2
+VERSION = 3
 """The protocol version. A server refuses a Hello with any other."""
 
 VERSION_PREFIX = "version_"
@@ -348,13 +348,7 @@ class BootstrapRequest(NamedTuple):
 
     request_id: Natural
     secret: str  # the operator's secret, hex-encoded
-
-
-class ClosedBootstrapRequest(NamedTuple):
-    """Like `BootstrapRequest`, for a cluster that is closed until a backup has been restored."""
-
-    request_id: Natural
-    secret: str
+    starts_closed: bool = False  # keep clients out until a backup has been restored
 
 
 class MembersRequest(NamedTuple):
@@ -371,6 +365,7 @@ class ListedMember(NamedTuple):
     name: str  # empty for removed nodes, and if unknown
     client: str  # host:port for clients; empty if unknown
     peer: str  # host:port for other nodes; empty for members that only config.yaml describes
+    zone: str = ""  # as the cluster has recorded it; empty if there is none
 
 
 class MemberList(NamedTuple):
@@ -378,22 +373,6 @@ class MemberList(NamedTuple):
 
     request_id: Natural
     members: tuple[ListedMember, ...]
-
-
-class ZonesRequest(NamedTuple):
-    """Ask a node for the members' zones. The response is `ZoneList`.
-
-    Send it only to a node that has the counter `zoned_members`. To older ones, it is malformed.
-    """
-
-    request_id: Natural
-
-
-class ZoneList(NamedTuple):
-    """The node ID and the recorded zone of each member that has one."""
-
-    request_id: Natural
-    zones: tuple[tuple[Natural, str], ...]
 
 
 class CountersRequest(NamedTuple):
@@ -500,18 +479,15 @@ class DefragmentResponse(NamedTuple):
     error: str  # why a file was left as it is; empty if all were replaced
 
 
-class ReportedVersion(NamedTuple):
-    """The versions that a node reports in its `Counters`."""
-
-    release: str | None  # of Kvorum; None if the node did not report it
-    protocol: int
-
-
-def reported_version(counters: Mapping[str, int]) -> ReportedVersion:
-    """Return a node's versions. Only the first protocol did not report its number."""
+def reported_release(counters: Mapping[str, int]) -> str | None:
+    """Return the version of Kvorum that a node reports in its `Counters`, if any."""
     names = (name for name in counters if name.startswith(VERSION_PREFIX))
-    releases = (name.removeprefix(VERSION_PREFIX) for name in names)
-    return ReportedVersion(release=next(releases, None), protocol=counters.get("protocol", 1))
+    return next((name.removeprefix(VERSION_PREFIX) for name in names), None)
+
+
+def reported_protocol(counters: Mapping[str, int]) -> int:
+    """Return the `VERSION` that a node reports in its `Counters`, or 0."""
+    return counters.get("protocol", 0)
 
 
 class Durations:
@@ -553,13 +529,11 @@ ClientRequest = (
     | StatusRequest
     | CountersRequest
     | MembersRequest
-    | ZonesRequest
     | RaftViewRequest
     | SamplesRequest
     | ClientsRequest
     | PeersRequest
     | BootstrapRequest
-    | ClosedBootstrapRequest
     | DefragmentRequest
 )
 ClientReply = (
@@ -574,7 +548,6 @@ ClientReply = (
     | ErrorResponse
     | Counters
     | MemberList
-    | ZoneList
     | RaftView
     | Samples
     | ClientList

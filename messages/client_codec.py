@@ -18,7 +18,6 @@ from .client import (
     ClientReply,
     ClientRequest,
     ClientsRequest,
-    ClosedBootstrapRequest,
     CloseWatch,
     ContinueWatch,
     Counters,
@@ -50,8 +49,6 @@ from .client import (
     Welcome,
     WriteRequest,
     WriteResponse,
-    ZoneList,
-    ZonesRequest,
 )
 from .codec import CodecError
 from .packing import pack
@@ -98,8 +95,6 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     CheckWatches: 17,
     Forward: 24,
     DefragmentRequest: 26,
-    ZonesRequest: 27,
-    ClosedBootstrapRequest: 28,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -117,7 +112,6 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     PeerList: 79,
     WatchEvents: 81,
     DefragmentResponse: 86,
-    ZoneList: 87,
 }
 _FIRST_REPLY_TAG = 65
 

@@ -4,13 +4,13 @@ Code that makes a decision reads a `NodeHealth`, because a misspelled counter wo
 healthy node. Metrics that are only displayed or exported stay in the mapping of counters.
 
 In all these records, None means that the node did not report the value, for example because it
-runs an older version. docs/internals/wire.md describes each counter.
+is still bootstrapping. docs/internals/wire.md describes each counter.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from .client import reported_version
+from .client import reported_release
 from .domains import Domain, reported_domains
 from .region_waits import ReportedWait, reported_waits
 from .regions import CRAMPED_PREFIX
@@ -94,13 +94,11 @@ class NodeHealth(NamedTuple):
     open_files: int | None
     open_files_max: int | None
     snapshot_bytes_received: int | None
-    can_defragment: bool | None
 
     # The cluster's state, as far as this node has applied the log.
     is_auth_enabled: bool | None
     backup_time_s: int | None  # a Unix time, or 0 if there has been no backup
     restore_revision: int | None
-    zoned_members: int | None  # reported only if there are any
 
     disk: DiskReport
     settings: Settings
@@ -117,7 +115,7 @@ class NodeHealth(NamedTuple):
 def health_of(counters: Mapping[str, int]) -> NodeHealth:
     """Convert a node's counters, ignoring those that this version does not know."""
     return NodeHealth(
-        version=reported_version(counters).release,
+        version=reported_release(counters),
         started_s=counters.get("started_s"),
         internal_errors=counters.get("internal_errors"),
         is_superseded=_flag(counters, "superseded"),
@@ -125,11 +123,9 @@ def health_of(counters: Mapping[str, int]) -> NodeHealth:
         open_files=counters.get("open_files"),
         open_files_max=counters.get("open_files_max"),
         snapshot_bytes_received=counters.get("snapshot_bytes"),
-        can_defragment=_flag(counters, "can_defragment"),
         is_auth_enabled=_flag(counters, "auth_enabled"),
         backup_time_s=counters.get("backup_time_s"),
         restore_revision=counters.get("restore_revision"),
-        zoned_members=counters.get("zoned_members"),
         disk=_disk(counters),
         settings=_settings(counters),
         listeners=_listeners(counters),

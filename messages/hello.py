@@ -99,9 +99,7 @@ class PeerHello(NamedTuple):
 
 def encode_hello(hello: PeerHello) -> bytes:
     """Encode a bootstrap handshake message for sending to another node."""
-    # Older versions cannot read the last field, so they take no part in a closed bootstrap.
-    fields = hello if hello.starts_closed else hello[:-1]
-    return pack((TAG, *fields))
+    return pack((TAG, *hello))
 
 
 def is_hello(data: bytes) -> bool:
@@ -117,8 +115,6 @@ def decode_hello(data: bytes) -> PeerHello:
         )
     except ValueError as error:
         raise CodecError("the handshake message is invalid msgpack, or too large") from error
-    if type(array) is tuple and len(array) == len(PeerHello._fields):
-        array = (*array, False)  # `starts_closed` was left out
     if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
         raise CodecError("the message is not a hello (bootstrap handshake)")
     _, nodes, source, target, number, is_response, incarnation, stage, members, admin, closed = (

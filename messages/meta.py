@@ -167,7 +167,7 @@ class Meta(NamedTuple):
     outages: Mapping[int, int] = {}  # by server ID: when its outage reservation expires
     transactions: tuple[Any, ...] = ()  # see kv/state/sharded/two_phase_commit.py
     headroom: tuple[Any, ...] = ()  # see kv/state/headroom.py
-    zones: Mapping[int, str] = {}  # by node ID; empty below feature level 3
+    zones: Mapping[int, str] = {}  # by node ID
 
 
 def encode_meta(meta: Meta) -> bytes:
@@ -175,8 +175,7 @@ def encode_meta(meta: Meta) -> bytes:
 
     The bytes are identical on every replica at the same log index.
     """
-    # Versions without zones cannot read that field, even if it is empty.
-    return pack(meta if meta.zones else meta[:-1])
+    return pack(meta)
 
 
 def decode_meta(data: bytes) -> Meta:

@@ -301,11 +301,7 @@ class StateChunk(NamedTuple):
 
 
 class SupportedLevel(NamedTuple):
-    """Tells the leader the highest feature level (log format version) that the sender supports.
-
-    This message is sent in a frame of its own. A node that runs an older version drops any frame
-    with an unknown message, and would lose the other messages in that frame.
-    """
+    """Tells the leader the highest feature level (log format version) that the sender supports."""
 
     group: int
     source: int

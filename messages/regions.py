@@ -270,13 +270,9 @@ def decode_space(fields: Any) -> ShardedSpace:  # noqa: ANN401 - from msgpack
 def decode_record(fields: Any) -> RegionRecord:  # noqa: ANN401 - from msgpack
     """Rebuild a region's record from its msgpack form."""
     record = RegionRecord(*fields)
-    parents: Any = record.parents
-    if isinstance(parents, int):  # stored before regions could merge
-        parents = (parents,) if parents else ()
     return record._replace(
         state=RegionState(record.state),
         peers=tuple(map(RegionPeer._make, record.peers)),
-        parents=parents,
         boundary=Boundary(record.boundary),
         merge_lag=Lag(*record.merge_lag) if record.merge_lag else None,
     )
@@ -314,7 +310,7 @@ class Shard(NamedTuple):
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
 WAITING, DRAINED, DIVIDES_LOAD = 1 << 8, 1 << 9, 1 << 10
-GAINING, CRAMPED, WATCHED = 1 << 11, 1 << 12, 1 << 13
+GAINING, CRAMPED, WATCHED, COPYING = 1 << 11, 1 << 12, 1 << 13, 1 << 14
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
@@ -326,7 +322,7 @@ divides the requests of a hot region, and not its keys.
 
 GAINING means that its copy for the children is making progress. CRAMPED means that its disk has no
 room for such a copy, or for the rest of it. WATCHED means that it is sealed, and a watch has yet to
-read the rest of its history.
+read the rest of its history. COPYING means that `progress` describes a copy or a snapshot.
 """
 
 
@@ -343,11 +339,11 @@ class PeerReport(NamedTuple):
     size: int = 0  # the bytes of its current keys and values
     keys: int = 0
     load: int = 0  # operations per second
+    progress: int = 0  # the percentage that is done, if it is COPYING
     removed: tuple[int, ...] = ()  # the catalog's peers that its Raft group has removed
     split_key: bytes = b""  # where to split it, if it leads a region that may be too large or busy
     revision: int = 0
     clock_ms: int = 0  # the replicated clock; current only on the leader
-    progress: int | None = None  # the percentage of a copy that is done; sent only to clients
 
 
 REPORT_NUMBERS = PeerReport._fields.index("removed")
@@ -357,14 +353,13 @@ REPORT_NUMBERS = PeerReport._fields.index("removed")
 def encode_row(report: PeerReport) -> tuple[int, ...]:
     """Return the part of a report that clients see, as a row of a `PeerList`."""
     numbers: Any = report[:REPORT_NUMBERS]
-    return (*numbers,) if report.progress is None else (*numbers, report.progress)
+    return (*numbers,)
 
 
 def decode_row(row: tuple[int, ...]) -> PeerReport:
     """Rebuild a report from a row of a `PeerList`. Columns of later versions are ignored."""
     numbers: Any = row[:REPORT_NUMBERS]
-    progress = row[REPORT_NUMBERS] if len(row) > REPORT_NUMBERS else None
-    return PeerReport(*numbers)._replace(progress=progress)
+    return PeerReport(*numbers)
 
 
 class StoreStatus(NamedTuple):
@@ -376,8 +371,7 @@ class StoreStatus(NamedTuple):
 
 def encode_status(status: StoreStatus) -> bytes:
     """Encode a store's status for a `StoreReport`."""
-    end = PeerReport._fields.index("progress")  # older nodes refuse a longer report
-    return pack((status.free_bytes, [report[:end] for report in status.peers]))
+    return pack(status)
 
 
 def decode_status(data: bytes) -> StoreStatus:

@@ -30,7 +30,6 @@ from ...messages.client import (
     BootstrapRequest,
     ClientReply,
     ClientRequest,
-    ClosedBootstrapRequest,
     Counters,
     ErrorResponse,
     Forward,
@@ -98,7 +97,7 @@ NO_BLOCK, EVENTS = int(zmq.NOBLOCK), int(zmq.EVENTS)
 
 AnyRequest = Request[Any] | NodeRequest[Any]
 
-_WITH_SECRET = frozenset({Login, Forward, BootstrapRequest, ClosedBootstrapRequest})
+_WITH_SECRET = frozenset({Login, Forward, BootstrapRequest})
 """These messages are encoded last, because the operator's secret depends on the server's key."""
 
 _IDENTITY_REQUEST = encode(StatusRequest(0))
@@ -571,7 +570,7 @@ class Connections:
             self.router.on_unreachable(endpoint, monotonic())
 
     def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
-        assert isinstance(message, (Login, Forward, BootstrapRequest, ClosedBootstrapRequest))
+        assert isinstance(message, (Login, Forward, BootstrapRequest))
         credentials = self._forwarder if isinstance(message, Forward) else self._credentials
         if credentials and credentials.operator_secrets:
             # An empty secret would ask for a salt, instead of being refused.

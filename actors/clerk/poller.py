@@ -17,7 +17,6 @@ from ...messages.client import (
     LINEARIZABLE,
     BootstrapRequest,
     ClientRequest,
-    ClosedBootstrapRequest,
     Counters,
     CountersRequest,
     ListedMember,
@@ -28,8 +27,6 @@ from ...messages.client import (
     ReadResponse,
     Status,
     StatusRequest,
-    ZoneList,
-    ZonesRequest,
 )
 from ...messages.errors import ErrorCode
 from ...messages.health import (
@@ -99,13 +96,7 @@ class NodeReport(NamedTuple):
     members: tuple[ListedMember, ...] = ()  # empty while the node is bootstrapping
     counters: Mapping[str, int] = MappingProxyType({})
     rates: Rates = NO_RATES  # between the last two readings of `counters`
-    zones: Mapping[int, str] = MappingProxyType({})  # of the members; polled after `counters`
     health: NodeHealth = NOT_REPORTED  # converted from `counters`
-
-    @property
-    def awaits_zones(self) -> bool:
-        """Whether the node knows of zones, but has not listed them yet."""
-        return bool(self.health.zoned_members) and not self.zones
 
 
 class _Silence(NamedTuple):
@@ -149,7 +140,7 @@ class StatusPoller:
         interval_s: How often to poll each node.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for `has_majority` and `permit_bootstrap`.
-        with_counters: Whether reports include the nodes' counters, and the members' zones.
+        with_counters: Whether reports include the nodes' counters.
         timeout_s: How long a node that accepts the connection may take to respond. Its previous
             status stays valid meanwhile. With 0, it is treated like an unreachable node.
 
@@ -281,8 +272,8 @@ class StatusPoller:
         if "bootstrap" not in node.in_flight and node.permitted_at != node.polled_at:
             node.permitted_at = node.polled_at  # once per poll
             secret = self._operator_secret.hex()
-            request = ClosedBootstrapRequest if closed else BootstrapRequest
-            self._send(node, "bootstrap", partial(request, secret=secret))
+            request = partial(BootstrapRequest, secret=secret, starts_closed=closed)
+            self._send(node, "bootstrap", request)
         return not node.has_rejected_secret
 
     def close(self) -> None:
@@ -327,8 +318,6 @@ class StatusPoller:
             needs_turn = connections.recheck()
         for (node, kind), outcome in completed:
             node.on_outcome(kind, outcome)
-            if kind == "counters" and isinstance(outcome, Ok) and node.has_zones:
-                self._send(node, "zones", ZonesRequest)
         for node in self._nodes.values():
             node.on_connection(is_accepted=connections.is_accepted(node.endpoint))
         return bool(completed)
@@ -351,11 +340,6 @@ class _PolledNode:
         self._counters_at = -NEVER
         self._health = NOT_REPORTED
         self._rates = NO_RATES
-        self._zones: Mapping[int, str] = {}
-
-    @property
-    def has_zones(self) -> bool:
-        return bool(self._health.zoned_members)
 
     def on_connection(self, *, is_accepted: bool) -> None:
         now = monotonic()
@@ -388,21 +372,15 @@ class _PolledNode:
             self._health = health_of(self._counters)
             self._rates = rates_between(before, self._counters, now - self._counters_at)
             self._counters_at = now
-            if not self.has_zones:
-                self._zones = {}
             if self.report:
                 self.report = self.report._replace(
                     counters=self._counters, rates=self._rates, health=self._health
                 )
-        elif isinstance(response, ZoneList):
-            self._zones = dict(response.zones)
-            if self.report:
-                self.report = self.report._replace(zones=self._zones)
         elif isinstance(response, Status):
             self.asked_at = NEVER
             self.patience.on_response(now)
             self.report = NodeReport(
-                response, now, self._members, self._counters, self._rates, self._zones, self._health
+                response, now, self._members, self._counters, self._rates, self._health
             )
 
 

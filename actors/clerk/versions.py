@@ -5,7 +5,8 @@ from ...messages.client import (
     Counters,
     CountersRequest,
     ErrorResponse,
-    reported_version,
+    reported_protocol,
+    reported_release,
 )
 from ...messages.client_codec import encode
 from ...messages.errors import ErrorCode
@@ -30,5 +31,5 @@ def is_misunderstanding(reply: ErrorResponse) -> bool:
 
 def version_of(reply: Counters) -> str:
     """Describe a server's version, given its response to `VERSION_REQUEST`."""
-    version = reported_version(dict(reply.counters))
-    return _describe(version.release or "unknown", version.protocol)
+    counters = dict(reply.counters)
+    return _describe(reported_release(counters) or "unknown", reported_protocol(counters))

@@ -112,7 +112,11 @@ class ClusterStatus(NamedTuple):
     addresses: Mapping[int, NodeAddress]  # those known in full, also of removed nodes
     configured: Nodes = ()  # empty without a config
     listed_index: int = 0  # the applied index of the node that `listed` is from
-    zones: Mapping[int, str] = {}  # as the cluster has recorded them, for the members that have one
+
+    @property
+    def zones(self) -> dict[int, str]:
+        """The zones that the cluster has recorded, for the members that have one."""
+        return {node: member.zone for node, member in self.listed.items() if member.zone}
 
     @property
     def members(self) -> list[NodeStatus]:
@@ -287,7 +291,7 @@ class ClusterMonitor:
         known: The cluster's ID, and how its membership is known to differ from `nodes`.
         encryption: Which connections to encrypt, and with which key.
         operator: The operator's login, for the requests of `poller` that need one.
-        with_counters: Whether reports have counters and health, and the status has the zones.
+        with_counters: Whether reports have counters and health.
         has_config: Whether `nodes` come from a config, and so have their peer ports.
         timeout_s: How long a node that accepts the connection may take; see `StatusPoller`.
 
@@ -367,7 +371,6 @@ class ClusterMonitor:
             {node.node_id: node for node in (*self.known.removed, *self.known.nodes(configured))},
             configured,
             index,
-            _latest_zones(nodes),
         )
 
     def poll(
@@ -419,7 +422,7 @@ class ClusterMonitor:
 
     def _is_awaited(self, node: NodeStatus) -> bool:
         if node.report:
-            return node.report.awaits_zones
+            return False
         may_respond = node.state in {None, *SERVING_STATES} and self.can_connect(node.address)
         if not may_respond or node.is_foreign or node.incompatibility:
             return False
@@ -454,10 +457,11 @@ class ClusterMonitor:
         # node lists the address in its own config, so the first one is kept.
         earlier = self._unconfigured
         self._unconfigured = {}
-        for node, kind, name, client, _ in members:
+        for member in members:
+            node, client = member.node, member.client
             with suppress(ValueError):  # clients can write these entries
-                if kind != "removed" and parse_endpoints([client]) == [client]:
-                    address = _client_address(name or _UNNAMED.format(node), node, client)
+                if member.kind != "removed" and parse_endpoints([client]) == [client]:
+                    address = _client_address(member.name or _UNNAMED.format(node), node, client)
                     self._unconfigured[node] = earlier.get(node, address)
         self._update_endpoints()
         return (self.known, self._nodes) != before
@@ -554,12 +558,6 @@ def monitor_of(
         has_config=False,
         timeout_s=timeout_s,
     )
-
-
-def _latest_zones(nodes: Iterable[NodeStatus]) -> Mapping[int, str]:
-    reports = (node.report for node in nodes if node.report and not node.report.awaits_zones)
-    latest = max(reports, key=lambda report: report.status.applied_index, default=None)
-    return latest.zones if latest else {}
 
 
 def _client_address(name: str, node_id: int, endpoint: str) -> NodeAddress:

@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 
 from ...kv.placement.health import RegionHealth, replica_goal
 from ...messages.regions import (
+    COPYING,
     DAMAGED,
     HOT,
     INDIVISIBLE,
@@ -182,7 +183,7 @@ def describe_region(
     health = RegionHealth(record, reports)
     leader = health.leader
     flags = (leader or health.most_current).flags
-    percentages = [each.progress for each in health.reports.values() if each.progress is not None]
+    percentages = [each.progress for each in health.reports.values() if each.flags & COPYING]
     is_merging = record.merge_lag and record.state is RegionState.SPLITTING
     return RegionInfo(
         record.id,

@@ -65,8 +65,6 @@ def bootstrap_cluster(
             if has_begun:
                 _permit(poller, statuses, closed=closed)
             obstacle = _obstacle(config, statuses, poller)
-            if closed and has_begun and AWAITING_BOOTSTRAP in reasons:
-                obstacle += "; if a node runs an older version than this command, upgrade it"
             on_wait(obstacle)
             if time.monotonic() >= deadline:
                 raise OperationError(f"the bootstrap did not finish in {timeout_s:g} s: {obstacle}")

@@ -46,7 +46,7 @@ from .spec import Cost, Kind, Scope, Spec, opcodes_where
 from .transaction import UNCHANGED, BranchResult, Compare, DeferredRead, Transaction
 from .two_phase import Decide, Prepare
 
-FEATURE_LEVEL = 5
+FEATURE_LEVEL = 1
 """The highest feature level this version supports. New commands or semantics raise it."""
 
 OPCODE, SUBJECT, SPACE = 0, 1, -1

@@ -9,9 +9,6 @@ from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
 from .internal import InternalTxn
 from .spec import Access, Cost, Kind, Scope, always, declare
 
-RESTORE_LEVEL = 5
-"""From this feature level on, an open cluster refuses the writes of a restore."""
-
 SKIP_MAX = 2**53
 """The most revisions or IDs that a recovery may skip on request."""
 
@@ -104,26 +101,10 @@ class RecordRestore(NamedTuple):
         return True
 
 
-@declare(97, Kind.WRITE, Scope.CLUSTER, feature_level=4, needs_admin=True)
-class CloseForRestore(NamedTuple):
-    """Keep out all sessions but those of the recorded restore, until the next `RecordRestore`.
-
-    It fails with NOT_EMPTY unless the store is at `revision`. Restores began with this command
-    until `BeginRestore` replaced it.
-    """
-
-    revision: int
-
-    def apply(self, txn: Txn) -> bool:
-        txn.admin().close_for_restore(self.revision)
-        return True
-
-
 @declare(
     98,
     Kind.WRITE,
     Scope.CLUSTER,
-    feature_level=RESTORE_LEVEL,
     needs_admin=True,
     audit=("backup.restore", "revision", "is_finished"),
 )

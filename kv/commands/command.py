@@ -249,9 +249,6 @@ class AdminActions(Protocol):
     def begin_restore(self, fingerprint: int, revision: int) -> bool:
         """Close an empty cluster for a restore. Return False if that restore has already begun."""
 
-    def close_for_restore(self, revision: int) -> None:
-        """Close the cluster to clients, unless it has changed since `revision`."""
-
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
         """Record that a restore from a backup has begun or, if `is_finished` is set, finished.
 

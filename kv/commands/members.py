@@ -14,9 +14,6 @@ from .spec import Kind, Scope, declare
 ADDRESS_BYTES_MAX = 300
 """The longest node name or host:port address."""
 
-ZONES_LEVEL = 3
-"""The feature level from which the cluster records its members' zones."""
-
 
 @declare(
     11,
@@ -121,7 +118,6 @@ class SetOutage(NamedTuple):
     93,
     Kind.WRITE,
     Scope.CLUSTER,
-    feature_level=ZONES_LEVEL,
     on_full_disk=True,
     needs_admin=True,
     audit=("member.set_zone", "node", "zone"),

@@ -262,7 +262,7 @@ class _Branch(NamedTuple):
         """Run the consecutive puts to one space that start at `first`, and return their results.
 
         If one of them might be rejected, do nothing. They must then run one at a time, so that the
-        error and the number of steps are the same as on a replica with an earlier version.
+        error is that of the first put that fails.
         """
         space = self.commands[first].space
         items = []

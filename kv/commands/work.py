@@ -13,9 +13,6 @@ from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from .command import Rejected
 
-BOUNDED_WORK_LEVEL = 2
-"""The feature level from which the bound applies."""
-
 WRITE_STEPS_MAX = 120_000
 """The steps that any write may spend. One step visits a key, or reads `STEP_BYTES` of values."""
 

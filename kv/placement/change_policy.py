@@ -15,7 +15,7 @@ ONE_LEADER_REPORTS = 10
 
 A store builds the child only once it has both seals. Two leaders that cannot reach each other would
 each miss the other's seal. The wait outlasts the handover after a broken link, so if two leaders
-are left, they are connected. A slow link or an older version has kept them from handing over.
+are left, they are connected. A slow link has kept them from handing over.
 """
 
 SHORT_HISTORY_MS = 60_000

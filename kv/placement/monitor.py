@@ -222,7 +222,7 @@ class ClusterReports:
             for report in self._reports.health(record).reports.values()
             if report.split_key == command.key
         )
-        bounds = size_bounds(self._settings, self._cluster.feature_level)
+        bounds = size_bounds(self._settings)
         if report.size > bounds.highest:
             reason = f"its {report.size:,} bytes exceed regions.region_bytes_max"
         elif report.size > bounds.lowest and not report.flags & DIVIDES_LOAD:

@@ -22,7 +22,7 @@ from ...messages.regions import (
 from .balance import StoreLoad
 from .health import RegionHealth
 from .settings import PlacementSettings
-from .sizing import SIZING_LEVEL, SpaceShape, size_bounds
+from .sizing import SpaceShape, size_bounds
 from .view import DOWN_REPORTS, Cluster, Copy, CopyPhase, ObservedPeer, ObservedRegion, View
 
 AWAITED_REPORTS = 2
@@ -157,8 +157,6 @@ class Observer:
         )
 
     def _find_busy(self, view: View, now_ms: int) -> frozenset[int]:
-        if view.cluster.feature_level < SIZING_LEVEL:
-            return frozenset()
         were_busy = set()
         loaded = []
         calm = []
@@ -279,7 +277,7 @@ def _shapes(
         if not region.record.children:
             counts[region.record.space] += 1
     nodes = max(1, len(cluster.staying_nodes))
-    bounds = size_bounds(settings, cluster.feature_level)
+    bounds = size_bounds(settings)
     return {
         space: SpaceShape(sizes[space], counts[space], nodes, bounds)
         for space in cluster.catalog.spaces

@@ -37,6 +37,7 @@ from ...messages.local import (
 )
 from ...messages.peer import SYSTEM_REGION, StoreRemoved
 from ...messages.regions import (
+    COPYING,
     CRAMPED,
     DAMAGED,
     DRAINED,
@@ -203,14 +204,13 @@ class LocalPeers:
         """Return a status report for each peer that is running or damaged."""
         reports = []
         free_bytes = self.free_bytes()
-        feature_level = self._host.system.machine.feature_level
         for peer, local in list(self._peers.items()):
             if local.phase is Phase.DAMAGED:
                 reports.append(PeerReport(local.region, peer, DAMAGED))
             elif local.phase is Phase.RUNNING:
                 meter, record = self.meters[local.region], catalog.regions.get(local.region)
                 try:
-                    report = meter.report(record, self._now_ms, feature_level)
+                    report = meter.report(record, self._now_ms)
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 except Exception as error:  # noqa: BLE001
@@ -237,7 +237,9 @@ class LocalPeers:
         # A deposed leader's entry may close a region after its split was abandoned.
         flags |= DRAINED * _close_or_reopen(self._regions[record.id], record)
         copied = self._copied_percent(catalog, record)
-        return report._replace(flags=flags, progress=report.progress if copied is None else copied)
+        if copied is None:
+            return report._replace(flags=flags)
+        return report._replace(flags=flags | COPYING, progress=copied)
 
     def _copied_percent(self, catalog: RegionCatalog, record: RegionRecord) -> int | None:
         if record.state is not RegionState.SPLITTING:

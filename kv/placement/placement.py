@@ -355,6 +355,5 @@ class Placement:
             system.machine.catalog.reserved_servers(now_ms),
             is_restoring=backups.restore_revision > 0 and not backups.is_restore_finished,
             zones=system.machine.catalog.zones,
-            feature_level=system.machine.feature_level,
             sealed_bytes_max=self._sealed_bytes_max,
         )

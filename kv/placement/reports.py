@@ -5,6 +5,7 @@ from collections import deque
 from ...messages.client import KEY_BYTES_LIMIT, Operation
 from ...messages.hello import node_of
 from ...messages.regions import (
+    COPYING,
     DIVIDES_LOAD,
     HOT,
     INDIVISIBLE,
@@ -62,11 +63,8 @@ class PeerMeter:
         """
         self._samples += operations[:: 1 + len(operations) // SAMPLES_PER_REQUEST]
 
-    def report(self, record: RegionRecord | None, now_ms: int, feature_level: int) -> PeerReport:
-        """Return the peer's status report.
-
-        `record` is its region's entry in the local catalog, and `feature_level` is the cluster's.
-        """
+    def report(self, record: RegionRecord | None, now_ms: int) -> PeerReport:
+        """Return the peer's status report. `record` is its region's entry in the local catalog."""
         region, machine = self._region, self._region.machine
         if now_ms - self._measured_at_ms >= self._settings.report_ms:
             self._measure_load(now_ms)
@@ -76,10 +74,11 @@ class PeerMeter:
         flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
         flags |= SCANNED * (machine.is_sealed and region.writes.compaction.is_scanned)
         flags |= WATCHED * (machine.is_sealed and region.watches.count > 0)
+        flags |= COPYING * (region.snapshot_percent is not None)
         split_key = b""
         if region.replica.is_leader and machine.shard and not machine.is_sealed:
             # Only the controller knows the space's current limit, and whether a split would help.
-            bounds = size_bounds(self._settings, feature_level)
+            bounds = size_bounds(self._settings)
             is_too_large = keys.live_bytes > bounds.highest
             if self._divided_intervals >= HOT_REPORTS and not is_too_large:
                 split_key = self._load_key
@@ -99,11 +98,11 @@ class PeerMeter:
             keys.live_bytes,
             keys.live_keys,
             self._load,
+            region.snapshot_percent or 0,
             tuple(peer.id for peer in record.peers if peer.id in gone) if record else (),
             split_key,
             machine.revision,
             region.replica.now_ms,
-            region.snapshot_percent,
         )
 
     def _recent_middle_key(self, keys: Keyspace, shard: Shard, now_ms: int) -> bytes:

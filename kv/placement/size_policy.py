@@ -12,7 +12,7 @@ from ...messages.regions import DIVIDES_LOAD, HOT, STORE_PEERS_MAX, Boundary, Re
 from ..commands.command import Command, Key, Name, Signed
 from ..commands.regions import MovePeer, SetSpaceFull, SplitRegion, StartMerge
 from .capacity import SPLIT_PEERS_MAX, Capacity
-from .sizing import REGIONS_PER_NODE_MAX, SIZING_LEVEL, SpaceShape
+from .sizing import REGIONS_PER_NODE_MAX, SpaceShape
 from .view import ObservedRegion, View
 
 SEALED_PEERS_MAX = 16
@@ -48,8 +48,6 @@ def _why_not_due(
     view: View, region: ObservedRegion, shape: SpaceShape, capacity: Capacity
 ) -> Wait | None:
     assert region.leader is not None
-    if view.cluster.feature_level < SIZING_LEVEL:
-        return None  # a leader offers a split key only once it has exceeded a fixed limit
     if region.leader.flags & DIVIDES_LOAD:  # the split key halves the requests, not the bytes
         return None if _can_share_load(view, region, capacity) else Wait.NO_NODE_TO_SHARE_LOAD
     if region.leader.size > shape.bounds.highest:

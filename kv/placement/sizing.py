@@ -9,12 +9,6 @@ from typing import NamedTuple
 
 from .settings import PlacementSettings
 
-SIZING_LEVEL = 3
-"""The feature level from which the number of regions follows the number of nodes."""
-
-EARLIER_BYTES_MAX = 256 * 2**20
-"""What an automatic `region_bytes_max` means below that level."""
-
 AUTOMATIC_BYTES_MAX = 5 * 2**30
 """Any larger region splits, because a move or a repair has to copy all of it."""
 
@@ -35,12 +29,10 @@ class SizeBounds(NamedTuple):
         return self.lowest < self.highest
 
 
-def size_bounds(settings: PlacementSettings, feature_level: int) -> SizeBounds:
+def size_bounds(settings: PlacementSettings) -> SizeBounds:
     """Return the bounds that `region_bytes_max` stands for."""
     if settings.region_bytes_max != "auto":
         return SizeBounds(settings.region_bytes_max, settings.region_bytes_max)
-    if feature_level < SIZING_LEVEL:
-        return SizeBounds(EARLIER_BYTES_MAX, EARLIER_BYTES_MAX)
     return SizeBounds(settings.early_split_bytes, AUTOMATIC_BYTES_MAX)
 
 

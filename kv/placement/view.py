@@ -42,7 +42,6 @@ class Cluster(NamedTuple):
     reserved: Collection[int] = ()  # the servers that are about to be restarted or wiped
     is_restoring: bool = False  # empty regions are about to be filled from a backup
     zones: Mapping[int, str] = {}  # by node; a node that is missing counts its host as its zone
-    feature_level: int = 1
     sealed_bytes_max: int | None = None  # the disk space that sealed regions may keep on a node
 
     def location(self, node: int) -> balance.Location:

@@ -9,7 +9,7 @@ from ...messages.meta import ZONE
 from ...messages.peer import NOBODY, SYSTEM_REGION, ZoneReport
 from ..commands import encode
 from ..commands.command import Value
-from ..commands.members import ZONES_LEVEL, SetZone
+from ..commands.members import SetZone
 from ..region.host import Host
 from ..region.region import Region
 
@@ -27,13 +27,13 @@ class ZoneRecorder:
         self._to_propose: dict[int, str] = {}  # by node
 
     def is_pending(self) -> bool:
-        """Return whether the cluster can record this node's zone, but has yet to do so."""
-        return self._is_unrecorded() and self._system.machine.feature_level >= ZONES_LEVEL
+        """Return whether the cluster has yet to record this node's zone."""
+        recorded = self._system.machine.catalog.zones.get(node_of(self._server_id))
+        return bool(self._zone) and self._zone != recorded
 
     def on_report(self, report: ZoneReport) -> None:
         """Record a member's zone, if this node is the leader."""
-        machine = self._system.machine
-        if machine.feature_level < ZONES_LEVEL or report.source not in machine.membership.servers():
+        if report.source not in self._system.machine.membership.servers():
             return
         zone = report.zone.decode(errors="replace")
         if ZONE.fullmatch(zone):
@@ -42,15 +42,10 @@ class ZoneRecorder:
 
     def update(self) -> None:
         """Report and propose what the catalog lacks. Call this whenever the catalog has changed."""
-        if self._is_unrecorded():
-            self._host.timers.call_within(RETRY_MS, self.update)
         if self.is_pending():
+            self._host.timers.call_within(RETRY_MS, self.update)
             self._report()
         self._propose()
-
-    def _is_unrecorded(self) -> bool:
-        recorded = self._system.machine.catalog.zones.get(node_of(self._server_id))
-        return bool(self._zone) and self._zone != recorded
 
     def _report(self) -> None:
         leader = self._system.replica.role.leader_id

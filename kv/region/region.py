@@ -38,7 +38,7 @@ from .reads import Reads
 from .replica import RegionSetup, Replica
 from .scheduler import Job, Lane, ReadScheduler
 from .sweeper import Sweeper
-from .throttle import LIMIT_LEVEL, REPEAT_MS
+from .throttle import REPEAT_MS
 from .watches import Watches
 from .writes import Writes
 
@@ -111,7 +111,7 @@ class Region:
         self._limit_due_ms = now_ms + REPEAT_MS
         if replica.is_leader:
             self.writes.throttle.limit(replica.server_id, cost_per_s, now_ms)
-        elif replica.role.leader_id and self._host.system.machine.feature_level >= LIMIT_LEVEL:
+        elif replica.role.leader_id:
             message = LimitWrites(self.id, replica.server_id, replica.role.leader_id, cost_per_s)
             self._host.outbox.to_raft.append(message)
 

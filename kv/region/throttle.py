@@ -8,9 +8,6 @@ Limits are in *cost* per second. A write costs its bytes plus `OPERATION_COST`.
 
 from typing import NamedTuple
 
-LIMIT_LEVEL = 3
-"""The feature level from which followers send `LimitWrites`."""
-
 REPEAT_MS, LIMIT_MS = 200, 2_000
 """How often a replica repeats its limit, and how long the leader obeys it."""
 

@@ -27,8 +27,6 @@ from ...messages.client import (
     Status,
     StatusRequest,
     Welcome,
-    ZoneList,
-    ZonesRequest,
 )
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -60,9 +58,6 @@ SLOWNESS = {
 INITIAL_MEMBER = MemberAddress("", "", "")
 """A placeholder address for an initial member whose real address is only in config.yaml."""
 
-RESTORE_COUNTER_LEVEL = 3
-"""From this feature level on, every node's etcd gateway adds the last restore to its term."""
-
 SESSIONS_LISTED = 100
 
 QUEUED_MAX = 128
@@ -77,7 +72,7 @@ LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 Both kinds of request need no login and take up to 2 ms each.
 """
 
-ListingRequest = MembersRequest | ZonesRequest | SamplesRequest | ClientsRequest | PeersRequest
+ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | PeersRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
@@ -369,7 +364,6 @@ class AdminService:
         machine = self._system.machine
         regions = self._regions.values()
         refusals = self._host.outbox.refusals.items()
-        zones = self._list_zones()
         self._totals.update(regions)
         return (
             ("operations", self._totals.writes),
@@ -390,10 +384,8 @@ class AdminService:
             ("disk_full", int(not self._host.disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             *self._restore_counters(),
-            ("can_defragment", 1),
             ("internal_errors", self._host.containment.count + raft.internal_errors),
             ("audit_records_lost", self._host.audit.lost),
-            *([("zoned_members", len(zones))] if zones else ()),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
@@ -403,11 +395,8 @@ class AdminService:
         )
 
     def _restore_counters(self) -> CounterList:
-        machine = self._system.machine
-        record = machine.catalog.backups
-        if record.is_restoring or machine.feature_level < RESTORE_COUNTER_LEVEL:
-            return ()
-        return (("restore_revision", record.restore_revision),)
+        record = self._system.machine.catalog.backups
+        return () if record.is_restoring else (("restore_revision", record.restore_revision),)
 
     def _region_counters(self) -> CounterList:
         sharded = (each.replica for each in self._regions.values() if each.id != SYSTEM_REGION)
@@ -445,8 +434,6 @@ class AdminService:
     def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
         if isinstance(request, MembersRequest):
             self._reply(client, MemberList(request.request_id, self._list_members()))
-        elif isinstance(request, ZonesRequest):
-            self._reply(client, ZoneList(request.request_id, self._list_zones()))
         elif isinstance(request, PeersRequest):
             rows = tuple(map(encode_row, self._placement.reports()))
             self._reply(client, PeerList(request.request_id, rows))
@@ -463,6 +450,7 @@ class AdminService:
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""
         membership = self._system.machine.membership
+        zones = self._system.machine.catalog.zones
         members = self._desired_members()
         voting = {node_of(server) for server in (*membership.voters, *membership.outgoing)}
         in_raft = {node_of(server) for server in membership.servers()}
@@ -479,15 +467,9 @@ class AdminService:
             if node in in_raft and not peer:  # a node that was added registers its own name
                 name = name or self._info.names.get(node, "")
             client = _valid_endpoint(client) or self._endpoints.get(node, "")
-            listed.append(ListedMember(node, kind, name, client, peer))
+            zone = "" if kind == "removed" else zones.get(node, "")
+            listed.append(ListedMember(node, kind, name, client, peer, zone))
         return tuple(listed)
-
-    def _list_zones(self) -> tuple[tuple[int, str], ...]:
-        machine = self._system.machine
-        zones = machine.catalog.zones
-        desired = {node for node, member in machine.catalog.members.items() if member}
-        members = desired.union(map(node_of, machine.membership.servers()))
-        return tuple((node, zones[node]) for node in sorted(members) if node in zones)
 
     def _list_clients(self, request_id: int) -> ClientList:
         sessions = self._system.machine.sessions

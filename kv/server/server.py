@@ -12,7 +12,6 @@ from ...messages.client import (
     CheckWatches,
     ClientReply,
     ClientRequest,
-    ClosedBootstrapRequest,
     CloseWatch,
     ContinueWatch,
     DefragmentRequest,
@@ -100,9 +99,7 @@ from .metrics import HostProbe, ServerMetrics
 
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
-_NodeRequest = (
-    Login | Forward | DefragmentRequest | BootstrapRequest | ClosedBootstrapRequest | AdminRequest
-)
+_NodeRequest = Login | Forward | DefragmentRequest | BootstrapRequest | AdminRequest
 
 
 class Server:
@@ -242,7 +239,7 @@ class Server:
             self._admission.on_forward(client, request)
         elif isinstance(request, DefragmentRequest):
             self._defragment.on_request(client, request)
-        elif isinstance(request, BootstrapRequest | ClosedBootstrapRequest):  # the cluster exists
+        elif isinstance(request, BootstrapRequest):  # the cluster exists
             self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
         else:
             self._admin.on_request(client, request)

@@ -138,14 +138,6 @@ class AdminWriter:
         txn.update_catalog(txn.catalog._replace(backups=record))
         return True
 
-    def close_for_restore(self, revision: int) -> None:
-        txn = self._txn
-        txn.check_open()
-        if revision != txn.revision:
-            raise Rejected(ErrorCode.NOT_EMPTY)
-        record = txn.backups._replace(closed_by=ClosedBy.RESTORE)
-        txn.update_catalog(txn.catalog._replace(backups=record))
-
     def skip_ids(self, count: int) -> None:
         txn = self._txn
         txn.defer(partial(self._machine.skip_ids, count))

@@ -7,7 +7,7 @@ from ...messages.hello import MemberState
 from ...messages.payload import Payload, SessionOpen, SessionWrite, encode_payload
 from ...messages.peer import COMMAND, Entry
 from ..commands import encode
-from ..commands.backups import RESTORE_LEVEL, BeginRestore
+from ..commands.backups import BeginRestore
 from ..commands.command import Key, Name, Value
 from ..commands.put import Put
 from ..commands.spaces import CreateSpace
@@ -32,7 +32,8 @@ def initial_entries(state: MemberState) -> tuple[Entry, ...]:
 
 def _closing_entry() -> Entry:
     close = encode(BeginRestore(fingerprint=0, revision=0))
-    return Entry(1, COMMAND, encode_payload(Payload(RESTORE_LEVEL, 0, 0, (), operations=(close,))))
+    payload = Payload(INITIAL_FEATURE_LEVEL, 0, 0, (), operations=(close,))
+    return Entry(1, COMMAND, encode_payload(payload))
 
 
 def _auth_entry(key_digest: str) -> Entry:

@@ -37,7 +37,7 @@ from ..commands.command import (
 )
 from ..commands.noop import Noop
 from ..commands.when_full import deletes_keys, may_run_when_full
-from ..commands.work import BOUNDED_WORK_LEVEL, WorkBound, history_steps
+from ..commands.work import WorkBound, history_steps
 from . import index
 from .headroom import BRIEF_TTL_MS, LeasedRows, Loan
 from .interface import Machine
@@ -170,20 +170,15 @@ class BaseTxn(ReadView, ABC):
         self.machine.appended.clear()  # the next append may have to copy its key's value again
 
     @property
-    def is_work_bounded(self) -> bool:
-        """Whether the bound of kv/commands/work.py applies to this write."""
-        return self.has_limits and self.machine.feature_level >= BOUNDED_WORK_LEVEL
-
-    @property
     def cost(self) -> int:
         """What the write takes from the budget of its log entry, in steps.
 
-        The bound also counts work that `steps` must leave out, so that old logs replay as before.
+        The bound also counts work that visits no key, such as finding the start of a range.
         """
         return self.steps if self._work is None else max(self.steps, self._work.spent)
 
     def charge_work(self, steps: int) -> None:
-        if self.is_work_bounded:
+        if self.has_limits:
             self._work = self._work or WorkBound()
             self._work.charge(steps)
 
@@ -290,7 +285,7 @@ class SpaceWriter(SpaceReader):
         return min(self._space.value_bytes_max, self._view.machine.settings.value_bytes_max)
 
     def charge_history(self, after: int) -> None:
-        if self._view.is_work_bounded:
+        if self._view.has_limits:
             after = max(after, self._space.create_revision)  # a merged region accepts earlier ones
             changes = self._keyspace.count_changes(position_of(after + 1, 0))
             self._view.charge_work(history_steps(changes))

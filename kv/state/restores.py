@@ -2,7 +2,7 @@
 
 from ...messages.client import Operation
 from ..commands import OPCODE, OPCODES
-from ..commands.backups import RESTORE_LEVEL, BeginRestore
+from ..commands.backups import BeginRestore
 from ..commands.spec import Scope, opcodes_where
 from .interface import Machine
 
@@ -21,6 +21,5 @@ def is_overtaken(system: Machine, session: int, operations: tuple[Operation, ...
     return (
         record.is_restore_session(session)
         and not record.is_restoring
-        and system.feature_level >= RESTORE_LEVEL
         and any(operation[OPCODE] not in _HARMLESS for operation in operations)
     )

@@ -19,7 +19,6 @@ from ...kv.commands.alarms import ListAlarms, SetAlarm
 from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore
 from ...kv.commands.backups import (
     BeginRestore,
-    CloseForRestore,
     Cut,
     GetBackupRecord,
     RecordBackup,
@@ -92,7 +91,6 @@ from .rejections import REJECTED
 
 OPERATOR_COMMANDS = (
     BeginRestore,
-    CloseForRestore,
     SetMember,
     SetLearner,
     RemoveMember,

@@ -1,7 +1,6 @@
 """Manages the nodes of one simulation: starts, restarts and upgrades them."""
 
 from ...kv.commands import FEATURE_LEVEL
-from ...kv.state.machine import INITIAL_FEATURE_LEVEL
 from ...messages.hello import PeerHello, node_of
 from ...messages.peer import SYSTEM_REGION, PeerMessage
 from ..invariants.group import SystemInvariants
@@ -13,7 +12,8 @@ from .network import ClientNetwork, PeerNetwork
 from .node import Environment, SimulatedNode
 from .swarm import NodePlan
 
-UPGRADED_LEVEL = FEATURE_LEVEL
+UPGRADED_LEVEL = FEATURE_LEVEL + 1
+"""The feature level of an imaginary next version, to which the simulation upgrades the nodes."""
 
 
 class NodeCluster:
@@ -43,7 +43,7 @@ class NodeCluster:
         self._is_healed = False
         self._kept_down: tuple[int, ...] = ()
         self._clocks = {number: self.draw_clock() for number in self.disks}
-        level = UPGRADED_LEVEL if is_upgraded else INITIAL_FEATURE_LEVEL
+        level = UPGRADED_LEVEL if is_upgraded else FEATURE_LEVEL
         self._feature_levels = dict.fromkeys(self.disks, level)
         for number in self.disks:
             self._start(number)

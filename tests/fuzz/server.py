@@ -110,7 +110,7 @@ class Fuzzer:
         random.choice(actions)()
 
     def _ask_about_the_node(self) -> None:
-        requests = wire.StatusRequest, wire.CountersRequest, wire.MembersRequest, wire.ZonesRequest
+        requests = wire.StatusRequest, wire.CountersRequest, wire.MembersRequest
         for build in (*requests, wire.ClientsRequest, wire.PeersRequest, wire.CheckWatches):
             self._node.send(build(1))
 

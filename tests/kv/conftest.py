@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 
 from kvorum.kv.clerk.op import Request
+from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
-from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.commands.put import Put
 from kvorum.kv.region.host import SLICE_STEPS, Limits
 from kvorum.kv.server.admin import NodeInfo
@@ -252,10 +252,10 @@ def status_and_counters(node, raft):
     return status, dict(counters.counters)
 
 
-def apply(node, *requests: Request[bool], level=ZONES_LEVEL):
+def apply(node, *requests: Request[bool]):
     """Commit and apply the requests as an entry that belongs to no session."""
     operations = tuple(encode_operation(request.command) for request in requests)
-    payload = encode_payload(Payload(level, 0, 0, (), operations=operations))
+    payload = encode_payload(Payload(FEATURE_LEVEL, 0, 0, (), operations=operations))
     entry = Entry(node.term, COMMAND, payload)
     node.server.on_raft(Committed(SYSTEM_REGION, node.machine.applied_index + 1, (entry,)))
     node.turn()

@@ -9,7 +9,6 @@ from kvorum.messages.client import (
     ClientReply,
     ClientRequest,
     ClientsRequest,
-    ClosedBootstrapRequest,
     CloseWatch,
     ContinueWatch,
     Counters,
@@ -45,8 +44,6 @@ from kvorum.messages.client import (
     Welcome,
     WriteRequest,
     WriteResponse,
-    ZoneList,
-    ZonesRequest,
 )
 from kvorum.messages.codec import GROUP_MAX, INTEGER_MAX, encode_membership
 from kvorum.messages.errors import ErrorCode
@@ -157,10 +154,9 @@ REQUESTS: list[ClientRequest] = [
     SamplesRequest(9),
     ClientsRequest(9),
     PeersRequest(9),
-    ZonesRequest(9),
     DefragmentRequest(9),
     BootstrapRequest(9, "00ff"),
-    ClosedBootstrapRequest(9, "00ff"),
+    BootstrapRequest(9, "00ff", starts_closed=True),
     OpenWatch(5, 100, ((24, b"a", b"b", 1, 0, 0, None),), region=7),
     ContinueWatch(5, 100, 9, region=7),
     CheckWatches(6, region=7),
@@ -188,7 +184,7 @@ REPLIES: list[ClientReply] = [
     Status(6, "kvorum", 1, "node1", "leader", 1, 3, 4, 4, 4, 0, 9, 4711),
     ErrorResponse(3, 4, 1, ""),
     Counters(7, (("frames", 5), ("batches", 0))),
-    MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2"),)),
+    MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2", "eu-1a"),)),
     RaftView(8, 9, (("role", 3),), ((2, 1), (3, 40)), (), ((7, 2, 0, 3, 1, 0, 4, 5),)),
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),
@@ -197,7 +193,6 @@ REPLIES: list[ClientReply] = [
     PeerList(9, ((7, 65_537, 3, 2, 2, 1, 40, 900, 9, 0),)),
     DefragmentResponse(9, "no room"),
     EVENTS,
-    ZoneList(9, ((4, "eu-1a"),)),
     Busy(5, 7),
 ]
 

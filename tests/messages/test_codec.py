@@ -47,7 +47,7 @@ from tests.messages.examples import GOLDEN, JOINT, MESSAGES
 
 @pytest.mark.parametrize(("message", "frame"), GOLDEN, ids=lambda value: type(value).__name__)
 def test_message_matches_golden_bytes(message, frame):
-    """Tags and layouts must never change, so that older versions can still read them."""
+    """Tags and layouts must never change, so that the nodes can be upgraded one at a time."""
     frame = bytes.fromhex(frame)
 
     assert encode(message) == frame

@@ -40,7 +40,7 @@ def test_a_real_node_reports_the_counters_that_its_health_is_read_from():
 
     records = [health, *(value for value in health if hasattr(value, "_asdict"))]
     missing = {name for each in records for name, value in each._asdict().items() if value is None}
-    # These need a resync, zones or several hosts.
-    assert missing == {"is_superseded", "zoned_members", "exposed", "always_exposed"}
+    # These need a resync or several hosts.
+    assert missing == {"is_superseded", "exposed", "always_exposed"}
     assert health.version == __version__
     assert sum(health.disk.syncs_by_bucket.values()) == health.disk.syncs

@@ -22,7 +22,7 @@ from kvorum.messages.hello import (
 from kvorum.messages.peer import Heartbeat
 from tests.messages.examples import HELLO_REQUEST, HELLO_RESPONSE
 
-GOLDEN = "9a0f0502014dc315a7696e697469616c9292010b920215a0"
+GOLDEN = "9b0f0502014dc315a7696e697469616c9292010b920215a0c2"
 
 
 @pytest.mark.parametrize("hello", [HELLO_REQUEST, HELLO_RESPONSE])

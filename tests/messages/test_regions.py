@@ -25,7 +25,6 @@ from kvorum.messages.regions import (
     StoreStatus,
     contains,
     decode_catalog,
-    decode_record,
     decode_row,
     decode_status,
     encode_row,
@@ -143,11 +142,6 @@ def region(number):
     return RegionRecord(number, b"space", b"", b"", RegionState.SEALED, 1, ())
 
 
-@pytest.mark.parametrize(("stored", "parents"), [(0, ()), (7, (7,))])
-def test_a_record_from_before_merges_keeps_its_parent(stored, parents):
-    assert decode_record(region(8)._replace(parents=stored)).parents == parents
-
-
 def test_the_history_of_a_merge_is_as_old_as_that_of_either_parent():
     left, right = (region(n)._replace(children=(4,), merge_lag=Lag(0, 0)) for n in (2, 3))
     merge = {2: left._replace(parents=(1,)), 3: right, 4: region(4)._replace(parents=(2, 3))}
@@ -165,10 +159,7 @@ def test_a_merged_region_continues_each_parent_from_its_own_last_revision():
     assert not shard.follows_merged_history((b"a", b"z"), 5)
 
 
-@pytest.mark.parametrize("progress", [None, 0, 40])
-def test_progress_reaches_clients_but_does_not_change_what_nodes_send_each_other(progress):
-    plain = PeerReport(7, 8, 1)
-    report = plain._replace(progress=progress)
+def test_a_client_ignores_the_columns_that_a_later_version_adds_to_a_report():
+    report = PeerReport(7, 8, 1, progress=40)
 
-    assert decode_row(encode_row(report)) == report
-    assert encode_status(StoreStatus(9, (report,))) == encode_status(StoreStatus(9, (plain,)))
+    assert decode_row((*encode_row(report), 99)) == report

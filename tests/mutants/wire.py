@@ -10,7 +10,7 @@ MUTANTS = (
         "decoding",
         "RequestVote: 1,\n    RequestVoteReply: 2,",
         "RequestVote: 2,\n    RequestVoteReply: 1,",
-        "An older version mistakes a vote for a vote request.",
+        "During an upgrade, a node mistakes a vote for a vote request.",
         "tests/messages/test_codec.py::test_message_matches_golden_bytes",
     ),
     in_codec(

@@ -323,7 +323,7 @@ def test_a_merge_keeps_serving_if_the_link_between_its_leaders_breaks(monkeypatc
 def test_a_merge_that_was_sealed_under_two_leaders_finishes_through_a_third_node(
     monkeypatch, links
 ):
-    """Elections after the seal, or a controller of an older version, can cause that."""
+    """Elections after the seal can cause that."""
     monkeypatch.setattr(change_policy, "ONE_LEADER_REPORTS", 0)
     site = Site(monkeypatch, nodes=3)
     phases = merge(site)

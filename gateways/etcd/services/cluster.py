@@ -172,13 +172,13 @@ class ClusterService:
             return [Member(ID=self._view.member_id, name=name, peerURLs=peers, clientURLs=clients)]
         return [
             Member(
-                ID=node,
-                name=name,
-                peerURLs=[f"http://{peer}"],
-                clientURLs=self._urls(node),
-                isLearner=kind == "learner",
+                ID=member.node,
+                name=member.name,
+                peerURLs=[f"http://{member.peer}"],
+                clientURLs=self._urls(member.node),
+                isLearner=member.kind == "learner",
             )
-            for node, kind, name, _, peer in self._view.members()
+            for member in self._view.members()
         ]
 
     def _urls(self, node: int) -> list[str]:

@@ -156,9 +156,7 @@ class ClusterModel:
         """Record the cluster's status, but keep the previous member list if that one is newer."""
         last = self.status
         if status.listed_index < last.listed_index:
-            status = status._replace(
-                listed=last.listed, listed_index=last.listed_index, zones=last.zones
-            )
+            status = status._replace(listed=last.listed, listed_index=last.listed_index)
         self.status = status
         for node in status.nodes:
             self.names[node.id] = node.name

@@ -98,7 +98,7 @@ class _Dump(NamedTuple):
     """The stored form of `Transactions`. A new region has only an epoch."""
 
     epoch: int = 1
-    closed_in: int = False  # the frozen format stores this initial 0 as a boolean
+    closed_in: int = 0
     next_barrier_ms: int = 0
     locks: tuple[Any, ...] = ()
     waiters: tuple[Any, ...] = ()

@@ -20,7 +20,7 @@ from kvorum.messages.health import (
     health_of,
 )
 from kvorum.messages.region_waits import Wait, wait_counters
-from kvorum.messages.regions import PeerReport, RegionPeer, RegionRecord, RegionState
+from kvorum.messages.regions import COPYING, PeerReport, RegionPeer, RegionRecord, RegionState
 from tests.cli.kvorum.statuses import SPACE, cluster_with, region, snapshot, with_statuses
 
 
@@ -226,10 +226,13 @@ def test_status_names_each_problem(info, warnings):
 
 
 def test_the_list_shows_the_progress_of_the_slowest_copy():
-    percentages = {1: 100, 2: 40, 3: None}
-    peers = tuple(RegionPeer(peer, peer) for peer in percentages)
+    reports = {
+        1: PeerReport(7, 1, COPYING, progress=100),
+        2: PeerReport(7, 2, COPYING, progress=40),
+        3: PeerReport(7, 3, 0),
+    }
+    peers = tuple(RegionPeer(peer, peer) for peer in reports)
     record = RegionRecord(7, b"orders", b"", b"", RegionState.SPLITTING, peers=peers)
-    reports = {peer: PeerReport(7, peer, 0, progress=each) for peer, each in percentages.items()}
 
     info = describe_region(record, SPACE, reports)
 

@@ -34,8 +34,9 @@ def cluster(hosts, zones="", *, down=(), learners=(), counters=None):
         address = NodeAddress(name, node, f"alias{node}", 7100 + node, 0)
         nodes.append(NodeStatus(address, None if node in down else report))
         kind = "learner" if node in learners else "voter"
-        listed[node] = ListedMember(node, kind, name, f"{host}:{address.client_port}", "")
-    return ClusterStatus("kvorum", tuple(nodes), listed, {}, zones=dict(enumerate(zones, 1)))
+        zone = zones[node - 1 : node]
+        listed[node] = ListedMember(node, kind, name, f"{host}:{address.client_port}", "", zone)
+    return ClusterStatus("kvorum", tuple(nodes), listed, {})
 
 
 def findings(view):

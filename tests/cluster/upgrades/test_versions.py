@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import COMMAND, SYSTEM_REGION
 from kvorum.net.keys import read_key
@@ -49,8 +48,8 @@ def test_every_guarantee_holds_during_an_upgrade_and_a_rollback(old_tree, tmp_pa
     assert fault.detail == f"all nodes are at feature level {NEWER}"
 
 
-def test_the_first_command_of_a_new_cluster_has_the_current_level(make_cluster):
-    cluster = make_cluster(3)
+def test_the_first_command_of_a_new_cluster_has_its_members_level(make_cluster):
+    cluster = make_cluster(3, module=NEWER_NODE)
     assert put(cluster, b"key", b"value") == ACKNOWLEDGED
     cluster.kill()
 
@@ -60,8 +59,8 @@ def test_the_first_command_of_a_new_cluster_has_the_current_level(make_cluster):
         with closing(open_node(cluster.data(node), identity)) as directory:
             entries = LogStore(directory.log).load(SYSTEM_REGION).entries
         payloads = [entry.payload for entry in entries if entry.kind == COMMAND]
-        levels |= {decode_payload(payload, FEATURE_LEVEL).feature_level for payload in payloads}
-    assert levels == {FEATURE_LEVEL}
+        levels |= {decode_payload(payload, NEWER).feature_level for payload in payloads}
+    assert levels == {NEWER}
 
 
 @pytest.mark.nodes_may_fail

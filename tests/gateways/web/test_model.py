@@ -84,7 +84,10 @@ def test_a_frame_shows_reported_values_and_null_for_the_rest(model):
 
 def test_zones_are_still_shown_when_no_node_responds(model):
     show(model, up(1), up(2), up(3), **VOTERS)
-    model.on_status(model.status._replace(zones={1: "a", 2: "b"}))
+    listed = dict(model.status.listed)
+    for node, zone in (1, "a"), (2, "b"):
+        listed[node] = listed[node]._replace(zone=zone)
+    model.on_status(model.status._replace(listed=listed))
     show(model, down(1), down(2), down(3))
 
     assert [node["zone"] for node in model.next_frame(SECOND)["nodes"]] == ["a", "b", None]

@@ -19,7 +19,7 @@ from kvorum.kv.clerk.op.admin import (
 )
 from kvorum.kv.clerk.op.requests import list_leases, read_changes
 from kvorum.kv.commands import audit, imports, pins, regions, two_phase
-from kvorum.kv.commands.backups import CloseForRestore, Cut, ReissueLeases, RestoreLease, SkipIds
+from kvorum.kv.commands.backups import Cut, ReissueLeases, RestoreLease, SkipIds
 from kvorum.kv.commands.command import Bound, Key, Name, Signed, Value
 from kvorum.kv.commands.noop import Noop
 from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
@@ -105,7 +105,6 @@ GOLDEN = [
     (op.Request(regions.SetClosed(5, 1)), (68, 5, 1)),
     (record_backup(7), (44, 7)),
     (record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
-    (op.Request(CloseForRestore(7)), (97, 7)),
     (begin_restore(5, 7), (98, 5, 7)),
     (backup_record(), (46,)),
     (set_outage(4, active=True), (47, 4, 1, 0)),

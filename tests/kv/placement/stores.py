@@ -40,7 +40,6 @@ class Stores:
         is_frozen: Whether the Raft groups make no progress, so that moves never finish.
     """
 
-    feature_level = 2
     history_ms = HISTORY_MS
     sealed_bytes_max: int | None = None
 
@@ -105,7 +104,7 @@ class Stores:
 
     def decide(self):
         args = self.servers, self.draining, self.hosts, self.history_ms, self.quota, self.reserved
-        cluster = Cluster(self.catalog, *args, zones=self.zones, feature_level=self.feature_level)
+        cluster = Cluster(self.catalog, *args, zones=self.zones)
         cluster = cluster._replace(sealed_bytes_max=self.sealed_bytes_max)
         return self.controller.decide(cluster, self.now_ms)
 

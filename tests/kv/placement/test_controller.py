@@ -296,6 +296,7 @@ def test_a_split_seals_the_parent_and_drops_it_when_its_history_expires():
     # TestHeartbeatSplit3C, TestRegionUpdateVersion3C, TestRegionGetRegions3C
     stores = Stores()
     stores.split_keys[1] = b"user5/orders"
+    stores.sizes[1] = 500 * MIB
 
     stores.run()
     assert [(each.id, each.start) for each in stores.serving()] == [(2, b""), (3, b"user5/")]
@@ -329,6 +330,7 @@ def test_a_region_does_not_split_onto_a_full_disk():
     stores = Stores()
     stores.full.add(2)
     stores.split_keys[1] = b"m"
+    stores.sizes[1] = 500 * MIB
 
     assert not any(isinstance(command, SplitRegion) for command in stores.run())
     assert stores.controller.cramped == {2: {1}}
@@ -338,6 +340,7 @@ def split_with_one_unprepared_follower(flag):
     stores = Stores()
     stores.flags[stores.serving()[0].peers[2].id] = VOTES | flag
     stores.split_keys[1] = b"m"
+    stores.sizes[1] = 500 * MIB
     stores.apply(SplitRegion(SPACE, Key(b"m")))
     stores.run(200)
     return stores

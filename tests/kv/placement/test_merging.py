@@ -9,7 +9,7 @@ import pytest
 from kvorum.kv.commands.command import Key, Rejected
 from kvorum.kv.commands.regions import MergeRegions, RecoverRegion, SplitRegion
 from kvorum.messages.errors import ErrorCode
-from kvorum.messages.regions import SCANNED, SEALED, STORE_PEERS_MAX, RegionState, decode_record
+from kvorum.messages.regions import SCANNED, SEALED, STORE_PEERS_MAX, RegionState
 from tests.kv.placement.stores import MIB, SETTINGS, SPACE, Stores
 
 IDLE_S = SETTINGS.merge_idle_ms // 1_000
@@ -120,8 +120,3 @@ def test_the_regions_cover_each_key_once_whichever_step_a_recovery_interrupts(se
         catalog.drop_space(SPACE)
     stores.run(60)
     assert not stores.catalog.regions
-
-
-def test_a_record_from_before_merges_keeps_its_parent_and_its_boundary():
-    record = decode_record((3, b"s", b"m", b"", 1, 2, (), (), 1, 1, (), 0, 0, False))
-    assert (record.parents, record.boundary.name) == ((1,), "CHOSEN")

@@ -9,6 +9,7 @@ from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.kv.placement.view import DOWN_REPORTS, Cluster
 from kvorum.messages.regions import (
     DAMAGED,
+    DIVIDES_LOAD,
     INDIVISIBLE,
     LEADS,
     SEALED,
@@ -34,10 +35,10 @@ SPACES = {b"orders": ShardedSpace(b"orders", 0, 0, Sharding(b"/"), 3)}
 class Observed:
     """A controller of one region that node 1 leads, and its log."""
 
-    def __init__(self, record=RECORD, servers=NODES, draining=()) -> None:
+    def __init__(self, record=RECORD, servers=NODES, draining=(), settings=SETTINGS) -> None:
         catalog = RegionCatalog(SPACES, {record.id: record})
         self.cluster = Cluster(catalog, servers, draining)
-        self.controller = Controller(SETTINGS)
+        self.controller = Controller(settings)
         self.lines: list[tuple[object, ...]] = []
         self.log = ChangeLog(lambda _, **fields: self.lines.append(tuple(fields.values())))
 
@@ -77,12 +78,6 @@ DECISIONS = {
         "start a split",
         "its 2,000 bytes exceed regions.region_bytes_max",
     ),
-    "busy": (
-        {},
-        {"changes": {1: {"load": 9_000, "split_key": b"secret/"}}},
-        "start a split",
-        "its 9,000 operations per second exceed the limit",
-    ),
     "abandoned": (
         {"record": RECORD._replace(state=RegionState.SPLITTING), "draining": [2]},
         {},
@@ -101,6 +96,19 @@ def test_a_repeated_decision_is_logged_once_with_its_reason(state, reports, chan
     observed.run(15, **reports)
 
     assert observed.lines == [(7, change, reason)]
+
+
+def test_a_split_by_load_is_logged_with_that_reason():
+    observed = Observed(settings=SETTINGS._replace(balance=True, region_load_max=5_000))
+    flags = VOTES | LEADS | DIVIDES_LOAD
+
+    observed.run(60, changes={1: {"load": 9_000, "flags": flags, "split_key": b"secret/"}})
+
+    assert (
+        7,
+        "start a split",
+        "its 9,000 operations per second exceed the limit",
+    ) in observed.lines
 
 
 @pytest.mark.parametrize(("children", "splits"), [((8, 9), 1), ((8,), 0), ((), 0)])

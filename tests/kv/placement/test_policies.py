@@ -68,7 +68,7 @@ def view_of(*regions: ObservedRegion, nodes=NODES, free=100 * GIB, peers=0, is_r
     }
     spaces = {SPACE: ShardedSpace(SPACE, 9, 9, Sharding(b"/"), 3)}
     catalog = RegionCatalog(spaces, {each.id: each.record for each in numbered.values()})
-    cluster = Cluster(catalog, nodes, is_restoring=is_restoring, feature_level=3)
+    cluster = Cluster(catalog, nodes, is_restoring=is_restoring)
     stores = {}
     for node in nodes:
         size = sum(each.size for each in regions if node in each.nodes)

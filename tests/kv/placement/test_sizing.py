@@ -6,7 +6,8 @@ import pytest
 
 from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.regions import SplitRegion, StartMerge
-from kvorum.kv.placement.sizing import SIZING_LEVEL, size_bounds
+from kvorum.kv.placement.controller import Controller
+from kvorum.kv.placement.sizing import size_bounds
 from kvorum.messages.regions import DIVIDES_LOAD
 from tests.kv.placement.stores import MIB, SETTINGS, SPACE, Stores
 
@@ -28,7 +29,6 @@ def overlap(record, keys):
 class Space(Stores):
     """A space with `size` bytes spread over `stored_keys`, and `load` over `used_keys`."""
 
-    feature_level = SIZING_LEVEL
     size = 0
     stored_keys = used_keys = range(KEYS)
 
@@ -47,7 +47,7 @@ class Space(Stores):
         if report.load > settings.region_load_max and len(used) > 1:
             flags = report.flags | DIVIDES_LOAD
             return report._replace(split_key=key(used[len(used) // 2]), flags=flags)
-        if report.size > size_bounds(settings, self.feature_level).lowest:
+        if report.size > size_bounds(settings).lowest:
             return report._replace(split_key=key(stored[len(stored) // 2]))
         return report
 
@@ -149,15 +149,15 @@ def test_a_single_hot_key_splits_nothing():
 
 @pytest.mark.parametrize("load", [0, 50_000])
 @pytest.mark.slow
-def test_an_upgraded_space_merges_down_but_keeps_an_operators_split(load):
-    space = Space(3)
-    space.feature_level = SIZING_LEVEL - 1
+def test_a_space_merges_down_once_its_size_is_automatic_but_keeps_an_operators_split(load):
+    space = Space(3, QUICK_MERGES._replace(region_bytes_max=256 * MIB))
     space.apply(SplitRegion(SPACE, key(5)))
     space.size = 7 * GIB
     space.come_to_rest()
     assert len(space.serving()) == 33
 
-    space.feature_level, space.load = SIZING_LEVEL, load
+    space.controller = Controller(QUICK_MERGES)
+    space.load = load
 
     assert SplitRegion not in space.come_to_rest()
     assert 6 <= len(space.serving()) <= 7

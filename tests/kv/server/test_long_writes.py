@@ -23,7 +23,6 @@ def store(monkeypatch):
     monkeypatch.setattr(work, "RANGE_STEPS", 0)
     limits = SLICED_LIMITS._replace(slice_steps=200, value_bytes_max=2**20, history_bytes=2**28)
     cluster = DirectCluster(limits)
-    cluster.node.machine.feature_level = work.BOUNDED_WORK_LEVEL
     cluster.fill(KEYS)
     return cluster
 
@@ -66,10 +65,8 @@ def test_any_number_of_keys_can_be_compared_read_and_deleted(store):
     assert sum(result.results[2:]) == KEYS
 
 
-def test_reads_and_the_writes_of_older_logs_are_not_bounded(store):
+def test_reads_are_not_bounded(store):
     assert store.call(op.txn([EXIST] * 10, consistency="linearizable")).succeeded
-    store.node.machine.feature_level = 1
-    assert store.call(op.txn([EXIST] * 10)).succeeded
 
 
 def test_the_charges_do_not_depend_on_what_has_been_flushed(store, monkeypatch):
@@ -93,12 +90,11 @@ def test_the_charges_do_not_depend_on_what_has_been_flushed(store, monkeypatch):
 
 
 def test_both_phases_are_bounded_but_a_prepared_part_always_finishes(monkeypatch):
-    monkeypatch.setattr(work, "WRITE_STEPS_MAX", 100)
     node = Sharded()
     machine = node.server.regions[REGION].machine
     counts = [op.count("k")] * 20
     assert node.prepare(b"writer", *counts, op.put("k1", ""), transaction=77) == ErrorCode.OK
-    machine.feature_level = work.BOUNDED_WORK_LEVEL
+    monkeypatch.setattr(work, "WRITE_STEPS_MAX", 100)
     revision = machine.revision
 
     assert node.write(b"writer", Finish(77, 1)) == ErrorCode.OK

@@ -8,17 +8,16 @@ from tests.kv.conftest import FOLLOWER, Node, apply, status_and_counters
 
 
 @pytest.mark.parametrize(
-    ("level", "write", "announced"),
+    ("write", "announced"),
     [
-        pytest.param(3, record_restore(7, 500, is_finished=True), 500, id="finished"),
-        pytest.param(3, record_restore(7, 500, is_finished=False), 500, id="forced"),
-        pytest.param(5, begin_restore(7, 500), None, id="in progress"),
-        pytest.param(2, record_restore(7, 500, is_finished=True), None, id="during an upgrade"),
+        pytest.param(record_restore(7, 500, is_finished=True), 500, id="finished"),
+        pytest.param(record_restore(7, 500, is_finished=False), 500, id="forced"),
+        pytest.param(begin_restore(7, 500), None, id="in progress"),
     ],
 )
-def test_a_restore_is_announced(level, write, announced):
+def test_a_restore_is_announced(write, announced):
     node = Node(FOLLOWER)
-    apply(node, write, level=level)
+    apply(node, write)
 
     _, counters = status_and_counters(node, RaftCounters())
 

@@ -609,7 +609,7 @@ def test_a_malformed_member_address_is_never_connected_to(node, address):
     )
 
     ((_, response),) = node.send(b"clerk", MembersRequest(7))
-    assert response.members[1] == (2, "voter", "node2", "two:2", address)
+    assert response.members[1] == (2, "voter", "node2", "two:2", address, "")
 
 
 def test_the_member_list_combines_desired_and_actual_membership(node):
@@ -627,12 +627,12 @@ def test_the_member_list_combines_desired_and_actual_membership(node):
     ((_, response),) = node.send(b"clerk", MembersRequest(7))
 
     assert response.members == (
-        (1, "voter", "", "one:1", ""),
-        (2, "voter", "node2", "new:2", "new:12"),
-        (3, "voter", "", "", ""),  # until its removal commits
-        (4, "joining", "node4", "four:4", "four:14"),
-        (5, "learner", "node5", "five:5", "five:15"),
-        (6, "removed", "", "", ""),
+        (1, "voter", "", "one:1", "", ""),
+        (2, "voter", "node2", "new:2", "new:12", ""),
+        (3, "voter", "", "", "", ""),  # until its removal commits
+        (4, "joining", "node4", "four:4", "four:14", ""),
+        (5, "learner", "node5", "five:5", "five:15", ""),
+        (6, "removed", "", "", "", ""),
     )
 
 

@@ -3,11 +3,8 @@
 import pytest
 
 from kvorum.kv.clerk.op.admin import create_space, remove_member, set_member, set_zone
-from kvorum.kv.commands import encode
-from kvorum.kv.commands.members import ZONES_LEVEL
 from kvorum.kv.placement.zones import RETRY_MS
-from kvorum.messages.client import WriteRequest, ZonesRequest
-from kvorum.messages.errors import ErrorCode
+from kvorum.messages.client import MembersRequest
 from kvorum.messages.peer import SYSTEM_REGION, StoreReport, ZoneReport
 from tests.kv.conftest import FOLLOWER, NODE_INFO, Node, apply
 
@@ -25,18 +22,15 @@ def reports_sent(node):
 
 
 def listed_zones(node):
-    ((_, response),) = node.send(b"clerk", ZonesRequest(7))
-    return dict(response.zones)
+    ((_, response),) = node.send(b"clerk", MembersRequest(7))
+    return {member.node: member.zone for member in response.members if member.zone}
 
 
-def test_an_upgraded_store_offers_itself_to_the_controller_only_once_its_zone_is_recorded():
+def test_a_store_offers_itself_to_the_controller_only_once_its_zone_is_recorded():
     node = Node(FOLLOWER, info=IN_EAST)
-    apply(node, create_space("s", sharded=True), level=ZONES_LEVEL - 1)
+    apply(node, create_space("s", sharded=True))
     node.turn()
     node.confirm_reads(node.machine.applied_index)
-    assert reports_sent(node) == {StoreReport}
-
-    apply(node)
     assert reports_sent(node) == {ZoneReport}
 
     apply(node, set_zone(1, "east"))
@@ -48,7 +42,6 @@ def test_an_upgraded_store_offers_itself_to_the_controller_only_once_its_zone_is
 
 def test_the_leader_records_its_own_zone_and_the_valid_reports_of_members():
     node = Node(info=IN_EAST)
-    apply(node)
     for source, zone in (2, b"west"), (3, b"\xff"), (9, b"stranger"):
         node.server.on_raft(ZoneReport(SYSTEM_REGION, source, 1, zone))
 
@@ -57,19 +50,6 @@ def test_the_leader_records_its_own_zone_and_the_valid_reports_of_members():
         node.run(b"clerk")
 
     assert node.machine.catalog.zones == {1: "east", 2: "west"}
-
-
-def test_no_zone_reaches_the_log_before_the_upgrade():
-    node = Node(info=IN_EAST)
-    session = node.session()
-    node.server.on_raft(ZoneReport(SYSTEM_REGION, 2, 1, b"west"))
-    node.now_ms += RETRY_MS
-
-    write = WriteRequest(session, 1, 1, (encode(set_zone(3, "north").command),))
-    ((_, response),) = node.send(b"clerk", write)
-
-    assert response.code == ErrorCode.UNSUPPORTED
-    assert node.log == []
 
 
 @pytest.mark.parametrize(("member", "zone"), [(2, ""), (2, "a b"), (2, "a" * 64), (2**16, "a")])

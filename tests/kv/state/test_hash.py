@@ -217,7 +217,6 @@ def test_puts_that_are_stored_together_have_the_same_effect_as_transactions(mach
     ids=["applied", "too large", "no such space"],
 )
 def test_puts_that_are_stored_together_have_the_effects_and_costs_of_single_ones(last, monkeypatch):
-    """Replicas with an earlier version run a transaction's puts one at a time."""
     puts = [op.put(f"k{number % 100}", str(number)) for number in range(300)]
     requests: list[op.Request[Any]] = [
         op.create_space("s", value_bytes_max=3),

@@ -9,7 +9,7 @@ from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.admin import compact, raise_revision, record_restore
 from kvorum.kv.clerk.op.requests import list_leases, read_changes
 from kvorum.kv.commands import encode
-from kvorum.kv.commands.backups import BeginRestore, CloseForRestore
+from kvorum.kv.commands.backups import BeginRestore
 from kvorum.kv.commands.command import Command, Key, Rejected, Value
 from kvorum.kv.commands.imports import (
     BeginImport,
@@ -128,14 +128,7 @@ def test_an_unfinished_import_keeps_clients_and_other_imports_out():
             read(machine, encode(request.command))
 
 
-def test_a_restore_closes_only_the_contents_that_it_has_checked(machine):
-    checked = machine.revision
-    execute(machine, op.put("k", "v").command)
-
-    assert codes(machine, CloseForRestore(checked)) == {ErrorCode.NOT_EMPTY}
-
-
-def test_a_restore_that_an_older_version_abandoned_keeps_nobody_out(machine):
+def test_an_unfinished_merge_keeps_nobody_out(machine):
     execute(machine, record_restore(1, 1, is_finished=False).command)
 
     assert codes(machine, op.put("k", "v").command) == {ErrorCode.OK}
