@@ -59,9 +59,7 @@ def examples() -> dict[str, list[Any]]:
         "hello": [HELLO_REQUEST, HELLO_RESPONSE, CLOSED_HELLO],
         "envelope": [envelope.unpack_envelope(frame)],
         "notices": [[(5, Notice(kind, 6, 7, 8)) for kind in NoticeKind]],
-        "store status": [
-            StoreStatus(9, (PeerReport._make([*range(1, 11), (11,), b"k", 12, 13, 14]),))
-        ],
+        "store status": [StoreStatus(9, (PeerReport._make([*range(1, 12), (12,), b"k", 13, 14]),))],
         "request": REQUESTS,
         "reply": REPLIES,
         "error code": list(ErrorCode),

@@ -75,17 +75,12 @@ CODECS = {
     "apscheduler job": Codec(partial(Record.decode, b""), Record.encode),
 }
 
-SAMPLE_NAMES = {"OpenAttempt": "Claim", "LeaseState": "Lease"}
-"""The names that renamed classes have in the samples. No format stores the name of a class."""
-
 
 def describe(value: Any) -> Any:  # noqa: ANN401 - any record
     """Convert a record to JSON, with the names of its fields."""
     if isinstance(value, Struct) or hasattr(value, "_asdict"):
         fields = asdict(value) if isinstance(value, Struct) else value._asdict()
-        class_name = type(value).__name__
-        sample_name = SAMPLE_NAMES.get(class_name, class_name)
-        return {"": sample_name} | {name: describe(v) for name, v in fields.items()}
+        return {"": type(value).__name__} | {name: describe(v) for name, v in fields.items()}
     if isinstance(value, Mapping | tuple | list):
         return list(map(describe, value.items() if isinstance(value, Mapping) else value))
     if isinstance(value, Enum | datetime):

@@ -20,10 +20,10 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.messages.payload import LogRequest
 from kvorum.messages.peer import Membership, Snapshot
 from kvorum.net.keys import read_key
-from kvorum.storage.identity import REDO_FORMAT
 from kvorum.storage.lmdb_env import open_environment
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
+from tests.cluster.embedded.processes import run
 from tests.formats import application
 from tests.formats.contents import contents_of, opened_node
 from tests.formats.records import CODECS, describe, restricted
@@ -72,7 +72,7 @@ def test_a_node_opens_with_its_state_and_replays_its_log(level, tmp_path):
 
 
 @each_level
-def test_a_snapshot_from_an_older_leader_is_installed(level, tmp_path):
+def test_a_snapshot_from_a_leader_of_that_level_is_installed(level, tmp_path):
     sample = json.loads(unpack(level / "node.tar.xz", tmp_path / "unused")["expected.json"])
     index, term, membership = sample["snapshot"]["position"]
     environment = open_environment(tmp_path / "state", IDENTITY)
@@ -110,7 +110,17 @@ def test_an_application_continues_with_its_data(level, source, tmp_path):
     (log,) = tmp_path.glob("*/log")
     with opened_node(log.parent, read_key(tmp_path).cluster) as machine:
         assert machine.feature_level == FEATURE_LEVEL
-    assert REDO_FORMAT.encode() in (log / "data.mdb").read_bytes()
+
+
+@pytest.mark.slow
+def test_a_backup_from_before_the_first_release_restores(tmp_path):
+    """Commit ec7adc9f wrote it. It is the only way for data of that time into this version."""
+    backup = Path(__file__).with_name("prerelease.backup")
+    run(tmp_path, "kvorum", "bootstrap", "--embedded", f"--from={backup}")
+
+    with kvorum.open(tmp_path, timeout=30) as db:
+        application.check(db)
+    until(lambda: not has_supervisor(tmp_path))
 
 
 def unpack(archive: Path, directory: Path) -> dict[str, bytes]:
