@@ -5,7 +5,7 @@ from pathlib import Path
 
 from ...host.first_start import mark_closed_start
 from ...platforms import make_directory
-from ..local.data_directory import DOWN_MARKER, is_attached
+from ..local.data_directory import DOWN_MARKER, check_format, is_attached
 from ..local.handle import ClusterHandle
 from . import directory
 from .attachment import Attachment
@@ -24,11 +24,13 @@ def keep_running(
     Raises:
         OpenError: The node did not start, or `kvorum down` has stopped it while its application
             has it open.
+        ConfigError: The data has another format.
     """
     is_single = len(cluster.config.nodes) == 1
     if not (cluster.embedded_node and (is_single or any_member)):
         return nullcontext()
     data = cluster.data
+    check_format(data)
     with startup_lock(data):
         if (data / DOWN_MARKER).exists() and is_attached(data):
             raise OpenError(

@@ -50,5 +50,6 @@ def test_an_embedded_node_does_not_open(tmp_path):
 
     with pytest.raises(kvorum.OpenError, match=ADVICE):
         kvorum.open(data)
+    assert ADVICE in run(data, "clerk", "get", "key", code=2)
 
     assert contents(data) == before
