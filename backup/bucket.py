@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import partial
 from typing import BinaryIO
 
 from obstore.exceptions import BaseError, PermissionDeniedError
@@ -27,6 +28,12 @@ PARALLEL_PARTS = 4
 RETRY_TIME = timedelta(seconds=10)
 """For how long a failed request is repeated."""
 
+PART_TIMEOUT = "10min"
+"""The timeout of a request that carries a part, which allows for an uplink of 300 kbit/s.
+
+Other requests keep obstore's 30 s, so that an outage is usually noticed sooner.
+"""
+
 
 class Bucket:
     """A `Location` in object storage: the objects directly under a URL such as s3://bucket/prod."""
@@ -38,8 +45,11 @@ class Bucket:
         self._url = url.rstrip("/")
         if url.startswith("s3:"):
             _check_aws_variables()
+        connect = partial(from_url, self._url, retry_config={"retry_timeout": RETRY_TIME})
         try:
-            self._store = from_url(self._url, retry_config={"retry_timeout": RETRY_TIME})
+            self._store = connect()
+            with _timeout(PART_TIMEOUT):
+                self._store_for_parts = connect()
         except (BaseError, ValueError):
             raise ConfigError(
                 f"cannot use {self}: check the URL, that the provider's environment variables"
@@ -100,7 +110,7 @@ class Bucket:
         # Given the file itself, obstore would not let signal handlers run until it has finished.
         parts = (file.read(part_bytes) for _ in range(0, size, part_bytes))
         with _os_errors(self.path_of(name)):
-            self._store.put(
+            self._store_for_parts.put(
                 name,
                 parts,
                 use_multipart=size > part_bytes,
@@ -112,8 +122,26 @@ class Bucket:
         """Yield an object in parts, because obstore's timeout applies to a whole request."""
         with _os_errors(self.path_of(name)):
             size = self._store.head(name)["size"]
-        for start in range(0, size, PART_BYTES):
-            yield self.read(name, start, min(size, start + PART_BYTES))
+            for start in range(0, size, PART_BYTES):
+                end = min(size, start + PART_BYTES)
+                yield bytes(self._store_for_parts.get_range(name, start=start, end=end))
+
+
+@contextmanager
+def _timeout(duration: str) -> Iterator[None]:
+    """Set the timeout of the stores that the block creates.
+
+    obstore's `client_options` would discard the user's other variables, such as AWS_ALLOW_HTTP.
+    """
+    names = "AWS_TIMEOUT", "GOOGLE_TIMEOUT", "AZURE_TIMEOUT"
+    previous = {name: os.environ[name] for name in names if name in os.environ}
+    os.environ.update(dict.fromkeys(names, duration))
+    try:
+        yield
+    finally:
+        for name in names:
+            del os.environ[name]
+        os.environ.update(previous)
 
 
 def _check_aws_variables() -> None:
@@ -145,6 +173,8 @@ def _explain(error: str) -> str:
         return "the endpoint does not use HTTPS: to allow that for S3, set AWS_ALLOW_HTTP=true"
     if "InvalidCertificate" in error:
         return "the server's certificate is not trusted: check the endpoint, or set SSL_CERT_FILE"
+    if "Object Lock" in error:
+        return "a bucket with Object Lock needs checksums: set AWS_CHECKSUM_ALGORITHM=sha256"
     status = re.search(r"status code: ([0-9]{3})", error)
     code = re.search(r"<Code>([A-Za-z]+)</Code>", error)
     answer = " ".join(match[1] for match in (status, code) if match)

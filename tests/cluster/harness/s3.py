@@ -72,6 +72,10 @@ class S3Server:
 
         until(is_writable, what="the S3 server", interval_s=0.2)
 
+    def send_signal(self, number: int) -> None:
+        assert self._process
+        self._process.send_signal(number)
+
     def kill(self) -> None:
         if self._process:
             self._process.kill()
