@@ -170,7 +170,7 @@ groups:
           action: "Use the dashboard to find the slowest stage, or find the busiest client."
 
       - alert: KvorumBackupTooOld
-        # For daily backups. Adjust the limit to your schedule. `min` ignores lagging nodes.
+        # Allow 26 hours for daily backups, and 2 for hourly ones. `min` ignores lagging nodes.
         expr: min by (job) (kvorum_backup_age_seconds) > 26 * 3600
         for: 5m
         labels: {severity: warning}

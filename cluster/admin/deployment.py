@@ -65,6 +65,8 @@ NEW_CREDENTIALS = """\
 #AWS_ACCESS_KEY_ID=
 #AWS_SECRET_ACCESS_KEY=
 #AWS_ENDPOINT_URL=
+# For a bucket with Object Lock retention.
+#AWS_CHECKSUM_ALGORITHM=sha256
 
 # For gs://. Put this file on each host, where the user kvorum can read it.
 #GOOGLE_APPLICATION_CREDENTIALS=/etc/kvorum/google.json
@@ -251,7 +253,7 @@ def write_hosts(directory: Path, config: Config, options: UnitOptions) -> None:
         _write(target / "install.sh", _template("install.sh", program).replace("%H", host), 0o755)
     script = _template(INSTALL_HOSTS, program).replace("%H", " ".join(hosts))
     _write(directory / INSTALL_HOSTS, script, 0o755)
-    _write_monitoring(directory / MONITORING, config)
+    _write_monitoring(directory / MONITORING, config, options)
 
 
 def _template(name: str, program: str) -> str:
@@ -421,7 +423,7 @@ def _load(file: Path) -> Config:
     return config
 
 
-def _write_monitoring(target: Path, config: Config) -> None:
+def _write_monitoring(target: Path, config: Config, options: UnitOptions) -> None:
     prometheus = yaml.safe_load((TEMPLATES / "prometheus.yaml").read_text())
     (job,) = prometheus["scrape_configs"]
     # With this prefix, the alerts also cover a cluster that has never responded.
@@ -432,8 +434,11 @@ def _write_monitoring(target: Path, config: Config) -> None:
     ]
     job["static_configs"] = [{"targets": targets}]
     _write(target / "prometheus.yaml", yaml.safe_dump(prometheus, sort_keys=False))
-    for file in ("alerts.yaml", "grafana.json"):
-        _write(target / file, (TEMPLATES / file).read_text())
+    alerts = (TEMPLATES / "alerts.yaml").read_text()
+    if options.has_bucket:  # the backups are hourly
+        alerts = alerts.replace("backup_age_seconds) > 26 * 3600", "backup_age_seconds) > 2 * 3600")
+    _write(target / "alerts.yaml", alerts)
+    _write(target / "grafana.json", (TEMPLATES / "grafana.json").read_text())
 
 
 def _write_secret(path: Path, text: str) -> None:

@@ -276,6 +276,7 @@ def test_a_bucket_and_its_credentials_reach_hosts_that_are_added_later():
     assert "EnvironmentFile=/etc/kvorum/backup.env" in service
     assert "/var/backups" not in service
     assert "OnCalendar=hourly" in (host / "kvorum-backup.timer").read_text()
+    assert "backup_age_seconds) > 2 * 3600" in (OUTPUT / "monitoring/alerts.yaml").read_text()
     assert (host / "backup.env").read_text() == "AWS_REGION=eu\n"
     assert (host / "backup.env").stat().st_mode & 0o777 == 0o600
     assert not (OUTPUT / "hosts/a").exists()
