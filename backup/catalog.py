@@ -1,19 +1,15 @@
-"""The backups in a location: their names, which has the newest data, and which to keep.
+"""The backups in a location: their names, which is the newest, and which to keep.
 
-Revisions say which data is newer. Dates cannot, because a cluster that has lost its data keeps its
-ID, and goes on taking backups. A restore raises all revisions, so a restored cluster's backups are
-newer than the original's.
-
-A name has the cluster's ID, so that clusters can share a location, and a sequence number, so that
-`--keep` does not depend on any clock.
+Revisions cannot be compared across a bootstrap, so `is_in_past_of` orders backups by descent.
+A run deletes only its own past, and a restore takes the backup that has all the others in its past.
 """
 
 import re
 import secrets
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from datetime import UTC, date, datetime
+from contextlib import contextmanager, suppress
+from datetime import date, datetime
 from functools import partial
 from typing import BinaryIO, NamedTuple
 
@@ -40,72 +36,47 @@ _NAME = re.compile(
 
 
 class Listed(NamedTuple):
-    """A file in a location, as far as its header and summary could be read."""
+    """A file in a location. If its header is unreadable, only the date in its name is known."""
 
     name: str
-    header: BackupHeader | None = None
-    fingerprint: int = 0
-    summary: BackupSummary | None = None
-    problem: str = ""  # why there is no summary
+    header: BackupHeader
+    fingerprint: int = 0  # 0 if the header is unreadable
+    summary: BackupSummary = BackupSummary((), 0, 0)
+    problem: str = ""  # why the summary could not be read
 
     @property
-    def sequence(self) -> int:
-        """The number in the file's name, or 0 if a user has named it."""
-        match = _NAME.fullmatch(self.name)
-        return int(match["sequence"]) if match else 0
+    def lineage(self) -> tuple[str, int]:
+        return self.header.cluster_id, self.header.lineage
 
     @property
-    def created_at(self) -> datetime:
-        """The time in the header, or else in the name, or else the start of 1970."""
-        if self.header:
-            return self.header.time
-        match = _NAME.fullmatch(self.name)
-        try:
-            return datetime.fromisoformat(match["time"] if match else "")
-        except ValueError:
-            return datetime.fromtimestamp(0, UTC)
+    def position(self) -> tuple[int, int, datetime, str]:
+        """Orders the backups of one lineage. Prerelease files have no clock, but a revision."""
+        return self.header.clock_ms, self.header.revision, self.header.time, self.name
 
-    @property
-    def sharded_revisions(self) -> dict[bytes, int]:
-        spaces = self.summary.spaces if self.summary else ()
-        return {space.name: space.sharding.revision for space in spaces if space.sharding}
+    def is_in_past_of(self, other: "Listed") -> bool:
+        """Return whether the other backup descends from this one.
 
-    @property
-    def rank(self) -> tuple[int, bool]:
-        """The cluster's revision, and whether it has sharded spaces.
-
-        Nothing in a sharded space raises the cluster's revision, so a cluster with all of its keys
-        there has the same one as an emptied cluster.
+        A backup's past is the earlier backups of its lineage. If a restore has filled its cluster,
+        the past also has every backup with that cluster's ID, up to the date of the restored one.
         """
-        return self.header.revision if self.header else 0, bool(self.sharded_revisions)
-
-    def is_ahead_of(self, other: "Listed") -> bool:
-        """Return whether this backup has writes that the other one's cluster had not seen.
-
-        Two backups can be ahead of each other, if an emptied cluster has overtaken the original's
-        revision, but not that of a sharded space.
-        """
-        ours, theirs = self.sharded_revisions, other.sharded_revisions
-        is_space_ahead = any(ours[space] > theirs[space] for space in ours.keys() & theirs.keys())
-        return is_space_ahead or self.rank > other.rank
+        if self.lineage == other.lineage:
+            return self.position < other.position
+        is_same_cluster = self.header.cluster_id == other.header.cluster_id
+        return is_same_cluster and 0 < self.header.time_ms <= other.header.restored_time_ms
 
 
-def list_backups(location: Location, prefix: str = "") -> list[Listed]:
-    """Return the backups whose names start with `prefix`, ordered by rank and date."""
-    sizes = {
-        name: size
-        for name, size in location.sizes().items()
-        if name.startswith(prefix) and name.endswith(SUFFIX)
-    }
+def list_backups(location: Location) -> list[Listed]:
+    """Return a location's backups, ordered by date."""
+    sizes = {name: size for name, size in location.sizes().items() if name.endswith(SUFFIX)}
     with ThreadPoolExecutor(PARALLEL_READS) as pool:
         found = [each for each in pool.map(partial(_peek, location), sizes, sizes.values()) if each]
-    # Dates break ties, because files that were collected from several hosts have unrelated numbers.
-    return sorted(found, key=lambda each: (each.rank, each.created_at, each.name))
+    return sorted(found, key=lambda each: (each.header.time, each.name))
 
 
 def _peek(location: Location, name: str, size: int) -> Listed | None:
     read, path = partial(location.read, name), location.path_of(name)
-    listed = Listed(name)
+    match = _NAME.fullmatch(name)
+    listed = Listed(name, BackupHeader("", "", 0, created_at=match["time"] if match else ""))
     try:
         listed = Listed(name, *peek_header(read, size, path))
         return listed._replace(summary=peek_summary(read, size, path))
@@ -119,73 +90,80 @@ def _peek(location: Location, name: str, size: int) -> Listed | None:
         return listed._replace(problem=str(error))
 
 
-def choose_newest(backups: list[Listed]) -> Listed:
-    """Return the backup with the newest data, given some of `list_backups` in their order.
+def latest_of_each_lineage(backups: list[Listed]) -> list[Listed]:
+    """Return the last backup of each lineage, among those whose header is readable."""
+    ordered = sorted(backups, key=lambda each: each.position)
+    latest = {each.lineage: each for each in ordered if each.fingerprint}
+    return [each for each in backups if each in latest.values()]
+
+
+def choose_newest(backups: list[Listed]) -> Listed | None:
+    """Return the backup that has all the others in its past, or None if no single one does.
 
     Raises:
-        BackupError: It is damaged, or only the user can tell which one it is.
+        BackupError: It is damaged, or a file whose header is unreadable may be as new.
     """
-    if len({each.header.cluster_id for each in backups if each.header}) > 1:
-        raise BackupError("the location has backups of several clusters")
-    intact = [each for each in backups if not each.problem]
-    if not intact:
+    known = [each for each in backups if each.fingerprint]
+    if not known:
         raise BackupError(backups[-1].problem)
-    newest = _last_that_lacks_nothing(intact)
-    for each in reversed(backups):
-        if each.problem and _may_be_as_new(each, newest):
+    candidates = [
+        latest
+        for latest in latest_of_each_lineage(known)
+        if all(each is latest or each.is_in_past_of(latest) for each in known)
+    ]
+    if len(candidates) != 1:
+        return None
+    (newest,) = candidates
+    for each in backups:
+        if each.problem and (each is newest or _may_be_as_new(each, newest)):
             raise BackupError(each.problem)
     return newest
 
 
-def _last_that_lacks_nothing(backups: list[Listed]) -> Listed:
-    for candidate in reversed(backups):
-        if not any(each.is_ahead_of(candidate) for each in backups):
-            return candidate
-    raise BackupError(
-        "no backup has the highest revision in every space, so the cluster may have lost its data"
-        " between two of them"
-    )
-
-
-def _may_be_as_new(damaged: Listed, newest: Listed) -> bool:
-    if damaged.header and newest.header and damaged.header.revision != newest.header.revision:
-        return damaged.header.revision > newest.header.revision
-    is_numbered_later = damaged.sequence > newest.sequence > 0
-    return is_numbered_later or damaged.created_at >= newest.created_at
+def _may_be_as_new(file: Listed, newest: Listed) -> bool:
+    is_numbered_later = _sequence_in(file.name) > _sequence_in(newest.name) > 0
+    return not file.fingerprint and (is_numbered_later or file.header.time >= newest.header.time)
 
 
 class Pruned(NamedTuple):
-    """The result of deleting old backups: the deleted files, and why any others were skipped."""
+    """The paths of the backups that a run has deleted, and the files that it has had to keep."""
 
     deleted: list[str]
-    skipped: list[str]  # for each file that was neither counted nor deleted, the reason
+    damaged: list[str]  # the problem of each
+    diverged: list[str]  # the paths of those with the cluster's ID that are not in its past
 
 
 class NewBackup:
-    """Adds the backup with this header to a location, and prunes its cluster's older ones.
+    """Adds one backup to a location, and prunes its past.
+
+    Create this before the backup reads the cluster, so that it can tell concurrent runs' files
+    from those that were already there.
 
     Attributes:
         name: The file's name, once `add` has begun.
     """
 
-    def __init__(self, location: Location, header: BackupHeader) -> None:
+    def __init__(self, location: Location) -> None:
         self._location = location
-        self._header = header
-        self._prefix = re.sub(r"[^\w-]", "_", f"{header.cluster}-{header.cluster_id}")
+        self._existing: set[str] = set()
+        with suppress(FileNotFoundError):  # `add` creates a missing directory
+            self._existing = set(location.sizes())
+        self._prefix = ""
         self.name = ""
 
     @contextmanager
-    def add(self, verify: Verify = BackupReader.verify) -> Iterator[BinaryIO]:
+    def add(self, header: BackupHeader, verify: Verify = BackupReader.verify) -> Iterator[BinaryIO]:
         """Yield a temporary file, which is checked with `verify` and stored when the block ends.
 
         Raises:
             BackupError: Another backup has locked the location, or the file is corrupt.
         """
+        self._prefix = _prefix_of(header)
         with self._location.stage(self._prefix) as output:
             sequence = self._last_sequence() + 1
             # Without a lock, two hosts can choose the same number in the same second.
             unique = "" if self._location.has_lock else f"-{secrets.token_hex(4)}"
-            self.name = f"{self._prefix}-{sequence:06}-{_timestamp(self._header)}{unique}{SUFFIX}"
+            self.name = f"{self._prefix}-{sequence:06}-{_timestamp(header)}{unique}{SUFFIX}"
             yield output
             try:
                 self._location.publish(output, self.name, verify)
@@ -194,54 +172,70 @@ class NewBackup:
                 if self._last_sequence() < sequence:
                     raise
 
-    def prune(self, keep: int, keep_daily: int = 0) -> Pruned:
-        """Delete all but the newest `keep` backups, and the last ones of `keep_daily` days.
+    def prune(self, keep: int = 0, keep_daily: int = 0) -> Pruned:
+        """Delete the new backup's past, except for what `_expired` keeps. Call this after `add`.
 
-        Call this after `add`. Only backups that precede the new one are deleted, and all hosts
-        agree on the order, so concurrent runs cannot delete each other's.
-
-        Two kinds of file are neither deleted nor counted: those that are truncated or unreadable,
-        and those that are ahead of the new backup. The cluster has then lost data, which may
-        survive only in that file.
+        If both arguments are 0, nothing is deleted. No two backups of a lineage are in each other's
+        past, so concurrent runs cannot delete each other's. Files that are damaged or were renamed
+        are neither counted nor deleted.
         """
-        backups = list(filter(self._is_own, list_backups(self._location, self._prefix)))
-        backups.sort(key=lambda each: (each.rank, each.sequence))
-        pruned = Pruned([], [each.problem for each in backups if each.problem])
-        backups = [each for each in backups if not each.problem]
-        new = next((each for each in backups if each.name == self.name), None)
-        if new is None:
+        backups = list_backups(self._location)
+        damaged = [each.problem for each in backups if each.problem and self._is_own(each)]
+        pruned = Pruned([], damaged, [])
+        intact = [each for each in backups if not each.problem]
+        new = next((each for each in intact if each.name == self.name), None)
+        if new is None:  # a later run has pruned it
             return pruned
-        for each in backups:
-            if each.sequence < new.sequence and each.is_ahead_of(new):
-                path = self._location.path_of(each.name)
-                pruned.skipped.append(f"{path} has a higher revision than the cluster")
-        older = [each for each in backups[: backups.index(new)] if not each.is_ahead_of(new)]
-        for each in _expired([new, *reversed(older)], keep, keep_daily):
-            self._location.delete(each.name)
-            pruned.deleted.append(self._location.path_of(each.name))
+        past = []
+        for each in intact:
+            if each.is_in_past_of(new):
+                past.append(each)
+            elif each.header.cluster_id == new.header.cluster_id and each.name in self._existing:
+                pruned.diverged.append(self._location.path_of(each.name))
+        if keep or keep_daily:
+            for each in _expired(new, list(filter(self._is_own, past)), keep, keep_daily):
+                self._location.delete(each.name)
+                pruned.deleted.append(self._location.path_of(each.name))
         return pruned
 
     def _last_sequence(self) -> int:
-        files = map(Listed, self._location.sizes())
-        return max((each.sequence for each in files if self._is_own(each)), default=0)
+        names = (name for name in self._location.sizes() if name.startswith(f"{self._prefix}-"))
+        return max(map(_sequence_in, names), default=0)
 
     def _is_own(self, file: Listed) -> bool:
         """Return whether `add` has named this file for this cluster, and nobody has replaced it."""
         match = _NAME.fullmatch(file.name)
-        if not match or match["prefix"] != self._prefix:
+        prefix = _prefix_of(file.header) if file.fingerprint else self._prefix
+        if not match or not match["prefix"] == prefix == self._prefix:
             return False
-        if file.header is None:
-            return True
-        is_same_cluster = file.header.cluster_id == self._header.cluster_id
-        return is_same_cluster and match["time"] == _timestamp(file.header)
+        return match["time"] == _timestamp(file.header)
 
 
-def _expired(newest_first: list[Listed], keep: int, keep_daily: int) -> list[Listed]:
+def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> list[Listed]:
+    """Return the backups in `past`, which is ordered by date, that are no longer needed.
+
+    The newest `keep` stay, and the last ones of `keep_daily` days. If one of those lacks a space,
+    the newest backup that has the space stays too.
+    """
+    # The sort is stable, so the other lineages stay in the order of their dates.
+    past = sorted(past, key=lambda each: each.position if each.lineage == new.lineage else ())
+    newest_first = [new, *reversed(past)]
     last_of_day: dict[date, Listed] = {}
     for each in newest_first:
-        last_of_day.setdefault(each.created_at.date(), each)
-    daily = list(last_of_day.values())[:keep_daily]
-    return [each for each in newest_first[keep:] if each not in daily]
+        last_of_day.setdefault(each.header.time.date(), each)
+    kept = [new, *newest_first[:keep], *list(last_of_day.values())[:keep_daily]]
+    for space in {name for each in kept for name in each.summary.without}:
+        kept += [each for each in newest_first if each.summary.has_space(space)][:1]
+    return [each for each in newest_first if each not in kept]
+
+
+def _sequence_in(name: str) -> int:
+    match = _NAME.fullmatch(name)
+    return int(match["sequence"]) if match else 0  # a user has named the file
+
+
+def _prefix_of(header: BackupHeader) -> str:
+    return re.sub(r"[^\w-]", "_", f"{header.cluster}-{header.cluster_id}")
 
 
 def _timestamp(header: BackupHeader) -> str:

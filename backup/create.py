@@ -18,7 +18,7 @@ from ..client import (
     op,
 )
 from ..client.bulk import STALL_S, BulkClerk, OnWait
-from ..kv.clerk.op.admin import list_regions, record_backup
+from ..kv.clerk.op.admin import backup_record, list_regions, record_backup
 from ..kv.clerk.op.pagination import Paginator
 from ..kv.commands.backups import RegionCut
 from ..kv.commands.regions import CatalogPage
@@ -26,6 +26,7 @@ from ..kv.commands.spaces import ListedSpace, ListSpaces
 from ..messages.access import USERS
 from ..messages.client import LINEARIZABLE, Status
 from ..messages.codec import INTEGER_MAX
+from ..messages.meta import BackupRecord
 from .cut import cut_of, retain_unsharded, retaining
 from .file import (
     DEFAULT_SPACE,
@@ -100,7 +101,8 @@ class Backup:
                 reports its status.
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
-        revision, spaces = self._take_cut(clerk, without)
+        self._without = set(without)
+        revision, spaces, record = self._take_cut(clerk, without)
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
         if unknown := set(without).difference(space.name for space in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
@@ -124,9 +126,17 @@ class Backup:
             pass
         except PermissionDenied:
             self.lacks_users = True
-        nodes = _responding_nodes(clerk)
+        nodes = _serving_nodes(clerk)
         node = next(iter(nodes.values()))
-        self.header = BackupHeader(node.cluster_id, node.cluster, revision, created_at)
+        self.header = BackupHeader(
+            node.cluster_id,
+            node.cluster,
+            revision,
+            created_at,
+            node.lineage,
+            self._clock_ms,
+            record.restored_time_ms,
+        )
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
         self._is_fast = fast
@@ -134,14 +144,19 @@ class Backup:
 
     def _take_cut(
         self, clerk: Clerk, without: Collection[bytes]
-    ) -> tuple[int, tuple[ListedSpace, ...]]:
-        """Note every region's revision and clock. Return the cluster's revision and its spaces."""
+    ) -> tuple[int, tuple[ListedSpace, ...], BackupRecord]:
+        """Note every region's revision and clock. Return the revision, spaces and record."""
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         reads = [op.in_space("", read) for read in reads]
         names: list[bytes] = []
         timeout = CUT_S
         while True:
-            requests = [*reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
+            requests = [
+                *reads,
+                backup_record(),
+                list_regions(after=INTEGER_MAX),
+                *map(cut_of, names),
+            ]
             try:
                 result = clerk.txn(then=requests, timeout=timeout if names else None)
             except NoSuchSpace:  # it has just been dropped
@@ -159,6 +174,7 @@ class Backup:
             page: op.Page[bytes] = next(results)
             spaces: tuple[ListedSpace, ...] = next(results)
             self._clock_ms: int = next(results)
+            record: BackupRecord = next(results)
             catalog: CatalogPage = next(results)
             excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
             sharded = [
@@ -167,7 +183,7 @@ class Backup:
             if sharded == names:
                 self._unread = dict(zip(names, results, strict=True))
                 retain_unsharded(clerk, page.revision)
-                return page.revision, spaces
+                return page.revision, spaces, record
             names = sharded
 
     def count(self) -> int:
@@ -199,11 +215,11 @@ class Backup:
                 for entries in _split_into_blocks(read(clerk, name)):
                     writer.add(BackupBlock(name, None, entries))
                     on_progress(len(entries))
-        return writer.finish(self._sharded)
+        return writer.finish(self._sharded, self._without)
 
     def record(self, clerk: Clerk) -> None:
         """Record in the cluster that this backup has succeeded. This changes no key or revision."""
-        clerk.call(record_backup((self.header.created_at_us or 0) // 1000))
+        clerk.call(record_backup(self.header.time_ms))
 
     def _revision_of(self, space: bytes) -> int:
         return self._users_revision if space == USERS else self.header.revision
@@ -272,10 +288,11 @@ class Backup:
             yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
 
 
-def _responding_nodes(clerk: Clerk) -> dict[str, Status]:
+def _serving_nodes(clerk: Clerk) -> dict[str, Status]:
     for timeout in STATUS_TIMEOUTS_S:
         statuses = clerk.admin.statuses(timeout=timeout)
-        if nodes := {address: status for address, status in statuses.items() if status}:
+        nodes = {address: each for address, each in statuses.items() if each and each.lineage}
+        if nodes:
             return nodes
     raise BackupError("no node reported its status in time: try again")
 

@@ -1,6 +1,6 @@
 """The backup file format: a header, blocks of keys, and a summary.
 
-    "kvorum backup 1" and a newline
+    "kvorum backup 2" and a newline
     frames of: kind, length, CRC-32, zstd-compressed payload
 
 The CRC covers the kind, the length and the payload. The last frame is the summary, which starts
@@ -25,7 +25,10 @@ from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 from ..version import __version__
 
-MAGIC, VERSION = b"kvorum backup ", b"1\n"
+MAGIC, VERSION = b"kvorum backup ", b"2\n"
+
+PRERELEASE_VERSION = b"1\n"
+"""Such a file lacks the fields of the header and the summary that have defaults."""
 
 FRAME_BYTES_MAX = VALUE_BYTES_LIMIT + 1024 * 1024
 """A larger frame is rejected before it is read or decompressed."""
@@ -66,6 +69,9 @@ class BackupHeader(NamedTuple):
     cluster: str  # the cluster's name
     revision: int
     created_at: str  # ISO 8601, UTC
+    lineage: int = 0  # differs after each bootstrap or recovery
+    clock_ms: int = 0  # the replicated clock, which orders the backups of one lineage
+    restored_time_ms: int = 0  # the date of the backup that filled the cluster; 0 if none did
 
     @property
     def created_at_us(self) -> int | None:
@@ -74,6 +80,11 @@ class BackupHeader(NamedTuple):
             return round(datetime.fromisoformat(self.created_at).timestamp() * 1e6)
         except ValueError:
             return None
+
+    @property
+    def time_ms(self) -> int:
+        """`created_at` in Unix milliseconds, or 0 if it is malformed."""
+        return (self.created_at_us or 0) // 1000
 
     @property
     def time(self) -> datetime:
@@ -120,11 +131,15 @@ class BackupSummary(NamedTuple):
     spaces: tuple[SpaceSummary, ...]  # starting with the default space
     leased: int  # keys that are attached to a lease
     expiring: int  # keys that have a TTL or a lease
+    without: tuple[bytes, ...] = ()  # the cluster's spaces that were left out
 
     @property
     def keys(self) -> int:
         """The total number of keys in the backup."""
         return sum(space.keys for space in self.spaces)
+
+    def has_space(self, name: bytes) -> bool:
+        return any(space.name == name for space in self.spaces)
 
 
 class BackupError(Exception):
@@ -172,14 +187,17 @@ class BackupWriter:
         self._expiring += sum(entry.ttl_ms > 0 for entry in items)
         self._write_frame(BLOCK, msgpack.packb(block))
 
-    def finish(self, sharded: Mapping[bytes, ShardingSummary] | None = None) -> BackupSummary:
+    def finish(
+        self, sharded: Mapping[bytes, ShardingSummary] | None = None, without: Iterable[bytes] = ()
+    ) -> BackupSummary:
         """Write the summary that ends the backup file, and return that summary.
 
-        `sharded` describes the sharded spaces by name.
+        `sharded` describes the sharded spaces by name, and `without` names the excluded spaces.
         """
         for name, sharding in (sharded or {}).items():
             self._spaces[name] = self._spaces[name]._replace(sharding=sharding)
-        summary = BackupSummary(tuple(self._spaces.values()), self._leased, self._expiring)
+        spaces = tuple(self._spaces.values())
+        summary = BackupSummary(spaces, self._leased, self._expiring, tuple(sorted(without)))
         self._write_frame(SUMMARY, self._digest.digest() + msgpack.packb(summary))
         return summary
 
@@ -334,7 +352,7 @@ class _FrameReader:
         self._file.seek(len(signature))
         if not signature.startswith(MAGIC):
             raise BackupError(f"{self._name} is not a backup")
-        if signature != MAGIC + VERSION:
+        if signature not in (MAGIC + VERSION, MAGIC + PRERELEASE_VERSION):
             found = signature.removeprefix(MAGIC).decode(errors="replace").strip()
             raise BackupError(
                 f"{self._name} has the unsupported format version {found}, but Kvorum {__version__}"
@@ -343,13 +361,13 @@ class _FrameReader:
         frame = self.read_frame()
         if frame.kind != HEADER:
             raise self.corrupt("the header is missing")
-        header = BackupHeader._make(_decode(self.decompress(frame)))
+        header = BackupHeader(*_decode(self.decompress(frame)))
         return header, frame.crc or 1  # 0 means no backup
 
     def decode_summary(self, frame: _Frame) -> BackupSummary:
         try:
-            spaces, leased, expiring = _decode(self.decompress(frame)[_DIGEST_BYTES:])
-            return BackupSummary(tuple(map(_decode_space, spaces)), leased, expiring)
+            spaces, *fields = _decode(self.decompress(frame)[_DIGEST_BYTES:])
+            return BackupSummary(tuple(map(_decode_space, spaces)), *fields)
         except (TypeError, ValueError):
             raise self.corrupt("the summary is malformed") from None
 

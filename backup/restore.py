@@ -106,7 +106,7 @@ def _is_unchanged(clerk: Clerk, backup: BackupReader, space: bytes) -> bool:
 def _close(clerk: Clerk, backup: BackupReader) -> None:
     revision = to_long_clock(steps.fresh_revision(clerk, backup))
     try:
-        clerk.call(begin_restore(backup.fingerprint, revision))
+        clerk.call(begin_restore(backup.fingerprint, revision, backup.header.time_ms))
     except NotApplied as error:
         if error.code is ErrorCode.NOT_EMPTY:
             raise BackupError(NOT_EMPTY) from None

@@ -338,6 +338,7 @@ class Status(NamedTuple):
     key_generation: Natural = 0  # of the cluster key in use
     key_fingerprint: str = ""  # of its newest secret
     slowness: str = ""  # what has made the node lengthen its timeouts; empty if nothing has
+    lineage: Natural = 0  # as in `Welcome`; 0 while the node cannot serve
 
 
 class BootstrapRequest(NamedTuple):

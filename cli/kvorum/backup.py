@@ -58,6 +58,12 @@ RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 
 RUN_STOPPED = "only complete backups were kept. Repeat the command to take another"
 
+DIVERGED = (
+    "the files below have this cluster's ID, but it does not descend from them, so they are not"
+    " deleted. Either another cluster has the same cluster.key, or this one was emptied or set"
+    " back. Find out which side has the right data, and move the other side's backups away:"
+)
+
 _fast_option = click.option(
     "--fast", is_flag=True, help="Read ahead even while clients are writing."
 )
@@ -168,8 +174,8 @@ def run(
 
     LOCATION is a directory, or a bucket's URL: s3://BUCKET/PATH, gs://... or az://...
 
-    Only backups that this command made of the same cluster are deleted, and only after the new one
-    has been verified.
+    Only backups that this command made, and from which the cluster descends, are deleted, and only
+    after the new one has been verified.
     """
     if Path(path_or_url) == STANDARD_STREAM:
         raise ConfigError("LOCATION cannot be `-`: use `kvorum backup create -` for a pipe")
@@ -216,7 +222,6 @@ def inspect(file_or_location: str, before: datetime | None) -> None:
         return
     with open_backup(file_or_location, before) as reader:
         header, summary = reader.header, reader.summary
-    cluster_id, cluster, revision, _ = header
     table = format_table(
         ("SPACE", "KEYS", "BYTES", "HISTORY", "MAX VALUE"),
         [
@@ -235,9 +240,8 @@ def inspect(file_or_location: str, before: datetime | None) -> None:
             regions = len(space.sharding.boundaries) + 1
             name = display_name(space)
             table += f"\n{name} is sharded; regions, each at its own revision: {regions:,}"
-    title = (
-        f"cluster {cluster} (ID {cluster_id}) at revision {revision:,}, {describe_backup(reader)}"
-    )
+    cluster = f"cluster {header.cluster} (ID {header.cluster_id})"
+    title = f"{cluster} at revision {header.revision:,}, {describe_backup(reader)}"
     report(f"{title}\n{table}", stderr=False, done=True, **backup_fields(header, summary))
 
 
@@ -251,7 +255,7 @@ def inspect(file_or_location: str, before: datetime | None) -> None:
 def verify(file_or_location: str, before: datetime | None) -> None:
     """Read a whole backup and check its integrity.
 
-    In a directory or a bucket, this checks the backup with the newest data, as a restore would.
+    In a directory or a bucket, this checks the newest backup, as a restore would.
     """
     started = time.monotonic()
     with verified_backup(file_or_location, before) as reader:
@@ -265,11 +269,11 @@ def _report_location(location: Location, before: datetime | None) -> None:
     rows = []
     for each in backups:
         row: dict[str, object] = {"file": location.path_of(each.name)}
-        if each.header and each.summary:
-            row |= backup_fields(each.header, each.summary)
-        else:
+        if each.problem:
             row["problem"] = each.problem
             warn(each.problem)
+        else:
+            row |= backup_fields(each.header, each.summary)
         rows.append(row)
     report(format_backups(location, backups), backups=rows)
 
@@ -315,26 +319,28 @@ def _add_backup(
     keep_daily: int | None = None,
 ) -> None:
     started = time.monotonic()
+    new = NewBackup(location)
     with BulkClerk(target, wait_reporter()) as clerk:
         job = start(clerk)
-        new = NewBackup(location, job.header)
         with _before_termination(location.discard):
-            summary = _write(job, new.add(verify_backup), str(location))
+            summary = _write(job, new.add(job.header, verify_backup), str(location))
         _record(job, clerk)
     created = location.path_of(new.name)
     try:
-        deleted, skipped = new.prune(keep or 1, keep_daily or 0) if keep or keep_daily else ([], [])
+        pruned = new.prune(keep or 0, keep_daily or 0)
     except OSError as error:
         raise OperationError(
-            f"created {created}, but cannot delete old backups: {describe_error(error)}"
+            f"created {created}, but cannot read or delete old backups: {describe_error(error)}"
         ) from None
     details = f"\ncreated and verified {created}"
-    details += "".join(f"\ndeleted {file}" for file in deleted)
-    files = {"file": created, "deleted": deleted}
+    details += "".join(f"\ndeleted {file}" for file in pruned.deleted)
+    files = {"file": created, "deleted": pruned.deleted}
     report_backup("backed up", job.header, summary, started, details, files)
     _warn_of_limitations(job)
-    for reason in skipped:
-        warn(f"{reason}. It does not count toward --keep: delete it if you do not need it")
+    for problem in pruned.damaged:
+        warn(f"{problem}. It does not count toward --keep: delete it if you do not need it")
+    if pruned.diverged:
+        warn("\n".join([DIVERGED, *pruned.diverged]))
 
 
 def _repeat(back_up: Callable[[], None], interval_s: float) -> None:

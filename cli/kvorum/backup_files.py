@@ -26,10 +26,19 @@ def report_backup(
     elapsed = time.monotonic() - started
     message = (
         f"{action} {summary.keys:,} keys of cluster {header.cluster} at revision"
-        f" {header.revision:,} in {elapsed:,.1f} s"
+        f" {header.revision:,} in {elapsed:,.1f} s{describe_omissions(summary)}"
     )
     fields = {**backup_fields(header, summary), **(files or {})}
     report(message + details, done=True, stderr=stderr, seconds=round(elapsed, 3), **fields)
+
+
+def describe_omissions(summary: BackupSummary) -> str:
+    """Return a clause that names the spaces that a backup left out, or "" if it is complete."""
+    return "".join(f", without space {name}" for name in omitted_spaces(summary))
+
+
+def omitted_spaces(summary: BackupSummary) -> list[str]:
+    return [name.decode(errors="replace") for name in summary.without]
 
 
 def display_name(space: SpaceSummary) -> str:
@@ -56,4 +65,10 @@ def _space_fields(space: SpaceSummary) -> dict[str, object]:
 
 def backup_fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
     spaces = list(map(_space_fields, summary.spaces))
-    return {**header._asdict(), "keys": summary.keys, "leased": summary.leased, "spaces": spaces}
+    return {
+        **header._asdict(),
+        "keys": summary.keys,
+        "leased": summary.leased,
+        "spaces": spaces,
+        "without": omitted_spaces(summary),
+    }

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from ...backup.catalog import SUFFIX, Listed, choose_newest, list_backups
+from ...backup.catalog import SUFFIX, Listed, choose_newest, latest_of_each_lineage, list_backups
 from ...backup.file import BackupError, BackupReader
 from ...backup.location import Location, is_bucket_url, open_location
 from ...config import ConfigError
@@ -15,7 +15,9 @@ from ...messages.meta import BackupRecord
 from ..durations import UNITS
 from ..files import STANDARD_STREAM, seekable_input
 from ..output import format_table, warn
-from .backup_files import verify_backup
+from .backup_files import describe_omissions, verify_backup
+
+DIVERGED = "the backups are of several lineages, and none descends from all the others"
 
 
 def check_path_or_url(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:
@@ -86,18 +88,16 @@ def verified_backup(
     location = open_location(source)
     backups = backups_in(location, before)
     unfinished = record.restore_fingerprint if record and record.is_restoring else None
-    begun = [each for each in backups if each.header and each.fingerprint == unfinished]
+    begun = [each for each in backups if unfinished and each.fingerprint == unfinished]
+    with _listing_on_error(location, backups):
+        chosen = choose_newest(begun or backups)
+    if chosen is None:
+        raise _with_choices(DIVERGED, location, latest_of_each_lineage(backups))
     with ExitStack() as stack:
-        try:
-            chosen = choose_newest(begun or backups)
+        with _listing_on_error(location, backups):
             path = location.path_of(chosen.name)
             reader = BackupReader(stack.enter_context(location.open(chosen.name)), path)
             _announce_and_verify(reader)
-        except BackupError as error:
-            raise BackupError(
-                f"{error}. Name one of these files, or look further back with --before:\n"
-                + format_backups(location, backups)
-            ) from None
         _warn_of_ignored(begun or backups, chosen)
         yield reader
 
@@ -123,7 +123,7 @@ def backups_in(location: Location, before: datetime | None) -> list[Listed]:
         raise BackupError(f"{location} has no backups: their names must end in {SUFFIX}")
     if before is None:
         return backups
-    earlier = [each for each in backups if each.created_at < before]
+    earlier = [each for each in backups if each.header.time < before]
     if not earlier:
         raise BackupError(
             f"{location} has no backups from before {before.isoformat()}, only these:\n"
@@ -135,21 +135,36 @@ def backups_in(location: Location, before: datetime | None) -> list[Listed]:
 def format_backups(location: Location, backups: list[Listed]) -> str:
     rows = [
         (
-            _format_time(each.created_at),
-            _format_age(each.created_at),
-            each.header.cluster_id if each.header else "?",
-            each.header.revision if each.header else "?",
-            each.summary.keys if each.summary else "unreadable",
+            _format_time(each.header.time),
+            _format_age(each.header.time),
+            each.header.cluster_id if each.fingerprint else "?",
+            f"{each.header.lineage:08x}" if each.fingerprint else "?",
+            "unreadable" if each.problem else each.summary.keys,
             location.path_of(each.name),
+            describe_omissions(each.summary).removeprefix(", "),
         )
         for each in backups
     ]
-    return format_table(("CREATED", "AGE", "CLUSTER", "REVISION", "KEYS", "FILE"), rows)
+    return format_table(("CREATED", "AGE", "CLUSTER", "LINEAGE", "KEYS", "FILE", ""), rows)
 
 
 def describe_backup(reader: BackupReader) -> str:
     time = reader.header.time
-    return f"created {_format_time(time)} ({_format_age(time)}), with {reader.summary.keys:,} keys"
+    contents = f"{reader.summary.keys:,} keys{describe_omissions(reader.summary)}"
+    return f"created {_format_time(time)} ({_format_age(time)}), with {contents}"
+
+
+def _with_choices(problem: str, location: Location, backups: list[Listed]) -> BackupError:
+    advice = "Name one of these files, or look further back with --before"
+    return BackupError(f"{problem}. {advice}:\n{format_backups(location, backups)}")
+
+
+@contextmanager
+def _listing_on_error(location: Location, backups: list[Listed]) -> Iterator[None]:
+    try:
+        yield
+    except BackupError as error:
+        raise _with_choices(str(error), location, backups) from None
 
 
 def _announce_and_verify(reader: BackupReader) -> None:
@@ -161,9 +176,9 @@ def _warn_of_ignored(backups: list[Listed], chosen: Listed) -> None:
     for each in backups:
         if each.problem:
             warn(f"ignored: {each.problem}")
-    latest = max(backups, key=lambda each: each.created_at)
-    if latest.created_at > chosen.created_at:
-        warn(f"ignored: {latest.name} has a later date, but not the newest data")
+    latest = max(backups, key=lambda each: each.header.time)
+    if latest.header.time > chosen.header.time:
+        warn(f"ignored: {latest.name} has a later date, but is behind on the cluster's own clock")
 
 
 def _format_time(time: datetime) -> str:

@@ -92,7 +92,7 @@ def restore(  # noqa: PLR0913 - one for each option
 ) -> None:
     """Restore a backup, or some of its keys.
 
-    From a directory or a bucket, this takes the backup with the newest data.
+    From a directory or a bucket, this takes the newest backup.
 
     The whole backup needs a running, empty cluster. With --space, --prefix or --region, the cluster
     keeps serving, and nothing is deleted. An interrupted restore resumes if you run it again. The

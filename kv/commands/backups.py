@@ -111,13 +111,15 @@ class RecordRestore(NamedTuple):
 class BeginRestore(NamedTuple):
     """Close an empty cluster to all sessions but those of a restore, until `RecordRestore`.
 
-    The fields are those of `RecordRestore`. Returns False if this restore has already begun. Fails
-    with NOT_EMPTY if the cluster has keys or spaces, and with IMPORTING if it is closed for other
-    work. The fingerprint 0 closes a new cluster for whichever restore begins first.
+    `time_ms` is the backup's date, and the other fields are those of `RecordRestore`. Returns False
+    if this restore has already begun. Fails with NOT_EMPTY if the cluster has keys or spaces, and
+    with IMPORTING if it is closed for other work. The fingerprint 0 closes a new cluster for
+    whichever restore begins first.
     """
 
     fingerprint: int
     revision: int
+    time_ms: int = 0
 
     @property
     def is_finished(self) -> int:

@@ -246,7 +246,7 @@ class AdminActions(Protocol):
         If `node` is 0, the leader picks its successor.
         """
 
-    def begin_restore(self, fingerprint: int, revision: int) -> bool:
+    def begin_restore(self, fingerprint: int, revision: int, time_ms: int) -> bool:
         """Close an empty cluster for a restore. Return False if that restore has already begun."""
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:

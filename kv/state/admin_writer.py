@@ -119,10 +119,17 @@ class AdminWriter:
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
         self._txn.check_open()
-        record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
+        previous = self._txn.backups
+        record = BackupRecord(
+            previous.backup_time_ms,
+            fingerprint,
+            revision,
+            is_finished,
+            restored_time_ms=previous.restored_time_ms,
+        )
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
 
-    def begin_restore(self, fingerprint: int, revision: int) -> bool:
+    def begin_restore(self, fingerprint: int, revision: int, time_ms: int) -> bool:
         txn = self._txn
         if txn.backups.is_restoring and txn.backups.restore_fingerprint == fingerprint:
             return False
@@ -133,7 +140,11 @@ class AdminWriter:
         if spaces or self._machine.keyspaces[DEFAULT_SPACE.database].live_keys:
             raise Rejected(ErrorCode.NOT_EMPTY)
         record = BackupRecord(
-            txn.backups.backup_time_ms, fingerprint, revision, closed_by=ClosedBy.RESTORE
+            txn.backups.backup_time_ms,
+            fingerprint,
+            revision,
+            closed_by=ClosedBy.RESTORE,
+            restored_time_ms=time_ms,
         )
         txn.update_catalog(txn.catalog._replace(backups=record))
         return True

@@ -4,14 +4,17 @@ from random import Random
 
 import pytest
 
-from kvorum.backup.catalog import NewBackup, list_backups
+from kvorum.backup.catalog import NewBackup, choose_newest, list_backups
 from kvorum.backup.directory import Directory
 from kvorum.backup.file import BackupBlock, BackupError, BackupWriter, ShardingSummary
 from tests.backup.files import add, header, names_in
 
 
 def test_the_newest_backups_are_kept_although_the_clock_jumps_back(tmp_path):
-    added = [add(tmp_path, f"{year}-01-01") for year in (2040, 2030, 2030, 2020)]
+    added = [
+        add(tmp_path, f"{year}-01-01", clock_ms=clock)
+        for clock, year in enumerate((2040, 2030, 2030, 2020))
+    ]
 
     added[-1].prune(2)
 
@@ -34,7 +37,7 @@ def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(tmp_path
     (tmp_path / oldest.name.replace("000001", "000000")).symlink_to(intact)
     newest, before = add(tmp_path), set(tmp_path.iterdir())
 
-    deleted, (reason,) = newest.prune(2)
+    deleted, (reason,), _ = newest.prune(2)
 
     assert deleted == [str(oldest)]
     assert set(tmp_path.iterdir()) == before - {oldest}
@@ -42,37 +45,54 @@ def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(tmp_path
 
 
 @pytest.mark.parametrize(
-    ("original", "emptied"),
-    [
-        ({"revision": 500}, {}),
-        ({"orders": 500}, {}),
-        ({"orders": 500}, {"revision": 9, "orders": 1}),
-    ],
+    "later", [{"lineage": 2, "clock_ms": 900}, {"clock_ms": 5}], ids=["emptied", "disks set back"]
 )
-def test_backups_of_an_emptied_cluster_do_not_displace_those_with_its_data(
-    tmp_path, original, emptied
-):
-    with_data = add(tmp_path, **original)
-    add(tmp_path, **emptied)
-    newest = add(tmp_path, **emptied)
+def test_a_backup_that_is_not_in_the_past_is_kept_and_reported(tmp_path, later):
+    original = add(tmp_path, clock_ms=500)
+    add(tmp_path, cluster_id="bb")
 
-    (reason,) = newest.prune(1).skipped
+    pruned = add(tmp_path, "2020-01-02", revision=10**12, **later).prune(1)
 
-    assert names_in(tmp_path) == {with_data.name, newest.name}
-    assert with_data.name in reason
+    assert pruned == ([], [], [str(tmp_path / original.name)])
 
 
-def test_after_a_restore_the_backups_of_the_emptied_cluster_are_deleted_first(tmp_path):
-    with_data, _, restored = (add(tmp_path, revision=revision) for revision in (500, 1, 10**12))
+def test_a_backup_that_a_concurrent_run_has_added_is_not_reported(tmp_path):
+    slow = NewBackup(Directory(tmp_path))
+    add(tmp_path, clock_ms=2)
+    with slow.add(header(clock_ms=1)) as output:
+        BackupWriter(output, header(clock_ms=1)).finish()
 
-    restored.prune(2)
+    assert slow.prune(1) == ([], [], [])
 
-    assert names_in(tmp_path) == {with_data.name, restored.name}
+
+def test_a_site_that_is_lost_again_and_again_piles_up_no_files(tmp_path):
+    add(tmp_path, "2020-01-01", lineage=0, revision=9)  # a prerelease file
+    for day in range(2, 7):
+        restored = choose_newest(list_backups(Directory(tmp_path)))
+        assert restored and restored.header.time.day == day - 1
+        new = add(tmp_path, f"2020-01-0{day}", lineage=day, restored=f"2020-01-0{day - 1}")
+
+        assert not new.prune(2).diverged
+        assert names_in(tmp_path) == {restored.name, new.name}
+
+
+def test_partial_backups_do_not_push_out_the_last_one_that_has_their_spaces(tmp_path):
+    add(tmp_path)
+    complete = add(tmp_path)
+    add(tmp_path, without=[b"orders"])
+    partial = add(tmp_path, without=[b"orders"])
+
+    partial.prune(1)
+    assert names_in(tmp_path) == {complete.name, partial.name}
+
+    other = add(tmp_path, without=[b"cache"])
+    other.prune(1)
+    assert names_in(tmp_path) == {partial.name, other.name}
 
 
 def test_a_backup_with_many_regions_is_listed(tmp_path):
     boundaries = tuple(Random(seed).randbytes(20) for seed in range(1_000))
-    with NewBackup(Directory(tmp_path), header()).add() as output:
+    with NewBackup(Directory(tmp_path)).add(header()) as output:
         writer = BackupWriter(output, header())
         writer.add(BackupBlock(b"orders", (1, 1), ()))
         summary = writer.finish({b"orders": ShardingSummary(b"/", 3, True, boundaries)})
@@ -81,8 +101,8 @@ def test_a_backup_with_many_regions_is_listed(tmp_path):
 
 
 def test_a_backup_that_fails_verification_leaves_no_file(tmp_path):
-    new = NewBackup(Directory(tmp_path), header())
-    with pytest.raises(BackupError, match="not a backup"), new.add() as output:
+    new = NewBackup(Directory(tmp_path))
+    with pytest.raises(BackupError, match="not a backup"), new.add(header()) as output:
         output.write(b"garbage")
 
     assert list(tmp_path.iterdir()) == []
@@ -105,16 +125,16 @@ def test_the_partial_file_of_a_killed_run_is_replaced(tmp_path):
 
 
 def test_concurrent_runs_do_not_disturb_each_other(tmp_path):
-    first = NewBackup(Directory(tmp_path), header())
-    with first.add() as output:
+    first = NewBackup(Directory(tmp_path))
+    with first.add(header()) as output:
         BackupWriter(output, header()).finish()
         output.flush()
         other = Directory(tmp_path)
-        with pytest.raises(BackupError, match="another backup"), NewBackup(other, header()).add():
+        with pytest.raises(BackupError, match="another backup"), NewBackup(other).add(header()):
             pass
         other.discard()
     second = add(tmp_path, revision=2)
 
-    assert first.prune(1) == ([], [])
+    assert first.prune(1) == ([], [], [])
     assert second.prune(1).deleted == [str(tmp_path / first.name)]
     assert first.prune(1).deleted == []

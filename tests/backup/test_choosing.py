@@ -12,14 +12,13 @@ from tests.backup.files import add
 @pytest.mark.parametrize(
     ("history", "newest"),
     [
-        pytest.param([{"revision": 5}, {"revision": 9}, {}], 1, id="emptied"),
-        pytest.param([{"revision": 9}, {"revision": 10**12}, {"revision": 10}], 1, id="restored"),
-        pytest.param([{"a": 9}, {}, {"a": 1}], 0, id="sharded and emptied"),
-        pytest.param([{"a": 9}, {"a": 9}], 1, id="writes to a region with a lower revision"),
-        pytest.param([{"a": 5, "b": 2**40}, {"a": 6}], 1, id="dropped space"),
+        pytest.param([{"clock_ms": 5, "revision": 9}, {"clock_ms": 9}, {}], 1, id="by the clock"),
+        pytest.param([{"revision": 9}, {"revision": 5}], 0, id="without a clock"),
+        pytest.param([{}, {}], 1, id="by the date"),
+        pytest.param([{"clock_ms": 9}, {"lineage": 2, "restored": "2020-01-01"}], 1, id="restored"),
     ],
 )
-def test_the_newest_data_is_chosen(tmp_path, capsys, history, newest):
+def test_the_newest_backup_is_chosen(tmp_path, capsys, history, newest):
     added = [add(tmp_path, f"2020-01-0{day}", **state) for day, state in enumerate(history, 1)]
 
     assert main(["backup", "verify", str(tmp_path)]) == 0
@@ -30,9 +29,9 @@ def test_the_newest_data_is_chosen(tmp_path, capsys, history, newest):
 
 
 def test_a_stale_hosts_higher_sequence_number_does_not_count(tmp_path, capsys):
-    add(tmp_path, orders=9)
-    add(tmp_path, orders=9)
-    name = add(tmp_path / "other", "2020-01-02", orders=9).name
+    add(tmp_path)
+    add(tmp_path)
+    name = add(tmp_path / "other", "2020-01-02").name
     (tmp_path / "other" / name).rename(tmp_path / name)
 
     assert main(["backup", "verify", str(tmp_path), "--json"]) == 0
@@ -40,7 +39,7 @@ def test_a_stale_hosts_higher_sequence_number_does_not_count(tmp_path, capsys):
     assert json.loads(capsys.readouterr().out)["file"] == str(tmp_path / name)
 
 
-@pytest.mark.parametrize("offset", [0, 110, -1], ids=["header", "block", "summary"])
+@pytest.mark.parametrize("offset", [0, 120, -1], ids=["header", "block", "summary"])
 def test_a_corrupt_backup_stops_the_command_only_if_it_is_the_newest(tmp_path, capsys, offset):
     older = add(tmp_path)
     file = tmp_path / add(tmp_path, "2020-01-02", revision=2).name
@@ -57,15 +56,29 @@ def test_a_corrupt_backup_stops_the_command_only_if_it_is_the_newest(tmp_path, c
     assert main(command) == 0
 
 
-@pytest.mark.parametrize("later", [{"cluster_id": "bb"}, {"revision": 2, "orders": 1}])
-def test_backups_that_cannot_be_compared_are_listed(tmp_path, capsys, later):
-    added = add(tmp_path, orders=9), add(tmp_path, "2020-01-02", **later)
+@pytest.mark.parametrize(
+    "other",
+    [{"cluster_id": "bb"}, {"lineage": 2}, {"lineage": 2, "restored": "2020-01-01"}],
+    ids=["another cluster", "emptied", "rehearsal"],
+)
+def test_the_latest_backup_of_each_lineage_is_offered(tmp_path, capsys, other):
+    first = add(tmp_path)
+    latest = add(tmp_path, "2020-01-02"), add(tmp_path, "2020-01-03", **other)
 
     assert main(["backup", "verify", str(tmp_path)]) == 1
-    assert main(["backup", "inspect", str(tmp_path)]) == 0
 
-    for output in capsys.readouterr():
-        assert all(each.name in output for each in added)
+    error = capsys.readouterr().err
+    assert all(each.name in error for each in latest) and first.name not in error
+    assert main(["backup", "verify", str(tmp_path), "--before", "2020-01-03"]) == 0
+
+
+@pytest.mark.parametrize("command", ["inspect", "verify"])
+def test_the_spaces_that_were_left_out_are_named(tmp_path, capsys, command):
+    file = tmp_path / add(tmp_path, without=[b"orders"]).name
+
+    for source in tmp_path, file:
+        assert main(["backup", command, str(source)]) == 0
+        assert "without space orders" in "".join(capsys.readouterr())
 
 
 @pytest.mark.parametrize("command", ["create", "run", "verify", "inspect", "restore"])

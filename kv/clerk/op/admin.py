@@ -118,9 +118,12 @@ def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Req
     return Request(RecordRestore(fingerprint, revision, int(is_finished)))
 
 
-def begin_restore(fingerprint: int, revision: int) -> Request[bool]:
-    """Close an empty cluster for a restore. The result is False if that has already begun."""
-    return Request(BeginRestore(fingerprint, revision))
+def begin_restore(fingerprint: int, revision: int, time_ms: int = 0) -> Request[bool]:
+    """Close an empty cluster for a restore. The result is False if that has already begun.
+
+    `time_ms` is the backup's date, as a Unix time.
+    """
+    return Request(BeginRestore(fingerprint, revision, time_ms))
 
 
 def backup_record() -> Request[BackupRecord]:

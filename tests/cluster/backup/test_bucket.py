@@ -1,13 +1,19 @@
 """Backups in a bucket of a real S3 server."""
 
+import os
+import signal
 import subprocess
 import sys
+from datetime import timedelta
+from io import BytesIO
+from threading import Timer
+from typing import Any
 
 import pytest
 
 from kvorum import Clerk
 from kvorum.backup.catalog import NewBackup
-from kvorum.backup.file import BackupError, BackupWriter
+from kvorum.backup.file import BackupBlock, BackupError, BackupWriter, Entry
 from kvorum.backup.location import open_location
 from kvorum.cli.kvorum.main import main
 from tests.backup.files import add, header, names_in
@@ -37,8 +43,8 @@ def test_the_commands_take_a_file_or_a_location(make_cluster, bucket, monkeypatc
 
 
 def test_hosts_that_start_at_once_neither_overwrite_nor_delete_each_others_backups(bucket):
-    first = NewBackup(open_location(bucket), header())
-    with first.add() as output:
+    first = NewBackup(open_location(bucket))
+    with first.add(header()) as output:
         BackupWriter(output, header()).finish()
         second = add(bucket)
     assert len(names_in(bucket)) == 2
@@ -51,11 +57,37 @@ def test_hosts_that_start_at_once_neither_overwrite_nor_delete_each_others_backu
 
 
 def test_a_backup_that_fails_verification_is_not_uploaded(bucket):
-    new = NewBackup(open_location(bucket), header())
-    with pytest.raises(BackupError, match="not a backup"), new.add() as output:
+    new = NewBackup(open_location(bucket))
+    with pytest.raises(BackupError, match="not a backup"), new.add(header()) as output:
         output.write(b"garbage")
 
     assert names_in(bucket) == set()
+
+
+@pytest.mark.parametrize("size", [1, 6_000_000], ids=["whole", "in parts"])
+def test_an_upload_can_have_checksums(bucket, monkeypatch, size):
+    monkeypatch.setenv("AWS_CHECKSUM_ALGORITHM", "sha256")
+    new = NewBackup(open_location(bucket))
+
+    with new.add(header()) as output:
+        writer = BackupWriter(output, header())
+        writer.add(BackupBlock(b"", None, (Entry(b"key", os.urandom(size), 0),)))
+        writer.finish()
+
+    assert names_in(bucket) == {new.name}
+
+
+def test_an_upload_may_take_longer_than_other_requests(s3_server, bucket, monkeypatch):
+    monkeypatch.setenv("AWS_TIMEOUT", "100ms")  # instead of 30 s
+    monkeypatch.setattr("kvorum.backup.bucket.RETRY_TIME", timedelta(0))
+    location: Any = open_location(bucket)
+    s3_server.send_signal(signal.SIGSTOP)
+    Timer(1, s3_server.send_signal, [signal.SIGCONT]).start()
+
+    location._upload(BytesIO(b"data"), "file")
+
+    monkeypatch.delenv("AWS_TIMEOUT")
+    assert names_in(bucket) == {"file"}
 
 
 def test_an_upload_is_read_back(bucket, monkeypatch):

@@ -160,7 +160,7 @@ def test_an_embedded_node(tmp_path, s3_server, bucket, values):
         command.kill()
     with kvorum.open(data, timeout=DEADLINE_S) as db, application(db) as wait_until:
         wait_until("refused")
-        add(bucket, revision=10**9)  # a newer backup must not keep the restore from resuming
+        add(bucket, "2999-01-01")  # a later backup must not keep the restore from resuming
         assert main(bootstrap) == 0
 
         wait_until("served")

@@ -105,7 +105,7 @@ GOLDEN = [
     (op.Request(regions.SetClosed(5, 1)), (68, 5, 1)),
     (record_backup(7), (44, 7)),
     (record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
-    (begin_restore(5, 7), (98, 5, 7)),
+    (begin_restore(5, 7, 9), (98, 5, 7, 9)),
     (backup_record(), (46,)),
     (set_outage(4, active=True), (47, 4, 1, 0)),
     (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),
