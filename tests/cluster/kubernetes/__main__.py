@@ -55,7 +55,11 @@ def guide(heading: str, language: str = "sh") -> str:
 
 def runbook(heading: str) -> str:
     """Return the code in a section, after the functions that it may call."""
-    return guide("What to keep elsewhere") + guide(heading)
+    return guide("Back up") + guide("What to keep elsewhere") + guide(heading)
+
+
+def back_up() -> str:
+    return guide("Back up") + "back_up\n"
 
 
 def upgrade_with(setting: str) -> str:
@@ -114,7 +118,7 @@ class Rehearsal:
         self._run("kubectl expose pod s3 --port 8333")
         create_bucket = "s3.bucket.create -name backups\n"
         self._run("kubectl exec -i s3 -- sh -c 'weed shell -master $HOSTNAME:9333'", create_bucket)
-        self._run(guide("To a bucket") + guide("Back up"))
+        self._run(guide("To a bucket") + back_up())
         say("backed up to S3")
 
     def lose_site(self, heading: str, interrupt_before: str) -> None:
@@ -201,7 +205,7 @@ class Rehearsal:
             kubectl delete pod kvorum-1
             {AWAIT_ROLLOUT}
             kubectl exec kvorum-1 -- kvorum status
-            {guide("Back up")}
+            {back_up()}
         """
         self._measure("deleting a pod after a bad setting", script, new_pods=1)
 
@@ -230,7 +234,7 @@ class Rehearsal:
             kubectl wait pod/kvorum-0 --for=condition=Ready --timeout=5m
             kubectl exec kvorum-0 -- sh -c 'test -z "$KVORUM_LOGGING_LEVEL"'
             kubectl exec kvorum-0 -- sh -c '! grep debug "$KVORUM_CONFIG"'
-            {guide("Back up")}
+            {back_up()}
             {guide("Undo an upgrade")}
         """
         self._measure("undoing a stuck upgrade", script, new_pods=1, voters=5)
@@ -256,7 +260,7 @@ class Rehearsal:
 
     def survive_disasters(self) -> None:
         with self._keeping_data("reinstalled"):
-            self._run(guide("Back up"))
+            self._run(back_up())
             claims = "kubectl get pvc --output jsonpath={..uid}"
             before = self._run(claims)
             self._interrupt(runbook("Uninstall"), "helm install")
@@ -273,7 +277,7 @@ class Rehearsal:
             assert "\nTo confirm" in self._run(restore, fails=True)
         with self._keeping_data("recovered from a lost quorum"):
             self._run("kubectl delete pvc/data-kvorum-{1,2} pod/kvorum-{1,2}")
-            recover = guide("Recover from a lost quorum")
+            recover = runbook("Recover from a lost quorum")
             for command in ("key=$(", "restart maintenance=false"):
                 self._interrupt(recover, command)
             public_key = self._run(recover).split()[-1]
@@ -369,7 +373,7 @@ def main() -> None:
         rehearsal = Rehearsal(namespace, prometheus)
         rehearsal.repair_installation()
         rehearsal.open_page()
-        namespace.run(guide("Back up") + runbook("Copy the backups out"))
+        namespace.run(back_up() + runbook("Copy the backups out"))
         rehearsal.lose_site("From copied backups", interrupt_before="kubectl exec kvorum-0")
         rehearsal.back_up_to_bucket(options.s3_image)
         rehearsal.lose_site("From a bucket", interrupt_before="helm install")

@@ -242,7 +242,7 @@ def test_deploy_a_cluster_then_replace_a_host_restore_a_backup_and_recover(site)
 
     site.run(f"clerk {admin} put shop/greeting after-the-backup")
     site.run("kvorum member transfer node1")  # so that the survivor has the write
-    assert site.run(blocks("Recover from a lost quorum")).split()[-1] == "after-the-backup"
+    assert "after-the-backup" in site.run(blocks("Recover from a lost quorum"))
 
 
 @pytest.mark.parametrize("site", ["ipv4"], indirect=True)
