@@ -169,12 +169,13 @@ class Meta(NamedTuple):
     transactions: tuple[Any, ...] = ()  # see kv/state/sharded/two_phase_commit.py
     headroom: tuple[Any, ...] = ()  # see kv/state/headroom.py
     zones: Mapping[int, str] = {}  # by node ID
+    compaction: tuple[Any, ...] = ()  # see kv/region/compaction.py
 
 
 def encode_meta(meta: Meta) -> bytes:
     """Serialize the state machine's metadata, which is all replicated state except the keys.
 
-    The bytes are identical on every replica at the same log index.
+    Except for `compaction`, the bytes are identical on every replica at the same log index.
     """
     return pack(meta)
 

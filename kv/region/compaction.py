@@ -1,7 +1,7 @@
 """Automatic compaction. The leader decides how much history to keep and logs that revision."""
 
 from collections import deque
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 CHECKPOINTS = 64
 """The history is discarded in about this many increments per retention period."""
@@ -45,7 +45,7 @@ class Checkpoint(NamedTuple):
     Automatic compaction uses these samples to find the revisions that are old enough to discard.
     """
 
-    at_ms: int
+    at_ms: int  # on the replicated clock
     revision: int
     applied_bytes: int
     full_bytes: int  # stored while the region was full
@@ -55,33 +55,41 @@ class _Hold(NamedTuple):
     """A revision that a scan or a backup still needs."""
 
     revision: int
-    read_at_ms: int
+    read_at_ms: int  # on the local clock, which also runs in a sealed region
     applied_bytes: int  # at that time
 
 
 class AutoCompaction:
     """Decides up to which revision the key history can be compacted automatically.
 
-    The age of the history is not persisted. After a restart, compaction may therefore happen late,
-    but never early.
+    The history ages by the replicated clock, as TTLs do. Each flush saves the checkpoints, so both
+    limits hold across restarts.
 
     Args:
         history_ms: A revision may be compacted once it is this old.
         history_bytes: A revision may also be compacted once this much newer history exists.
         reserve_bytes: The disk's reserve, which limits the history of a full region.
+        saved: What `dump` returned for the last flush.
 
     Attributes:
         revision: The revision to compact to.
         large_deletion: The latest revision that deleted `LARGE_DELETION_BYTES`, or 0.
     """
 
-    def __init__(self, history_ms: int, history_bytes: int, reserve_bytes: int = 0) -> None:
-        self.revision = 0
+    def __init__(
+        self,
+        history_ms: int,
+        history_bytes: int,
+        reserve_bytes: int = 0,
+        saved: tuple[Any, ...] = (),
+    ) -> None:
+        revision, checkpoints = saved or (0, ())
+        self.revision: int = revision
         self.large_deletion = 0
         self._history_ms = history_ms
         self._history_bytes = history_bytes
         self._configured_bytes = history_bytes
-        self._checkpoints: deque[Checkpoint] = deque()
+        self._checkpoints = deque(map(Checkpoint._make, checkpoints))
         self._applied_bytes = self._full_bytes = 0
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
         self._is_full = False
@@ -92,21 +100,36 @@ class AutoCompaction:
         """Whether a scan or a backup still needs the history."""
         return bool(self._scans)
 
+    def dump(self) -> tuple[Any, ...]:
+        """Return the state as plain values. The sizes are relative to the current ones."""
+        checkpoints = [
+            (at_ms, revision, applied_bytes - self._applied_bytes, full_bytes - self._full_bytes)
+            for at_ms, revision, applied_bytes, full_bytes in self._checkpoints
+        ]
+        return self.revision, checkpoints
+
     def scale_to(self, region_bytes: int) -> None:
         """Limit the history of a sharded space's region according to its current size."""
         share = max(REGION_HISTORY_BYTES_MIN, region_bytes // REGION_HISTORY_SHARE)
         self._history_bytes = min(self._configured_bytes, share)
 
-    def on_applied(self, size: int, stored: int = 0, revision: int = 0) -> None:
-        """Record that a log entry added `size` bytes to the key history.
+    def on_applied(self, clock_ms: int, revision: int, size: int, stored: int = 0) -> None:
+        """Record a log entry, given the replicated clock and the store's revision after it.
 
-        `stored` is how many bytes the entry wrote, and `revision` the store's revision after it.
+        The entry has added `size` bytes to the key history, and has written `stored` bytes.
         """
+        checkpoints = self._checkpoints
         if size >= LARGE_DELETION_BYTES:
             self.large_deletion = revision
         self._applied_bytes += size
         if self._is_full:
             self._full_bytes += stored
+        if checkpoints and checkpoints[-1].revision == revision:
+            return
+        # The latest revision always has a checkpoint, because the node may stop at any time.
+        if len(checkpoints) > 1 and self._is_recent(checkpoints[-2], clock_ms):
+            checkpoints.pop()
+        checkpoints.append(Checkpoint(clock_ms, revision, self._applied_bytes, self._full_bytes))
 
     def on_compacted(self, revision: int) -> None:
         """Record the revision up to which the history is compacted, possibly by a client."""
@@ -119,23 +142,18 @@ class AutoCompaction:
             self._scans.pop()
         self._scans.append(_Hold(revision, now_ms, self._applied_bytes))
 
-    def update(self, now_ms: int, revision: int, *, is_full: bool = False) -> None:
-        """Recompute `self.revision`, the revision up to which the history can be compacted.
-
-        The `revision` argument is the store's current revision.
-        """
+    def update(self, now_ms: int, clock_ms: int, *, is_full: bool = False) -> None:
+        """Recompute `self.revision`, given the local time and the replicated clock."""
         self._is_full = is_full
         while self._scans and self._is_abandoned(self._scans[0], now_ms):
             self._scans.popleft()
         checkpoints = self._checkpoints
-        while checkpoints and self._is_due(checkpoints[0], now_ms):
+        while checkpoints and self._is_due(checkpoints[0], clock_ms):
             # A watch may start with that revision's events, which need the state before it.
             # A full region cannot keep that, because it holds the values that were deleted last.
             expired = checkpoints.popleft().revision
             keeps_events = not is_full and expired != self.large_deletion
             self.revision = max(self.revision, expired - 1 if keeps_events else expired)
-        if self._needs_checkpoint(now_ms, revision):
-            checkpoints.append(Checkpoint(now_ms, revision, self._applied_bytes, self._full_bytes))
 
     def _is_abandoned(self, scan: _Hold, now_ms: int) -> bool:
         added_bytes = self._applied_bytes - scan.applied_bytes
@@ -143,17 +161,15 @@ class AutoCompaction:
         idle_ms = now_ms - scan.read_at_ms
         return idle_ms >= (SCAN_IDLE_MS_MIN if needs_space else SCAN_IDLE_MS_MAX)
 
-    def _needs_checkpoint(self, now_ms: int, revision: int) -> bool:
-        if not self._checkpoints:
-            return True
-        last = self._checkpoints[-1]
-        if self._is_full and revision > last.revision:
-            return True
-        is_old = now_ms - last.at_ms >= self._history_ms // CHECKPOINTS
-        added_bytes = self._applied_bytes - last.applied_bytes
-        return is_old or added_bytes >= self._history_bytes // CHECKPOINTS
+    def _is_recent(self, checkpoint: Checkpoint, clock_ms: int) -> bool:
+        """Return whether a checkpoint is so close that none is needed between it and now."""
+        return (
+            not self._is_full
+            and clock_ms - checkpoint.at_ms <= self._history_ms // CHECKPOINTS
+            and self._applied_bytes - checkpoint.applied_bytes <= self._history_bytes // CHECKPOINTS
+        )
 
-    def _is_due(self, checkpoint: Checkpoint, now_ms: int) -> bool:
+    def _is_due(self, checkpoint: Checkpoint, clock_ms: int) -> bool:
         """Return whether the history before a checkpoint may be discarded."""
         history_bytes = self._applied_bytes - checkpoint.applied_bytes
         full_bytes = self._full_bytes - checkpoint.full_bytes if self._is_full else 0
@@ -164,5 +180,5 @@ class AutoCompaction:
                 or full_bytes > FULL_SCAN_FACTOR * self._full_bytes_max
             )
         age_ms_max = min(self._history_ms, FULL_HISTORY_MS) if self._is_full else self._history_ms
-        is_old = now_ms - checkpoint.at_ms > age_ms_max
+        is_old = clock_ms - checkpoint.at_ms > age_ms_max
         return is_old or history_bytes > self._history_bytes or full_bytes > self._full_bytes_max

@@ -1,6 +1,7 @@
 """Carries out the flushes of one region. kv/server/flush.py decides when."""
 
 from ...messages.local import FlushReason, FlushState, StateSaved
+from .compaction import AutoCompaction
 from .host import Host
 from .replica import Replica
 
@@ -14,12 +15,13 @@ class Flushes:
             snapshot does not reset it.
     """
 
-    def __init__(self, replica: Replica, host: Host) -> None:
+    def __init__(self, replica: Replica, host: Host, compaction: AutoCompaction) -> None:
         self.unflushed_log_bytes = 0
         self.is_running = False
         self._replica = replica
         self._state = replica.state
         self._host = host
+        self._compaction = compaction
 
     def on_applied(self, size: int) -> None:
         """Record that an entry of `size` bytes has been applied."""
@@ -41,7 +43,8 @@ class Flushes:
         if self.is_behind(machine.applied_index) and not is_busy:
             self.unflushed_log_bytes = 0
             self.is_running = True
-            state.freeze(machine.meta(), machine.applied, machine.retention.by_database())
+            meta = machine.meta(self._compaction.dump())
+            state.freeze(meta, machine.applied, machine.retention.by_database())
             machine.retention.on_flush_started()
             self._host.outbox.to_state_writer.append(FlushState(self._replica.id, reason))
 

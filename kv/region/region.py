@@ -67,8 +67,8 @@ class Region:
         self.replica = replica = Replica(setup, host)
         self.applier = Applier(replica, host, self._on_applied)
         self.fullness = Fullness(replica, host)
-        self.flushes = Flushes(replica, host)
         self.writes = Writes(replica, host, self.fullness)
+        self.flushes = Flushes(replica, host, self.writes.compaction)
         self._sweeper = Sweeper(replica, host, self.writes)
         self._scheduler = ReadScheduler(replica, host, setup.commit_index, self._on_job_failed)
         self.reads = Reads(replica, host, self._scheduler, self.writes.renewals)
@@ -224,7 +224,7 @@ class Region:
             writes.compaction.on_scan(now_ms, scanned_revision)
         self.fullness.update()
         writes.compaction.on_compacted(machine.compacted)
-        writes.compaction.update(now_ms, machine.revision, is_full=self.fullness.is_reclaiming)
+        writes.compaction.update(now_ms, replica.now_ms, is_full=self.fullness.is_reclaiming)
         if self.fullness.is_reclaiming:
             writes.lift_alarm()
         writes.renewals.send_responses()
@@ -257,12 +257,14 @@ class Region:
     def _on_applied(
         self, index: int, entry: Entry, responses: list[Response], cost: EntryCost
     ) -> None:
-        trail = self.replica.machine.trail
+        machine = self.replica.machine
+        trail = machine.trail
         if trail.changes or trail.attempts or trail.errors:
             self._audit(index, entry)
         if self.replica.has_expiry_backlog:
             self.replica.update_expiry_backlog()
-        target = self.replica.machine.take_leader_transfer()
+            self._is_timer_due = True  # the history has aged too, and a short run may soon end
+        target = machine.take_leader_transfer()
         if self.replica.is_leader:
             if is_long(cost):
                 readers = [job.account for job in self._scheduler.awaiting_entries()]
@@ -275,7 +277,7 @@ class Region:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self._host.outbox.to_raft.append(transfer)
         self.writes.compaction.on_applied(
-            cost.history_bytes, cost.stored_bytes, self.replica.machine.revision
+            machine.sessions.clock_ms, machine.revision, cost.history_bytes, cost.stored_bytes
         )
         self.flushes.on_applied(len(entry.payload))
         self._host.flush_policy.on_applied(self.id)

@@ -50,7 +50,10 @@ class Writes:
         self.lease_grace = LeaseGrace()
         self.throttle = Throttle()
         self.compaction = AutoCompaction(
-            limits.history_ms, limits.history_bytes, limits.reserve_bytes
+            limits.history_ms,
+            limits.history_bytes,
+            limits.reserve_bytes,
+            replica.machine.saved_compaction,
         )
         self.feature_level = FeatureLevelNegotiation(
             replica.id, replica.server_id, is_new_cluster=replica.is_new_cluster
@@ -213,6 +216,8 @@ class Writes:
         if not self._replica.machine.retention.has_history_before(revision):
             return NEVER_MS
         if self._fullness.is_reclaiming or revision == self.compaction.large_deletion:
+            return 0
+        if not self.proposals.last_applied:  # it has just started, and may not run for long
             return 0
         return IDLE_COMPACTION_MS - self._replica.clock.unlogged_ms
 

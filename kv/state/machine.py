@@ -6,6 +6,7 @@ crashes in the middle of an entry applies it again from the start.
 """
 
 from collections.abc import Collection, Sequence
+from typing import Any
 
 from ...messages.access import USERS
 from ...messages.client import (
@@ -106,6 +107,7 @@ class StateMachine:
         appended: The space IDs and keys whose values an append has copied in this entry. Further
             appends share that copy.
         trail: The audit records that the owner has yet to take. They are not part of the state.
+        saved_compaction: What the owner passed to `meta` for the state that was loaded.
 
     Raises:
         UnsupportedFeatureLevel: The state was written by a newer version of Kvorum.
@@ -142,6 +144,7 @@ class StateMachine:
         self.executed = ExecutedCounts()
         self.appended: set[tuple[int, bytes]] = set()
         self.trail = AuditTrail()
+        self.saved_compaction: tuple[Any, ...] = ()
         self.executor = WriteExecutor(self)
         self._transfer_to: int | None = None
         if meta:
@@ -159,6 +162,7 @@ class StateMachine:
         self.feature_level = meta.feature_level
         self.revision, self.users_revision, self.index_revision = meta.revisions
         self.retention = Retention(self, meta.compacted, meta.history_start)
+        self.saved_compaction = meta.compaction
         self.shard = meta.shard
         self.is_sealed = self.shard is not None and self.shard.sealed_index > 0
         default = () if meta.shard else (DEFAULT_SPACE,)
@@ -191,10 +195,11 @@ class StateMachine:
         """Whether the system region has yet to apply the first command entry of any leader."""
         return not self.leases.last_id
 
-    def meta(self) -> bytes:
+    def meta(self, compaction: tuple[Any, ...] = ()) -> bytes:
         """Serialize the state machine's metadata, which is all of its state except the keys.
 
-        A flush writes this metadata and the keys to disk in one transaction.
+        A flush writes this metadata and the keys to disk in one transaction. It adds `compaction`,
+        which is this replica's own estimate of the age and the size of the history.
         """
         spaces, last_space_id, members, alarms, regions, backups, outages, zones = self.catalog
         return encode_meta(
@@ -220,6 +225,7 @@ class StateMachine:
                 transactions=self.transactions.dump(),
                 headroom=self.headroom.dump(),
                 zones=zones,
+                compaction=compaction,
             )
         )
 

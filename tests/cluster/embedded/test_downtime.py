@@ -1,4 +1,4 @@
-"""Leases, TTLs and delays while an embedded node is stopped."""
+"""Leases, TTLs, delays and the history while an embedded node is stopped."""
 
 import os
 import signal
@@ -65,6 +65,28 @@ def start_timers(db, hours: int) -> int:
 def hours_left(db, lease: int) -> set[int]:
     seconds = db.ttl("token"), db.time_to_live(lease).remaining
     return {round(each / HOUR_S) for each in seconds}
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_the_history_survives_a_restart_but_ages_while_the_node_is_stopped(
+    data, set_hour, is_killed
+):
+    def stop() -> None:
+        kill(data) if is_killed else shut_down(startup.load(data))
+
+    with kvorum.open(data, timeout=60) as db:
+        first, *_ = [db.put("key", value) for value in "abc"]
+    stop()
+    with kvorum.open(data, timeout=60) as db:
+        assert db.get("key", revision=first) == b"a"
+    stop()
+
+    set_hour(1)
+
+    with kvorum.open(data, timeout=60) as db:
+        db.put("other", "")
+        with pytest.raises(kvorum.Compacted):
+            db.get("key", revision=first)
 
 
 @pytest.mark.slow

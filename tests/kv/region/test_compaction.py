@@ -1,5 +1,7 @@
 """Automatic compaction by age and by bytes written."""
 
+from typing import Any
+
 import pytest
 
 from kvorum.kv.clerk import op
@@ -17,11 +19,26 @@ from tests.kv.conftest import LIMITS, Node, make_keyspaces, open_session, put
 HOUR_MS = 3_600_000
 
 
+def apply(compaction, now_ms, revision, size):
+    compaction.on_applied(now_ms, revision, size)
+    compaction.update(now_ms, now_ms)
+
+
+@pytest.mark.parametrize(("step_ms", "size"), [(60_000, 0), (0, 1_000)], ids=["age", "size"])
+def test_both_limits_hold_although_the_node_restarts_after_every_write(step_ms, size):
+    saved: tuple[Any, ...] = ()
+    for revision in range(1, 200):
+        compaction = AutoCompaction(HOUR_MS, 60_000, saved=saved)
+        apply(compaction, revision * step_ms, revision, size)
+        saved = compaction.dump()
+
+        assert compaction.revision == max(0, revision - 62)
+
+
 def test_history_is_kept_for_the_retention_period():
     compaction = AutoCompaction(HOUR_MS, 10**9)
     for minute in range(300):
-        compaction.on_applied(1)
-        compaction.update(minute * 60_000, revision=minute)
+        apply(compaction, minute * 60_000, revision=minute, size=1)
         assert minute - 60 - 60 // CHECKPOINTS - 2 <= compaction.revision <= max(0, minute - 60)
 
     assert compaction.revision > 0
@@ -30,8 +47,7 @@ def test_history_is_kept_for_the_retention_period():
 def test_history_is_limited_by_bytes_written():
     compaction = AutoCompaction(HOUR_MS, 1_000)
     for revision in range(1, 500):
-        compaction.on_applied(10)
-        compaction.update(0, revision)
+        apply(compaction, 0, revision, size=10)
         assert revision - 100 - 4 <= compaction.revision <= max(0, revision - 100)
 
     assert compaction.revision > 0
@@ -39,11 +55,9 @@ def test_history_is_limited_by_bytes_written():
 
 def test_the_revision_that_was_current_while_idle_is_kept():
     compaction = AutoCompaction(HOUR_MS, 1_000)
-    compaction.on_applied(1)
-    compaction.update(0, revision=5)
+    apply(compaction, 0, revision=5, size=1)
 
-    compaction.on_applied(1)
-    compaction.update(24 * HOUR_MS, revision=6)
+    apply(compaction, 24 * HOUR_MS, revision=6, size=1)
 
     assert compaction.revision == 4
 
@@ -52,24 +66,24 @@ def test_the_revision_that_was_current_while_idle_is_kept():
 def test_the_number_of_checkpoints_is_bounded(step_ms):
     compaction = AutoCompaction(HOUR_MS, 1_000_000)
     for number in range(20_000):
-        compaction.on_applied(number % 5_000)
-        compaction.update(number * step_ms, number)
+        apply(compaction, number * step_ms, number, size=number % 5_000)
         assert len(compaction._checkpoints) <= 2 * CHECKPOINTS + 2
 
 
-def test_the_leader_logs_the_revision_to_compact_to():
+def test_the_leader_logs_the_revision_to_compact_to_with_the_next_write():
     node = Node()
     session = node.session()
-    compacted = []
-    for number in range(1, 6):
-        node.now_ms += LIMITS.history_ms // 2 + 1
-        node.send(b"clerk", put(session, number))
-        compacted += [decode_payload(message.payload, 1).compact for message in node.log]
-        node.append()
-        node.commit()
+    node.run(b"clerk", *(put(session, number) for number in range(1, 4)))
+    revision = node.machine.revision
 
-    assert compacted == [0, 0, 0, 1, 2]
-    assert node.machine.compacted == 2
+    number = 4
+    while node.machine.compacted < revision - 1:
+        assert node.now_ms < 1.1 * LIMITS.history_ms
+        node.now_ms += 500
+        node.run(b"clerk", put(session, number, acknowledged_below=number))
+        number += 1
+
+    assert node.now_ms > LIMITS.history_ms
 
 
 def test_entries_replayed_at_startup_are_not_treated_as_old():
@@ -144,7 +158,7 @@ def test_an_idle_leader_compacts_expired_history():
 @pytest.mark.parametrize(("size", "revision"), [(LARGE_DELETION_BYTES, 5), (1_000_000, 0)])
 def test_a_clients_compaction_discards_the_events_of_only_a_large_deletion(size, revision):
     compaction = AutoCompaction(HOUR_MS, 10**9)
-    compaction.on_applied(size, revision=5)
+    compaction.on_applied(0, revision=5, size=size)
     compaction.on_compacted(4)
     assert compaction.revision == 0
 
@@ -186,14 +200,13 @@ def test_a_paginated_scan_delays_compaction_within_bounds(writes, interval_ms, i
 def test_a_long_scan_keeps_its_revision_through_a_stall_of_a_minute():
     compaction = AutoCompaction(history_ms=1_000, history_bytes=1_000)
     for revision in range(1, 6):  # the scan outlasts both limits
-        compaction.on_applied(1_000)
         compaction.on_scan(1_000 * revision, 1)
-        compaction.update(1_000 * revision, revision)
+        apply(compaction, 1_000 * revision, revision, size=1_000)
 
-    compaction.update(65_000, 5)
+    compaction.update(65_000, 65_000)
     assert compaction.revision == 0
 
-    compaction.update(75_000, 5)
+    compaction.update(75_000, 75_000)
     assert compaction.revision == 4
 
 
@@ -205,7 +218,6 @@ def test_a_scan_of_a_larger_region_survives_more_writes(region_mib, overwritten_
     revision = 1
     while compaction.revision <= 1:
         revision += 1
-        compaction.on_applied(2**20)
-        compaction.update(0, revision)
+        apply(compaction, 0, revision, size=2**20)
 
     assert revision == pytest.approx(overwritten_mib, abs=8)
