@@ -57,12 +57,14 @@ class Listed(NamedTuple):
         """Return whether the other backup descends from this one.
 
         A backup's past is the earlier backups of its lineage. If a restore has filled its cluster,
-        the past also has every backup with that cluster's ID, up to the date of the restored one.
+        the past also has every backup with that cluster's ID, up to the date of the restored file.
         """
         if self.lineage == other.lineage:
-            return self.position < other.position
-        is_same_cluster = self.header.cluster_id == other.header.cluster_id
-        return is_same_cluster and 0 < self.header.time_ms <= other.header.restored_time_ms
+            # After disks are rolled back, the clock may catch up long before the revision does.
+            return self.position < other.position and self.header.revision <= other.header.revision
+        if self.header.cluster_id != other.header.cluster_id or not other.header.restored_time_ms:
+            return False
+        return self.header.time_ms <= other.header.restored_time_ms
 
 
 def list_backups(location: Location) -> list[Listed]:
@@ -91,10 +93,13 @@ def _peek(location: Location, name: str, size: int) -> Listed | None:
 
 
 def latest_of_each_lineage(backups: list[Listed]) -> list[Listed]:
-    """Return the last backup of each lineage, among those whose header is readable."""
-    ordered = sorted(backups, key=lambda each: each.position)
-    latest = {each.lineage: each for each in ordered if each.fingerprint}
-    return [each for each in backups if each in latest.values()]
+    """Return the last backup of each lineage, by date. One that was rolled back may have two."""
+    latest: list[Listed] = []
+    for each in sorted(backups, key=lambda each: each.position, reverse=True):
+        relatives = (other for other in latest if other.lineage == each.lineage)
+        if each.fingerprint and not any(map(each.is_in_past_of, relatives)):
+            latest.append(each)
+    return sorted(latest, key=lambda each: each.header.time)
 
 
 def choose_newest(backups: list[Listed]) -> Listed | None:
@@ -180,8 +185,7 @@ class NewBackup:
         are neither counted nor deleted.
         """
         backups = list_backups(self._location)
-        damaged = [each.problem for each in backups if each.problem and self._is_own(each)]
-        pruned = Pruned([], damaged, [])
+        pruned = Pruned([], [], [])
         intact = [each for each in backups if not each.problem]
         new = next((each for each in intact if each.name == self.name), None)
         if new is None:  # a later run has pruned it
@@ -193,6 +197,8 @@ class NewBackup:
             elif each.header.cluster_id == new.header.cluster_id and each.name in self._existing:
                 pruned.diverged.append(self._location.path_of(each.name))
         if keep or keep_daily:
+            damaged = (each for each in backups if each.problem and self._is_own(each))
+            pruned.damaged.extend(each.problem for each in damaged)
             for each in _expired(new, list(filter(self._is_own, past)), keep, keep_daily):
                 self._location.delete(each.name)
                 pruned.deleted.append(self._location.path_of(each.name))
@@ -206,26 +212,29 @@ class NewBackup:
         """Return whether `add` has named this file for this cluster, and nobody has replaced it."""
         match = _NAME.fullmatch(file.name)
         prefix = _prefix_of(file.header) if file.fingerprint else self._prefix
-        if not match or not match["prefix"] == prefix == self._prefix:
+        if match is None or prefix != self._prefix:
             return False
-        return match["time"] == _timestamp(file.header)
+        return match["prefix"] == prefix and match["time"] == _timestamp(file.header)
 
 
 def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> list[Listed]:
     """Return the backups in `past`, which is ordered by date, that are no longer needed.
 
-    The newest `keep` stay, and the last ones of `keep_daily` days. If one of those lacks a space,
-    the newest backup that has the space stays too.
+    The newest `keep` stay, and the last ones of `keep_daily` days. So does the last backup that has
+    a space which was later left out. The last one that left it out stays as the record of that.
     """
-    # The sort is stable, so the other lineages stay in the order of their dates.
+    # The other lineages come first, and stay in the order of their dates.
     past = sorted(past, key=lambda each: each.position if each.lineage == new.lineage else ())
     newest_first = [new, *reversed(past)]
     last_of_day: dict[date, Listed] = {}
     for each in newest_first:
         last_of_day.setdefault(each.header.time.date(), each)
-    kept = [new, *newest_first[:keep], *list(last_of_day.values())[:keep_daily]]
-    for space in {name for each in kept for name in each.summary.without}:
-        kept += [each for each in newest_first if each.summary.has_space(space)][:1]
+    kept = newest_first[: max(1, keep)] + list(last_of_day.values())[:keep_daily]
+    last_without = {space: each for each in [*past, new] for space in each.summary.without}
+    for space, partial_backup in last_without.items():
+        holder = next((each for each in newest_first if each.summary.has_space(space)), None)
+        if holder and newest_first.index(partial_backup) < newest_first.index(holder):
+            kept += [partial_backup, holder]
     return [each for each in newest_first if each not in kept]
 
 

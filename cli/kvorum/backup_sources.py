@@ -17,7 +17,7 @@ from ..files import STANDARD_STREAM, seekable_input
 from ..output import format_table, warn
 from .backup_files import describe_omissions, verify_backup
 
-DIVERGED = "the backups are of several lineages, and none descends from all the others"
+DIVERGED = "the backups are of several clusters or lineages, and none descends from all the others"
 
 
 def check_path_or_url(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:
@@ -178,7 +178,7 @@ def _warn_of_ignored(backups: list[Listed], chosen: Listed) -> None:
             warn(f"ignored: {each.problem}")
     latest = max(backups, key=lambda each: each.header.time)
     if latest.header.time > chosen.header.time:
-        warn(f"ignored: {latest.name} has a later date, but is behind on the cluster's own clock")
+        warn(f"ignored: {latest.name} has a later date, but an earlier state of the cluster")
 
 
 def _format_time(time: datetime) -> str:

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from kvorum.backup.catalog import NewBackup, choose_newest, list_backups
+from kvorum.backup.catalog import NewBackup, choose_newest, latest_of_each_lineage, list_backups
 from kvorum.backup.directory import Directory
 from kvorum.backup.file import BackupBlock, BackupError, BackupWriter, ShardingSummary
 from tests.backup.files import add, header, names_in
@@ -45,15 +45,22 @@ def test_only_intact_backups_of_the_same_cluster_are_counted_or_deleted(tmp_path
 
 
 @pytest.mark.parametrize(
-    "later", [{"lineage": 2, "clock_ms": 900}, {"clock_ms": 5}], ids=["emptied", "disks set back"]
+    "later",
+    [
+        pytest.param({"lineage": 2, "clock_ms": 900, "revision": 10**12}, id="emptied"),
+        pytest.param({"clock_ms": 5, "revision": 10**12}, id="rolled back, and written to"),
+        pytest.param({"clock_ms": 900, "revision": 6}, id="rolled back, and left running"),
+    ],
 )
 def test_a_backup_that_is_not_in_the_past_is_kept_and_reported(tmp_path, later):
-    original = add(tmp_path, clock_ms=500)
+    original = add(tmp_path, clock_ms=500, revision=7)
     add(tmp_path, cluster_id="bb")
 
-    pruned = add(tmp_path, "2020-01-02", revision=10**12, **later).prune(1)
+    pruned = add(tmp_path, "2020-01-02", **later).prune(1)
 
     assert pruned == ([], [], [str(tmp_path / original.name)])
+    latest = latest_of_each_lineage(list_backups(Directory(tmp_path)))
+    assert len(latest) == 3
 
 
 def test_a_backup_that_a_concurrent_run_has_added_is_not_reported(tmp_path):
@@ -88,6 +95,21 @@ def test_partial_backups_do_not_push_out_the_last_one_that_has_their_spaces(tmp_
     other = add(tmp_path, without=[b"cache"])
     other.prune(1)
     assert names_in(tmp_path) == {partial.name, other.name}
+
+
+def test_a_space_that_a_restore_lacked_keeps_its_last_backup(tmp_path):
+    complete = add(tmp_path, "2020-01-01")
+    partial = add(tmp_path, "2020-01-02", without=[b"orders"])
+
+    restored = header("2020-01-03", lineage=2, restored="2020-01-02")
+
+    for _ in range(3):
+        new = NewBackup(Directory(tmp_path))
+        with new.add(restored) as output:
+            BackupWriter(output, restored).finish()
+        new.prune(1)
+
+        assert names_in(tmp_path) == {complete.name, partial.name, new.name}
 
 
 def test_a_backup_with_many_regions_is_listed(tmp_path):

@@ -12,7 +12,7 @@ from tests.backup.files import add
 @pytest.mark.parametrize(
     ("history", "newest"),
     [
-        pytest.param([{"clock_ms": 5, "revision": 9}, {"clock_ms": 9}, {}], 1, id="by the clock"),
+        pytest.param([{"clock_ms": 5}, {"clock_ms": 9}, {}], 1, id="by the clock"),
         pytest.param([{"revision": 9}, {"revision": 5}], 0, id="without a clock"),
         pytest.param([{}, {}], 1, id="by the date"),
         pytest.param([{"clock_ms": 9}, {"lineage": 2, "restored": "2020-01-01"}], 1, id="restored"),

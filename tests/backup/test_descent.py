@@ -52,6 +52,7 @@ class Cluster:
     lineage: int
     started_at: datetime
     restored_time_ms: int = 0
+    revision: int = 1
     saved: list[str] = field(default_factory=list)
 
 
@@ -69,18 +70,19 @@ class Site(RuleBasedStateMachine):
     @rule(
         index=st.integers(0, 5),
         hours=st.integers(1, 30),
-        revision=st.integers(1, 10**12),
+        writes=st.integers(0, 10**12),
         keep=st.integers(0, 3),
         keep_daily=st.integers(0, 2),
     )
-    def back_up(self, index, hours, revision, keep, keep_daily):
+    def back_up(self, index, hours, writes, keep, keep_daily):
         cluster = self.clusters[index % len(self.clusters)]
         self.now += timedelta(hours=hours)
+        cluster.revision += writes
         clock_ms = (self.now - cluster.started_at) // timedelta(milliseconds=1)
         header = BackupHeader(
             "aa",
             "kvorum",
-            revision,  # random, because nothing may depend on it
+            cluster.revision,
             self.now.isoformat(),
             cluster.lineage,
             clock_ms,
