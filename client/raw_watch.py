@@ -51,7 +51,7 @@ class RawWatch:
 
     def _on_delivery(self, _has_news: object) -> None:
         stream = self._stream
-        batch, _ = stream.take()
+        batch, _ = stream.take() if stream.batches else (None, 0)
         if not self._is_closed:
             self.request_progress(stream.wanted_revision)  # also returns the credit
             revision, offset = stream.position

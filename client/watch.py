@@ -180,8 +180,8 @@ class _TaskCalls(_Calls):
             self._wakeup = self.event_loop.create_future()
         if self._timer is not None:
             self._timer.cancel()
-        wake_at = min(deadline, self._loop.progress_at)
-        if wake_at != math.inf:
+        if deadline != math.inf or self._loop.progress_at != math.inf:
+            wake_at = min(deadline, self._loop.progress_at)
             self._timer = self.event_loop.call_later(wake_at - monotonic(), self.wake)
         return self._wakeup
 
@@ -534,8 +534,10 @@ class AsyncWatch(BaseWatch[V]):
         return self
 
     async def __anext__(self) -> Event[V]:
-        is_buffered = self._events and not self._is_closed  # saves a coroutine for most events
-        if not (is_buffered or await self._wait(math.inf)):
+        while not (self._events or self._is_closed):  # `_wait` would add a coroutine to each event
+            if not self._advance():
+                await self._calls.sleep(math.inf)
+        if self._is_closed:
             raise StopAsyncIteration
         return self._pop_event()
 
@@ -556,14 +558,14 @@ class AsyncWatch(BaseWatch[V]):
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
         deadline = monotonic() + to_seconds(timeout, "timeout")
         while not (self._events or self._is_closed):
-            self._advance()
-            if not self._events:
+            if not self._advance():
                 if monotonic() >= deadline:
                     return False
                 await self._calls.sleep(deadline)
         return not self._is_closed
 
-    def _advance(self) -> None:
+    def _advance(self) -> bool:
+        """Receive what has arrived, and return whether there are events."""
         if self._calls.event_loop is not asyncio.get_running_loop():
             self._calls.close_soon()
             self._loop.rewind(self._loop.positions)
@@ -573,6 +575,7 @@ class AsyncWatch(BaseWatch[V]):
         if self._calls.is_due:
             self._calls.advance()
             self._calls.is_due = self._calls.error is not None or self._loop.has_deferred_work
+        return bool(self._events)
 
     def _connect(self) -> None:
         self._calls = _TaskCalls(self._transport, self._loop, self._space)

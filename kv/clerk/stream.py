@@ -34,6 +34,7 @@ class Stream:
 
     Attributes:
         position: The revision and offset up to which all events have arrived.
+        batches: What has not been taken yet, each with the last revision that it completes.
         wanted_revision: The revision at which the application wants to be notified, or 0.
     """
 
@@ -43,35 +44,28 @@ class Stream:
         self.position = after, offset
         self.received_bytes = self.consumed_bytes = self.wanted_revision = 0
         self._notify = notify
-        self._batches: deque[tuple[Batch, int]] = deque()  # with the last complete revision
+        self.batches: deque[tuple[Batch, int]] = deque()
         self._resumed_at = (0, 0)  # the consumed bytes and wanted revision that the clerk knows of
-
-    @property
-    def has_batches(self) -> bool:
-        """Whether any events have not been taken yet."""
-        return bool(self._batches)
 
     def deliver(self, batch: Batch, revision: int, offset: int) -> None:
         """Append the changes up to a position."""
         _, was_mid_revision = self.position
         if has_news := batch.changes or was_mid_revision:
-            self._batches.append((batch, revision))
+            self.batches.append((batch, revision))
             self.received_bytes += batch.size
         self.position = revision, offset
         self._notify(bool(has_news or self.wanted_revision))
 
-    def take(self) -> tuple[Batch | None, int]:
-        """Remove the oldest batch, if any. Also return the last revision that is now complete."""
-        revision, _ = self.position  # read first, so that no batch before it can be missed
-        if not self._batches:
-            return None, revision
-        batch, revision = self._batches.popleft()
+    def take(self) -> tuple[Batch, int]:
+        """Remove the first of `batches`, and count it as consumed."""
+        batch, revision = self.batches.popleft()
         self.consumed_bytes += batch.size
         return batch, revision
 
     def needs_resume(self, wanted_revision: int) -> bool:
         """Set the wanted revision, and return whether the clerk must now contact the server."""
-        self.wanted_revision, (consumed, wanted) = wanted_revision, self._resumed_at
+        self.wanted_revision = wanted_revision
+        consumed, wanted = self._resumed_at
         if self.consumed_bytes - consumed < CREDIT_BYTES // 2 and wanted_revision in (0, wanted):
             return False
         self._resumed_at = self.consumed_bytes, wanted_revision

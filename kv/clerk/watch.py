@@ -185,7 +185,7 @@ class WatchLoop:
     def skip_idle(self) -> None:
         """Move past the revisions in which the streams have reported no events."""
         for segment in self._segments:
-            if segment.stream and not (segment.stream.has_batches or segment.incomplete):
+            if segment.stream and not (segment.stream.batches or segment.incomplete):
                 self._take(segment)
 
     def calls(self, notify: Callable[[bool], object]) -> list[WatchCall]:
@@ -238,17 +238,21 @@ class WatchLoop:
 
     def _take(self, segment: Segment) -> None:
         """Move the complete revisions of a segment's stream into `events`."""
-        while segment.stream:
-            batch, revision = segment.stream.take()
-            if batch is not None:
-                batch.events = batch.events or make_events(batch.changes)
-                segment.incomplete += batch.events
+        stream = segment.stream
+        if stream is None:
+            return
+        reached, _ = stream.position  # read first, so that no batch before it can be missed
+        while stream.batches:
+            batch, revision = stream.take()
+            batch.events = batch.events or make_events(batch.changes)
+            segment.incomplete += batch.events
             if segment.incomplete and segment.incomplete[-1].revision <= revision:
                 self.events += segment.incomplete
                 segment.incomplete.clear()
-            segment.after = max(segment.after, revision)
-            if batch is None:
-                return
+            if revision > reached:
+                reached = revision
+        if reached > segment.after:
+            segment.after = reached
 
 
 def encode_cursor(space: bytes, positions: list[Position], *, is_divided: bool = False) -> str:

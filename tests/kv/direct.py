@@ -103,7 +103,7 @@ class DirectCluster:
         """Run until a watch has events, and return the last revision that they complete."""
         stream = watch.stream
         assert stream is not None
-        self.run_until(lambda: stream.has_batches)
+        self.run_until(lambda: bool(stream.batches))
         return stream.take()[1]
 
     def wait(self, call: Call) -> Any:  # noqa: ANN401 - any request's result

@@ -133,7 +133,7 @@ def test_only_writes_and_linearizable_reads_wait_for_a_long_command(cluster):
     assert LogStatusRequest in map(type, cluster.node.server.turn(cluster.node.now_ms).to_raft)
 
     assert [call.outcome for call in (long, write, linearizable)] == [None] * 3
-    assert not watch.stream.has_batches
+    assert not watch.stream.batches
     assert cluster.wait(linearizable) == b"wxy"
     assert cluster.wait(write) == revision + 2
     cluster.run_until(lambda: watch.stream.position[0] > revision)
