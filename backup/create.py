@@ -1,7 +1,7 @@
 """Creates a backup of a running cluster."""
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from datetime import UTC, datetime
 from typing import Any, BinaryIO
 
@@ -41,11 +41,7 @@ from .file import (
 )
 from .pages import PageReader
 
-BLOCK_KEYS, BLOCK_BYTES = 1_000, 262_144
-"""The key count and the size in bytes at which a backup block is full.
-
-Each block is restored in one transaction, during which other clients wait.
-"""
+LEASES_PER_READ = 1_000
 
 CUT_S = 10.0
 CUT_S_MAX = 160.0
@@ -70,6 +66,8 @@ _FULL_STORE_ADVICE = (
     "If a disk or the storage quota is full, pause the workers and repeat the backup, because a"
     " full store keeps little history"
 )
+
+Entries = tuple[Entry, ...]
 
 OnProgress = Callable[[int], object]
 """Called with the number of keys in each completed block."""
@@ -212,7 +210,7 @@ class Backup:
                 if name:
                     writer.add(BackupBlock(name, (history, value_bytes_max), ()))
                 read = self._sharded_entries if name in self._sharded else self._entries
-                for entries in _split_into_blocks(read(clerk, name)):
+                for entries in filter(None, read(clerk, name)):  # a block for each page
                     writer.add(BackupBlock(name, None, entries))
                     on_progress(len(entries))
         return writer.finish(self._sharded, self._without)
@@ -224,7 +222,7 @@ class Backup:
     def _revision_of(self, space: bytes) -> int:
         return self._users_revision if space == USERS else self.header.revision
 
-    def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entry]:
+    def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entries]:
         revision = self._revision_of(space)
         pages = PageReader(clerk.space(space), Paginator(revision=revision, consistency="stale"))
         while pages.request_next():
@@ -237,10 +235,10 @@ class Backup:
             # one core busy at a time, as a scan does.
             if self._is_fast or pages.latest_revision <= previous_revision:
                 pages.request_next()
-            yield from self._to_entries(clerk, items, self._clock_ms)
+            yield self._to_entries(clerk, items, self._clock_ms)
 
-    def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entry]:
-        """Yield the keys of a sharded space, and save its layout for the backup's summary.
+    def _sharded_entries(self, clerk: Clerk, name: bytes) -> Iterator[Entries]:
+        """Yield the pages of a sharded space, and save its layout for the backup's summary.
 
         The saved layout is the region boundaries and the highest revision of any region. Each
         region is read at a single revision, even if it splits or merges during the backup.
@@ -261,20 +259,20 @@ class Backup:
                 raise BackupError(_unavailable_region_message(name, error)) from error
             regions.popleft()
 
-    def _region_entries(self, space: Clerk, region: RegionCut) -> Iterator[Entry]:
+    def _region_entries(self, space: Clerk, region: RegionCut) -> Iterator[Entries]:
         paginator = Paginator(start=region.start, end=region.end, revision=region.revision)
         paginator.pin()
         pages = PageReader(space, paginator)
         while pages.request_next():
             items = pages.receive()
             pages.request_next()  # a region keeps little history, so the backup always reads ahead
-            yield from self._to_entries(space, items, region.clock_ms)
+            yield self._to_entries(space, items, region.clock_ms)
 
-    def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Iterator[Entry]:
+    def _to_entries(self, clerk: Clerk, items: list[Item], clock_ms: int) -> Entries:
         ttls_ms = self._lease_ttls_ms
         unknown = list({item.lease for item in items if item.lease and item.lease not in ttls_ms})
-        for start in range(0, len(unknown), BLOCK_KEYS):
-            leases = unknown[start : start + BLOCK_KEYS]
+        for start in range(0, len(unknown), LEASES_PER_READ):
+            leases = unknown[start : start + LEASES_PER_READ]
             reads = op.txn(
                 then=[op.time_to_live(lease, keys=False) for lease in leases],
                 consistency="linearizable",
@@ -283,9 +281,11 @@ class Backup:
             for lease, info in zip(leases, infos, strict=True):
                 ttls_ms[lease] = round(1000 * info.ttl) if info else 1
         # A key or lease that has expired since the backup began gets 1 ms, because 0 means no TTL.
-        for item in items:
-            remaining_ms = item.deadline_ms and max(1, item.deadline_ms - clock_ms)
-            yield Entry(item.key, item.value, ttls_ms.get(item.lease, remaining_ms), item.lease)
+        entries: Any = [  # plain tuples, because an `Entry` takes several times as long to build
+            (key, value, ttls_ms.get(lease, deadline_ms and max(1, deadline_ms - clock_ms)), lease)
+            for key, value, _, _, _, lease, deadline_ms in items
+        ]
+        return tuple(entries)
 
 
 def _serving_nodes(clerk: Clerk) -> dict[str, Status]:
@@ -295,20 +295,6 @@ def _serving_nodes(clerk: Clerk) -> dict[str, Status]:
         if nodes:
             return nodes
     raise BackupError("no node reported its status in time: try again")
-
-
-def _split_into_blocks(entries: Iterable[Entry]) -> Iterator[tuple[Entry, ...]]:
-    block: list[Entry] = []
-    size = 0
-    for entry in entries:
-        length = len(entry.key) + len(entry.value)
-        if block and (len(block) == BLOCK_KEYS or size + length > BLOCK_BYTES):
-            yield tuple(block)
-            block, size = [], 0
-        block.append(entry)
-        size += length
-    if block:
-        yield tuple(block)
 
 
 def _compacted_region_message(space: bytes) -> str:

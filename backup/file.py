@@ -180,11 +180,13 @@ class BackupWriter:
         name, options, items = block
         if options:
             self._spaces[name] = SpaceSummary(name, *options)
-        space = self._spaces[name]
-        size = space.size + sum(len(entry.key) + len(entry.value) for entry in items)
-        self._spaces[name] = space._replace(keys=space.keys + len(items), size=size)
-        self._leased += sum(entry.lease > 0 for entry in items)
-        self._expiring += sum(entry.ttl_ms > 0 for entry in items)
+        if items:
+            keys, values, ttls_ms, leases = zip(*items, strict=True)
+            space = self._spaces[name]
+            size = space.size + sum(map(len, keys + values))
+            self._spaces[name] = space._replace(keys=space.keys + len(items), size=size)
+            self._leased += len(items) - leases.count(0)
+            self._expiring += len(items) - ttls_ms.count(0)
         self._write_frame(BLOCK, msgpack.packb(block))
 
     def finish(
@@ -291,7 +293,7 @@ class BackupReader:
 
     def _decode_block(self, frame: _Frame) -> BackupBlock:
         space, options, items = _decode(self._frames.decompress(frame))
-        return BackupBlock(space, options, tuple(Entry(*item) for item in items))
+        return BackupBlock(space, options, tuple(map(Entry._make, items)))
 
     def _skip_to_summary(self) -> tuple[int, BackupSummary]:
         count = 0

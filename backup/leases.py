@@ -1,11 +1,11 @@
 """Restores the leases of a backup under new IDs, so that no earlier client holds one of them."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from ..client import Clerk, Request, op
 from ..kv.commands.backups import RestoreLease
-from ..kv.commands.command import Command, Key, Name, Value
-from ..kv.commands.put import Put
+from ..kv.commands.command import Command, Name
+from ..kv.commands.transaction import PutMany
 from .file import Entry
 
 HOLD_MS = 86_400_000
@@ -38,15 +38,14 @@ class RestoredLeases:
             return op.put(key, value, lease=self._ids[lease])
         return op.put(key, value, ttl=ttl_ms / 1000 or None)
 
-    def put_commands(self, space: bytes, entries: Iterable[Entry]) -> tuple[Command, ...]:
-        """Like `put` for each entry, but without requests, which cost more than the commands."""
-        name = Name(space)
-        return tuple(
-            op.in_space(space, self.put(entry)).command
-            if entry.ttl_ms or entry.lease
-            else Put(Key(entry.key), Value(entry.value), name)
-            for entry in entries
-        )
+    def put_commands(self, space: bytes, entries: Sequence[Entry]) -> tuple[Command, ...]:
+        """Like `put` for each entry, but with one command for all keys that never expire."""
+        plain = [entry for entry in entries if not entry.ttl_ms]
+        commands = [op.in_space(space, self.put(each)).command for each in entries if each.ttl_ms]
+        if plain:
+            keys, values, _, _ = zip(*plain, strict=True)
+            commands.append(PutMany(keys, values, Name(space)))
+        return tuple(commands)
 
     def _send(self, commands: Iterable[RestoreLease]) -> None:
         self._clerk.batch(Request(command) for command in commands)

@@ -14,7 +14,7 @@ from .file import BackupBlock, BackupReader, Entry, SpaceSummary
 from .leases import RestoredLeases
 from .sharded import create_sharded_space
 
-BLOCKS_IN_FLIGHT = 16
+BLOCKS_IN_FLIGHT = 8
 
 WriteBlock = Callable[[BackupBlock, RestoredLeases], Request[bool]]
 """Builds a block's transaction. If its result is False, the keys are written one by one."""

@@ -14,6 +14,7 @@ from ..kv.clerk.explain import (
 from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
 from ..kv.clerk.router import Router
+from ..kv.commands import decode, encode
 from ..kv.commands.command import REWRITTEN_BYTES_MAX, Command
 from ..kv.commands.leases import Renew
 from ..kv.commands.members import SetLearner, SetMember
@@ -285,6 +286,7 @@ def make_error(
     outcome: Failed | Unknown, command: Command | None, limits: SizeLimits, diagnosis: str = ""
 ) -> KvorumError:
     """Build the exception for a request that did not succeed."""
+    command = command and decode(encode(command))  # which spells out each `PutMany`
     code, key = outcome.code, _key(command or ())
     message = f"{code.message}; {diagnosis}" if diagnosis else code.message
     if diagnosis == CLERK_BUG:

@@ -17,7 +17,7 @@ from typing import IO, Any, NamedTuple
 import click
 
 from ...backup.lifetime import Lifetime, Skip
-from ...client import Clerk, Consistency, Item, Request, op
+from ...client import Clerk, Consistency, Item, NotApplied, Request, Unavailable, op
 from ...client.bulk import BulkClerk
 from ...host.signals import raise_terminated
 from ...kv.clerk.op.values import encode_key, to_milliseconds
@@ -33,7 +33,7 @@ from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 LINE_BYTES_MAX = 6 * (KEY_BYTES_LIMIT + VALUE_BYTES_LIMIT) + 1_024
 """The maximum length of an imported line. JSON escaping takes up to six characters per byte."""
 
-CHUNK_KEYS, CHUNK_BYTES = 5_000, 4 * 1024 * 1024
+CHUNK_KEYS, CHUNK_BYTES = 1_000, 1024 * 1024
 """The maximum number of keys and bytes that an import has in flight."""
 
 PROGRESS_KEYS = 1_000
@@ -145,6 +145,16 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
 
 
 def _import_chunk(clerk: Clerk, chunk: Chunk, skipped: dict[str, int], *, missing: bool) -> None:
+    has_expiry = any(each.lifetime.had_lease or each.lifetime.ttl_s for each in chunk.keys)
+    if not (missing or has_expiry):
+        try:
+            clerk.put_many({key: value for key, value, _ in chunk.keys})
+        except Unavailable:
+            raise
+        except NotApplied:
+            pass  # write one key at a time, so that the error names the key that is refused
+        else:
+            return
     write: Callable[..., Request[Any]] = op.create if missing else op.put
     calls = []
     with clerk.pipeline() as pipeline:

@@ -21,7 +21,7 @@ from ..commands import (
     COMMANDS,
     LARGE_RESULTS_MAX,
     OPCODE,
-    TRANSACTION,
+    TRANSACTION_OPCODES,
     cost_of,
     decode_result,
     encode,
@@ -47,7 +47,9 @@ NOOP = encode(Noop())
 
 _LIGHT, _HEAVY = Cost.LIGHT, Cost.HEAVY
 _RESULTS = attrgetter("results")
-_FIXED_COSTS = {opcode: spec.cost for opcode, spec in COMMANDS.items() if opcode != TRANSACTION}
+_FIXED_COSTS = {
+    opcode: spec.cost for opcode, spec in COMMANDS.items() if opcode not in TRANSACTION_OPCODES
+}
 
 
 class Bounds(NamedTuple):

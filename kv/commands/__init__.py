@@ -8,7 +8,7 @@ docs/internals/adding-an-operation.md explains how to add one.
 """
 
 from collections.abc import Iterator
-from itertools import starmap
+from itertools import repeat, starmap
 from typing import Any
 
 from ...messages.client import Operation
@@ -43,7 +43,7 @@ from .put import Put
 from .spec import COMMANDS as COMMANDS
 from .spec import OPCODES as OPCODES
 from .spec import Cost, Kind, Scope, Spec, opcodes_where
-from .transaction import UNCHANGED, BranchResult, Compare, DeferredRead, Transaction
+from .transaction import UNCHANGED, BranchResult, Compare, DeferredRead, PutMany, Transaction
 from .two_phase import Decide, Prepare
 
 FEATURE_LEVEL = 1
@@ -63,7 +63,10 @@ LIGHT_TXN_SIZE_MAX = 8
 """A transaction is heavy if it has more compares and commands than this, or touches a range."""
 
 
-PUT, TRANSACTION = OPCODES[Put], OPCODES[Transaction]
+PUT, PUT_MANY, TRANSACTION = OPCODES[Put], OPCODES[PutMany], OPCODES[Transaction]
+
+TRANSACTION_OPCODES = frozenset({TRANSACTION, PUT_MANY})
+"""Both forms of a transaction. `long_form` returns the fields of either."""
 
 PART_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.NESTED) - {TRANSACTION}
 """The commands whose last field, at the index PART, is a transaction."""
@@ -92,6 +95,8 @@ def encode(command: Command) -> Operation:
 def decode(operation: Operation) -> Command:
     """Convert an operation (a validated tuple that starts with an opcode) to a command object.
 
+    A `PutMany` becomes the `Transaction` that it stands for.
+
     Raises:
         UnsupportedFeatureLevel: Only a newer version knows the opcode.
     """
@@ -100,12 +105,22 @@ def decode(operation: Operation) -> Command:
         _, compares, then, otherwise = operation
         branches = tuple(map(decode, then)), tuple(map(decode, otherwise))
         return Transaction(tuple([_new(Compare, compare) for compare in compares]), *branches)
+    if opcode == PUT_MANY:
+        return PutMany(*operation[1:]).as_transaction()
     if opcode not in COMMANDS:
         raise UnsupportedFeatureLevel(f"unknown opcode {opcode}; upgrade this node")
     if opcode in PART_OPCODES:
         operation = *operation[:PART], decode(operation[PART])
     command: Command = _new(COMMANDS[opcode].command, operation[1:])
     return command
+
+
+def long_form(operation: Operation) -> Operation:
+    """Return either form of a transaction as `(TRANSACTION, compares, then, otherwise)`."""
+    if operation[OPCODE] == TRANSACTION:
+        return operation
+    _, keys, values, space = operation
+    return TRANSACTION, (), tuple(zip(repeat(PUT), keys, values, repeat(space))), ()
 
 
 def decode_result(operation: Operation, result: object) -> object:
@@ -116,13 +131,13 @@ def decode_result(operation: Operation, result: object) -> object:
     """
     if not isinstance(result, tuple):
         return result
-    if operation[OPCODE] != TRANSACTION:
+    if operation[OPCODE] not in TRANSACTION_OPCODES:
         convert = COMMANDS[operation[OPCODE]].decode_result
         return convert(result) if convert else result
     succeeded, results, *optional = result
     deferred = tuple(map(DeferredRead._make, *optional)) if optional else ()
     if not _PLAIN_RESULTS.issuperset(map(type, results)):
-        _, _, then, otherwise = operation
+        _, _, then, otherwise = long_form(operation)
         pairs = zip(then if succeeded else otherwise, results, strict=True)
         results = tuple(starmap(decode_result, pairs))
     return _new(BranchResult, (succeeded, results, deferred))
@@ -172,10 +187,10 @@ def operations_in(operation: Operation) -> Iterator[Operation]:
     """Yield the operation itself or, for a transaction, those in both of its branches."""
     if operation[OPCODE] in PART_OPCODES:
         operation = operation[PART]
-    if operation[OPCODE] != TRANSACTION:
+    if operation[OPCODE] not in TRANSACTION_OPCODES:
         yield operation
         return
-    _, _, then, otherwise = operation
+    _, _, then, otherwise = long_form(operation)
     for nested in (*then, *otherwise):
         yield from operations_in(nested)
 
@@ -185,10 +200,10 @@ def cost_of(operation: Operation) -> Cost:
 
     The operation must have been validated. A read with an unknown opcode counts as LIGHT.
     """
-    if operation[OPCODE] != TRANSACTION:
+    if operation[OPCODE] not in TRANSACTION_OPCODES:
         spec = COMMANDS.get(operation[OPCODE])
         return spec.cost if spec else Cost.LIGHT
-    _, compares, then, otherwise = operation
+    _, compares, then, otherwise = long_form(operation)
     if len(compares) + len(then) + len(otherwise) > LIGHT_TXN_SIZE_MAX:
         return Cost.HEAVY
     for target, _, start, end, _, _ in compares:

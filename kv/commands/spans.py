@@ -8,7 +8,7 @@ from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
-from . import COMMANDS, OPCODE, PART, PART_OPCODES, TRANSACTION, decode
+from . import COMMANDS, OPCODE, PART, PART_OPCODES, TRANSACTION_OPCODES, decode, long_form
 from .spec import Kind, Scope, never, opcodes_where
 
 RANGE_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.RANGE)
@@ -34,8 +34,8 @@ def spans_of(operation: Operation) -> Iterator[Span]:
     if operation[OPCODE] in PART_OPCODES:
         operation = operation[PART]
     opcode = operation[OPCODE]
-    if opcode == TRANSACTION:
-        _, compares, then, otherwise = operation
+    if opcode in TRANSACTION_OPCODES:
+        _, compares, then, otherwise = long_form(operation)
         yield from [Span(space or b"", (start, end)) for _, _, start, end, _, space in compares]
         for nested in (*then, *otherwise):
             yield from spans_of(nested)

@@ -52,6 +52,7 @@ class Scope(Enum):
     """Which keys a command touches, and therefore which regions run it."""
 
     KEY = auto()  # its field `key`
+    KEYS = auto()  # each one in its field `keys`
     RANGE = auto()  # `[start, end)`, which the clerk divides among the regions that hold it
     PAGE = auto()  # `[start, end)`, but only as far as the region that holds `start` reaches
     SHARD = auto()  # the ranges in its `accesses`, which must all have the same shard key
@@ -63,6 +64,7 @@ class Scope(Enum):
 
 KEY_FIELDS: dict[Scope, tuple[str, ...]] = {
     Scope.KEY: ("key",),
+    Scope.KEYS: ("keys",),
     Scope.RANGE: ("start", "end"),
     Scope.PAGE: ("start", "end"),
     Scope.SHARD: (),

@@ -1,6 +1,7 @@
 """etcd-style transactions: compare, then run one of two lists of commands atomically."""
 
 from collections.abc import Callable
+from itertools import repeat
 from operator import eq, gt, itemgetter, lt, ne
 from typing import Any, NamedTuple, cast
 
@@ -11,10 +12,13 @@ from ...messages.history import KeyRange, Record, Row, split_position
 from .command import (
     STEP_BYTES,
     Command,
+    Key,
     KeyReader,
     Rejected,
     Sliced,
+    SpaceName,
     Txn,
+    Value,
     View,
     approximate_size,
     execute,
@@ -204,6 +208,26 @@ class Transaction(NamedTuple):
                 commands[index] = yield from command.choose_branch(txn)
                 yield 1 + len(command.compares)
         return _Branch(succeeded, commands)
+
+
+@declare(100, Kind.WRITE, Scope.KEYS, adds_data=True)
+class PutMany(NamedTuple):
+    """A short form of the transaction that puts each value under its key, in order.
+
+    It is cheaper to build, send and validate. `decode` returns the transaction instead, so the two
+    cannot differ in their effects, permissions or results.
+    """
+
+    keys: tuple[Key, ...]
+    values: tuple[Value, ...]
+    space: SpaceName = None
+
+    def as_transaction(self) -> Transaction:
+        fields = zip(self.keys, self.values, repeat(self.space))
+        return Transaction((), tuple(map(tuple.__new__, repeat(Put), fields)), ())
+
+    def apply(self, txn: Txn) -> Sliced[Fields]:
+        return self.as_transaction().apply(txn)
 
 
 class _Branch(NamedTuple):

@@ -16,9 +16,12 @@ from . import (
     OPCODES,
     PART,
     PART_OPCODES,
+    PUT_MANY,
     SPACE,
     TRANSACTION,
+    TRANSACTION_OPCODES,
     cost_of,
+    long_form,
 )
 from .command import (
     NAME_BYTES_MAX,
@@ -50,11 +53,11 @@ PART_BYTES_MIN = 24
 _MEMBER_CHANGES = opcodes_where(lambda spec: spec.changes_members)
 _AUDITED = opcodes_where(lambda spec: spec.audit)
 _MAYBE_INTERNAL = opcodes_where(lambda spec: spec.is_internal is not never)
-_COSTLY = opcodes_where(lambda spec: spec.cost is not Cost.LIGHT) | {TRANSACTION}
+_COSTLY = opcodes_where(lambda spec: spec.cost is not Cost.LIGHT) | TRANSACTION_OPCODES
 _WRITES = opcodes_where(lambda spec: spec.kind is Kind.WRITE)
 _READS = opcodes_where(lambda spec: spec.kind is not Kind.WRITE) | {TRANSACTION}
 _NESTABLE = opcodes_where(lambda spec: spec.is_nestable)
-_COMPOUND = {TRANSACTION, OPCODES[PutStamped], *PART_OPCODES}
+_COMPOUND = {OPCODES[PutStamped], *TRANSACTION_OPCODES, *PART_OPCODES}
 _NO_TEXT = (bytes,)  # otherwise msgspec accepts base64 text in place of bytes
 
 
@@ -108,6 +111,8 @@ def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
     }
     entry = tuple[bytes, bytes, types[Value], types[int]]  # type: ignore[valid-type]
     types[StampedEntries] = sized(tuple[entry, ...], ARRAY_LENGTH_MAX)
+    for item in Key, Value:
+        types[tuple[item, ...]] = sized(tuple[types[item], ...], LIST_LENGTH_MAX, minimum=1)  # type: ignore[valid-type]
     command = COMMANDS[opcode].command
     fields: Any = [(name, types[hint]) for name, hint in command.__annotations__.items()]
     return defstruct(
@@ -135,6 +140,7 @@ class Validator:
         self._above_level_1 = opcodes_where(lambda spec: spec.feature_level > 1)
         self._has_unknown_read = False
         self._stamped_bytes = self._txn_parts = 0
+        self._omitted_bytes = 0  # what the long forms would add to the current transaction
         self._txn_parts_max = txn_parts_max(limits.value_bytes_max)
         self._reads = reads
         self._limits = limits
@@ -197,6 +203,8 @@ class Validator:
     def _parts_fit(self, operation: Operation, index: int, depth: int) -> bool:
         if operation[OPCODE] == TRANSACTION:
             return self._transaction_fits(operation, index, depth + 1)
+        if operation[OPCODE] == PUT_MANY:
+            return self._puts_fit(operation, depth + 1)
         if operation[OPCODE] in PART_OPCODES:
             return self._part_fits(operation[PART], index)
         _, prefix, entries, _, _ = operation
@@ -205,6 +213,18 @@ class Validator:
         self._stamped_bytes += approximate_size(entries) + len(entries) * len(prefix)
         key_fits = len(prefix) + STAMP_BYTES + longest <= self._limits.key_bytes_max
         return key_fits and self._stamped_bytes <= self._txn_bytes_max
+
+    def _puts_fit(self, operation: Operation, depth: int) -> bool:
+        """Hold a `PutMany` to the limits of its long form."""
+        _, keys, values, _ = operation
+        if len(keys) != len(values):
+            raise CodecError(f"a PutMany has {len(keys)} keys, but {len(values)} values")
+        _check_depth(depth)
+        size = approximate_size(long_form(operation))
+        self._txn_parts += len(keys)
+        if depth > 1:
+            self._omitted_bytes += size - approximate_size(operation)
+        return self._txn_parts <= self._txn_parts_max and size <= self._txn_bytes_max
 
     def _part_fits(self, part: Operation, index: int) -> bool:
         if type(part[OPCODE]) is not int or part[OPCODE] != TRANSACTION:
@@ -215,8 +235,9 @@ class Validator:
 
     def _transaction_fits(self, operation: Operation, index: int, depth: int) -> bool:
         _, compares, then, otherwise = operation
-        if depth > NESTING_MAX:
-            raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
+        _check_depth(depth)
+        if depth == 1:
+            self._omitted_bytes = 0
         # Measuring the size needs valid fields, so a count ends the work on a huge request early.
         self._txn_parts += len(compares) + len(then) + len(otherwise)
         if self._txn_parts > self._txn_parts_max:
@@ -235,7 +256,12 @@ class Validator:
             raise
         if self._has_unknown_read:  # its fields are unchecked, so they cannot be measured
             return True
-        return depth > 1 or approximate_size(operation) <= self._txn_bytes_max
+        return depth > 1 or approximate_size(operation) + self._omitted_bytes <= self._txn_bytes_max
+
+
+def _check_depth(depth: int) -> None:
+    if depth > NESTING_MAX:
+        raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
 
 
 def _check_shape(operation: Operation) -> None:

@@ -91,6 +91,7 @@ class ClientCalls:
         transaction that is sent as a read.
         """
         operation = encode(command)
+        command = decode(operation)  # the model must treat a `PutMany` as its puts
         number, is_read = len(self._calls) + 1, as_read or not is_write(operation)
         call = ClientCall(clerk, number, command, operation, self._next_time(), is_read, stale)
         self._calls.append(call)

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from ...kv.clerk.follow_up import is_complete
 from ...kv.clerk.outcomes import Failed, Ok, Outcome, Unknown
 from ...kv.clerk.sharded.shard_keys import named_space
-from ...kv.commands import decode_result, encode
+from ...kv.commands import decode, decode_result, encode
 from ...kv.commands.delete import DeleteRange
 from ...kv.commands.put import Append, Put, PutWithOptions
 from ...kv.commands.spans import spans_of
@@ -211,7 +211,8 @@ class ShardCalls:
     def begin(self, clerk: str, command: Any) -> ShardCall:  # noqa: ANN401 - any command
         """Record that a clerk has started a call."""
         self._count += 1
-        call = ShardCall(clerk, self._count, command, encode(command))
+        operation = encode(command)
+        call = ShardCall(clerk, self._count, decode(operation), operation)  # expands a `PutMany`
         self.pending.add(call)
         return call
 

@@ -62,6 +62,7 @@ from ...kv.commands.transaction import (
     VALUE,
     VERSION,
     Compare,
+    PutMany,
     Transaction,
 )
 from ...kv.commands.ttl import Clock, Ttl, WallClock
@@ -180,8 +181,15 @@ class CommandGenerator:
 
     def draw(self, command_type: type[Command], key: bytes) -> Command:
         """Return a command of the given type for `key`. Its other fields are random."""
-        is_transaction = command_type is Transaction
-        command = self._transaction(key) if is_transaction else self._simple(command_type, key)
+        command: Command
+        if command_type is Transaction:
+            command = self._transaction(key)
+        elif command_type is PutMany:
+            keys = [key, *self._random.choices(self._keys, k=self._random.randint(0, 3))]
+            values = tuple(self._field("value", Value, each) for each in keys)
+            command = PutMany(tuple(map(Key, keys)), values)
+        else:
+            command = self._simple(command_type, key)
         if self._random.random() < SPACE_CHANCE:
             with suppress(ValueError):  # RaiseRevision cannot be limited to a space
                 return in_space(self._random.choice(SPACES), Request(command)).command

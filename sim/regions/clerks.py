@@ -319,7 +319,11 @@ class Workload:
         random, other = self._random, partial(self._random.choice, self.shards)
         self._values += 1
         value, (start, end) = b"t%d " % self._values, self.draw_range()
+        put_many = op.put_many({shard + LOG: value, other() + LOG: value})
+        if random.random() < 0.1:
+            return put_many
         extras: list[op.Request[Any]] = [
+            put_many,
             op.append(other() + LOG, value),
             op.put(other() + LOG, value, ttl=random.uniform(0.01, TTL_S_MAX)),
             op.put(other() + LOG, value, must_exist=True),

@@ -18,7 +18,7 @@ from kvorum.client.recipes.scheduler.firings import Attempt, Firing, JobState, O
 from kvorum.config import TESTING
 from kvorum.contrib.apscheduler.record import Record
 from kvorum.contrib.celery import _EntryState
-from kvorum.kv.commands import FEATURE_LEVEL, decode
+from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.state.headroom import Loan
 from kvorum.kv.state.leases import LeaseState
 from kvorum.kv.state.machine import StateMachine
@@ -63,7 +63,7 @@ def examples() -> dict[str, list[Any]]:
         "request": REQUESTS,
         "reply": REPLIES,
         "error code": list(ErrorCode),
-        "command": [decode(operation) for _, operation in GOLDEN],
+        "command": [example.command for example, _ in GOLDEN],
         "log payload": [*(each for each, _ in PAYLOADS), Payload(1, 2, 3, (audited,))],
         "state": list(simulated_states()),
         "lease": [

@@ -48,6 +48,13 @@ def _decode_state(data: bytes) -> State:
     return State(meta, transactions.locks, transactions.decisions, headroom.loans)
 
 
+def _decode_command(data: bytes) -> object:
+    operation = msgpack.unpackb(data, use_list=False)
+    if operation[commands.OPCODE] == commands.PUT_MANY:  # `decode` would expand it
+        return commands.transaction.PutMany(*operation[1:])
+    return commands.decode(operation)
+
+
 CODECS = {
     "peer message": Codec(codec.decode, codec.encode),
     "hello": Codec(hello.decode_hello, hello.encode_hello),
@@ -58,7 +65,7 @@ CODECS = {
     "reply": Codec(client_codec.decode_reply, client_codec.encode),
     "error code": Codec(lambda data: ErrorCode(data[0]), lambda code: bytes([code])),
     "command": Codec(
-        lambda data: commands.decode(msgpack.unpackb(data, use_list=False)),
+        _decode_command,
         lambda command: msgpack.packb(commands.encode(command)),
     ),
     "log payload": Codec(

@@ -53,6 +53,8 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Key: KEYS,
     Bound: (b"", *KEYS),
     Value: (b"", b"1", b"\xff", b"host:1"),
+    tuple[Key, ...]: ((), (b"a",), (b"b", b"a"), (b"a", b"a"), (b"a", SECRET)),
+    tuple[Value, ...]: ((), (b"1",), (b"", b"1"), (b"1", b"\xff")),
     Name: SPACES,
     tuple[int, ...]: ((), (1,), (1, 2, 3), (1, 1), (9,)),
     RegionIds: ((), (0,), (1, 2), (-1,)),

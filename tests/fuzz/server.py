@@ -48,6 +48,8 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Key: KEYS,
     Bound: (b"", b"", b"", b"a0", KEYS[-1] + b"\0", *KEYS),
     Value: (b"", b"1", b"%d" % (2**63 - 1), b"host:1", b"\xff" * LIMITS.value_bytes_max),
+    tuple[Key, ...]: (KEYS[:1], KEYS[1:3], KEYS[-2:], (b"b/1", b"b/1")),
+    tuple[Value, ...]: ((b"1",), (b"", b"1"), (b"1", b"\xff" * LIMITS.value_bytes_max)),
     Name: NAMES,
     tuple[int, ...]: LISTS,
     RegionIds: LISTS,

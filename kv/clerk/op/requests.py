@@ -34,7 +34,7 @@ from ...commands.scan import (
     ScanResult,
     SortOrder,
 )
-from ...commands.transaction import VALUE, BranchResult, Compare, Transaction
+from ...commands.transaction import VALUE, BranchResult, Compare, PutMany, Transaction
 from ...commands.ttl import Clock, Expire, Ttl, WallClock
 from ...commands.watch import NO_DELETES, NO_PUTS, NOW, PREVIOUS, Changes, ChangesResult
 from ..outcomes import Scoped
@@ -328,8 +328,20 @@ def put_many(
     timeout: Duration | None = None,
 ) -> Request[TxnResult]:
     """Set up to 1,024 keys in one transaction."""
-    puts = [put(key, value, ttl=ttl, lease=lease) for key, value in items.items()]
-    return txn(then=puts, timeout=timeout)
+    if ttl is not None or lease or not items:
+        puts = [put(key, value, ttl=ttl, lease=lease) for key, value in items.items()]
+        return txn(then=puts, timeout=timeout)
+    values = tuple(items.values())
+    command = PutMany(tuple(map(encode_key, items)), tuple(map(encode_if_text, values)))
+
+    def recode(codec: "Codec[Any]") -> Command:
+        return PutMany(command.keys, tuple(map(codec.encode, values)))  # type: ignore[arg-type]
+
+    return Request(command, timeout, None, _put_revisions, recode)
+
+
+def _put_revisions(branch: BranchResult, _codec: object) -> TxnResult:
+    return TxnResult(branch.succeeded, list(branch.results))
 
 
 def attach(key: Text, lease: SupportsIndex, *, timeout: Duration | None = None) -> Request[int]:

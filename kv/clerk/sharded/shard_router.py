@@ -30,7 +30,7 @@ from ...commands import (
     COMMANDS,
     OPCODE,
     SUBJECT,
-    TRANSACTION,
+    TRANSACTION_OPCODES,
     decode,
     encode,
 )
@@ -146,7 +146,7 @@ class ShardRouter:
         is_ordered = bool(coordinator.claims) and call.consistency is None
         if is_ordered and coordinator.delays(call, shard_keys(call.operation, self.sharding_of)):
             return
-        if call.operation[OPCODE] == TRANSACTION:
+        if call.operation[OPCODE] in TRANSACTION_OPCODES:
             self._dispatch_transaction(call)
             return
         if is_ordered:

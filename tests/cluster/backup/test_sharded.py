@@ -6,17 +6,18 @@ import json
 import pytest
 
 from kvorum import Clerk, PermissionDenied, Unavailable, op
-from kvorum.backup.create import BLOCK_KEYS, Backup
+from kvorum.backup.create import Backup
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.backup.merge import merge_backup
 from kvorum.client.admin.revisions import REVISION_GAP
+from kvorum.kv.commands.scan import PAGE_KEYS
 from tests.cluster.backup.command import interrupt_restore, run
 from tests.cluster.harness.regions import ShardedSpace, shard
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 
-SHARDS = 3 * BLOCK_KEYS + 500
+SHARDS = 3 * PAGE_KEYS + 500
 
 
 def fill(space: ShardedSpace) -> None:
@@ -127,7 +128,7 @@ def test_an_interrupted_restore_resumes_and_a_merge_overwrites(
         space.split(shard(1_500))
         assert run("create", old, tmp_path) == 0
         orders, key = restored.space(space.name), shard(1_200) + b"key"
-        interrupt_restore(new, tmp_path, when=lambda keys: keys == BLOCK_KEYS)
+        interrupt_restore(new, tmp_path, when=lambda keys: keys == PAGE_KEYS)
 
         assert run("restore", new, tmp_path) == 0
 

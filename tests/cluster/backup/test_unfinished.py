@@ -106,7 +106,7 @@ def test_a_repeated_restore_does_not_skip_a_rejected_block(make_cluster, tmp_pat
     [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.exhaustive)],
 )
 def test_an_overtaken_restore_undoes_no_write(make_cluster, tmp_path, monkeypatch, sharded):
-    monkeypatch.setattr("kvorum.backup.create.BLOCK_KEYS", 1)
+    monkeypatch.setattr("kvorum.kv.clerk.op.pagination.PAGE_KEYS", 1)
     monkeypatch.setattr("kvorum.backup.steps.BLOCKS_IN_FLIGHT", 1)
     cluster = make_cluster(1)
     with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:

@@ -172,6 +172,8 @@ def _operand(random: Random, hint: object, depth: int) -> Any:  # noqa: ANN401 -
         return (
             random.choice(BYTES) if random.random() < 0.5 else b"hostile/%d" % random.randrange(99)
         )
+    if hint in (tuple[Key, ...], tuple[Value, ...]):
+        return tuple(_operand(random, Key, depth) for _ in range(random.randrange(3)))
     if hint == SpaceName and random.random() < 0.7:
         return None
     if hint in (Name, SpaceName):

@@ -67,6 +67,7 @@ GOLDEN = [
         op.txn([op.version("k") == 0], [op.put("k", "v")], [op.get("k")]),
         (16, ((1, 0, b"k", b"k\0", 0, None),), ((1, b"k", b"v", None),), ((20, b"k", 0, 0, None),)),
     ),
+    (op.put_many({"k": "v", "l": "w"}), (100, (b"k", b"l"), (b"v", b"w"), None)),
     (op.delete_range("a", "b"), (17, b"a", b"b", None)),
     (op.revoke(7), (18, 7)),
     (set_alarm(1, 4, active=True), (19, 1, 4, 1)),

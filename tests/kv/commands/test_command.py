@@ -6,6 +6,7 @@ from kvorum.kv.clerk.op.values import encode_key, to_bytes
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL, LARGE_RESULTS_MAX, decode, encode
 from kvorum.kv.commands.command import Bound, Key, Value
 from kvorum.kv.commands.sequences import PutStamped
+from kvorum.kv.commands.transaction import PutMany
 from kvorum.kv.commands.validate import SizeLimits, UnknownOperation, Validator
 from kvorum.messages.client import Operation
 from kvorum.messages.codec import INTEGER_MAX, CodecError
@@ -19,7 +20,10 @@ UNKNOWN = (126, b"k")
 @pytest.mark.parametrize(("example", "operation"), GOLDEN)
 def test_encoding_is_stable(example, operation):
     assert encode(example.command) == operation
-    assert decode(operation) == example.command
+    is_short_form = isinstance(example.command, PutMany)
+    assert decode(operation) == (
+        example.command.as_transaction() if is_short_form else example.command
+    )
 
 
 def test_every_command_has_a_golden_example():
@@ -79,6 +83,9 @@ INVALID_WRITES: dict[str, Operation] = {
     "amount out of range": (4, b"k", -INTEGER_MAX - 1, 0, None),
     "negative revision": (5, -1),
     "lease ID that is not an integer": (9, (b"7",)),
+    "more keys than values": (100, (b"k", b"l"), (b"v",), None),
+    "empty key among many": (100, (b"k", b""), (b"v", b"v"), None),
+    "text value among many": (100, (b"k", b"l"), (b"v", "dnZ2"), None),
     "read": GET,
     "part that is no transaction": (70, 9, 2, 1, (), PUT),
     "two-phase command in a transaction": (16, (), ((72, 9, 1),), ()),

@@ -4,7 +4,7 @@ from typing import get_args, get_type_hints
 
 from kvorum.kv.commands import COMMANDS
 from kvorum.kv.commands.spec import Fields
-from kvorum.kv.commands.transaction import Transaction
+from kvorum.kv.commands.transaction import PutMany, Transaction
 
 
 def is_compound(hint) -> bool:
@@ -21,4 +21,4 @@ def test_every_command_with_a_compound_result_declares_its_decoder():
         if is_compound(get_type_hints(spec.command.apply)["return"]) and not spec.decode_result
     }
 
-    assert undeclared == {Transaction}  # its result is decoded with its nested commands
+    assert undeclared == {Transaction, PutMany}  # their results are decoded with their commands
