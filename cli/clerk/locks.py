@@ -1,9 +1,10 @@
 """`clerk lock` and `clerk elect`: hold a lock or a leadership from a shell."""
 
+import math
 import os
 import signal
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 import click
@@ -11,7 +12,7 @@ import click
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
 from ...host.processes import wait_until
-from ...host.signals import raise_terminated
+from ...host.signals import Terminated, raise_terminated
 from ...platforms import adopting_orphans
 from ..commands import Command, CommandError
 from ..output import ExitCode
@@ -24,7 +25,7 @@ CHECK_S = 0.1
 """How often the holder checks whether its lease has been lost."""
 
 GRACE_S = 2.0
-"""How long a command gets to exit after Ctrl-C, or after the loss of the lock."""
+"""How long processes get to exit by themselves before they are signalled or killed."""
 
 ttl_option = click.option(
     "--ttl",
@@ -60,8 +61,9 @@ def lock(
 ) -> None:
     """Acquire a lock, and hold it while a command runs.
 
-    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If the lock is lost or clerk is
-    interrupted, COMMAND and the programs that it has started receive SIGTERM.
+    COMMAND gets the fencing token in KVORUM_LOCK_TOKEN. If clerk is interrupted, only COMMAND
+    receives SIGTERM. Once COMMAND has exited after that or after a failure, the programs that it
+    has left get two seconds, and then SIGTERM. A lost lock or a second signal stops them all.
 
     Put -- before a COMMAND that has options. Without COMMAND, clerk prints the token and holds the
     lock until Ctrl-C or SIGTERM.
@@ -152,28 +154,54 @@ def _run_while_held(holder: Lock, command: Sequence[str]) -> int:
     with adopting_orphans():
         tree = ProcessTree(command, environment)
         try:
-            code = None
-            while code is None:
-                code = tree.wait_for_command(CHECK_S)
-                holder.check()
-        except BaseException as error:
-            # Ctrl-C has reached the whole tree, and SIGTERM would interrupt a script's cleanup.
-            _stop(tree, holder, delay_s=GRACE_S if type(error) is KeyboardInterrupt else 0)
+            return _supervise(tree, holder)
+        except KvorumError:  # the lock is lost
+            try:
+                tree.send_signal(signal.SIGTERM)
+                wait_until(lambda: not tree.running(), GRACE_S)
+            finally:
+                _kill(tree)
             raise
-        if code:  # a script that was killed, or has failed, may have left its programs running
-            _stop(tree, holder)
-        return code if code >= 0 else 128 - code
+        except BaseException:  # only a second signal leaves anything to kill
+            _kill(tree)
+            raise
 
 
-def _stop(tree: ProcessTree, holder: Lock, delay_s: float = 0) -> None:
-    """Terminate the processes and wait. Kill them after a lost lock, or another interruption."""
+def _supervise(tree: ProcessTree, holder: Lock) -> int:
+    """Return the command's exit code. After a failure or a signal, let its processes end first."""
     try:
-        wait_until(lambda: not tree.running(), delay_s)
-        tree.send_signal(signal.SIGTERM)
-        while tree.running() and not holder.is_lost:
-            time.sleep(CHECK_S)
-        wait_until(lambda: not tree.running(), GRACE_S)
-    finally:
-        while tree.running():
-            tree.send_signal(signal.SIGKILL)
-            time.sleep(CHECK_S)
+        code = None
+        while code is None:
+            code = tree.wait_for_command(CHECK_S)
+            holder.check()
+        if code:
+            _stop_remaining(tree, holder)
+    except KeyboardInterrupt as interrupt:
+        if not isinstance(interrupt, Terminated):
+            # Ctrl-C has reached the command too, and SIGTERM would interrupt its cleanup.
+            _wait_while(tree.is_command_running, holder, GRACE_S)
+        tree.terminate_command()
+        _wait_while(tree.is_command_running, holder)
+        _stop_remaining(tree, holder)
+        raise
+    return code if code >= 0 else 128 - code
+
+
+def _stop_remaining(tree: ProcessTree, holder: Lock) -> None:
+    _wait_while(tree.running, holder, GRACE_S)
+    tree.send_signal(signal.SIGTERM)
+    _wait_while(tree.running, holder)
+
+
+def _wait_while(condition: Callable[[], object], holder: Lock, timeout_s: float = math.inf) -> None:
+    """Wait until the condition is false or the time is up. A lost lock raises `LeaseExpired`."""
+    deadline = time.monotonic() + timeout_s
+    while condition() and time.monotonic() < deadline:
+        holder.check()
+        time.sleep(CHECK_S)
+
+
+def _kill(tree: ProcessTree) -> None:
+    while tree.running():
+        tree.send_signal(signal.SIGKILL)
+        time.sleep(CHECK_S)

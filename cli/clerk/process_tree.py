@@ -40,6 +40,16 @@ class ProcessTree:
         self._members = [pid for pid in found if _session_of(pid) is not None]
         return self._members
 
+    def is_command_running(self) -> bool:
+        """Return whether the command is running, and find its children while it still has them."""
+        return self._command.pid in self.running()
+
+    def terminate_command(self) -> None:
+        """Send SIGTERM to the command alone, which may need its children in order to stop."""
+        if self.is_command_running():
+            with suppress(PermissionError):
+                self._command.terminate()
+
     def send_signal(self, number: int) -> None:
         """Signal parents before their children, so that a script does not run its next line."""
         for pid in self.running():

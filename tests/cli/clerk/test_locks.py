@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import Election
+from kvorum.cli.clerk.locks import GRACE_S
 from kvorum.cli.output import ExitCode
 from tests.needs import needs_proc
 from tests.waiting import stays, until
@@ -37,10 +38,13 @@ def test_command_is_terminated_when_the_lock_is_lost(run, clerk):
 
 
 @needs_proc
-def test_the_programs_of_a_script_that_fails_are_stopped(run):
-    code, pid, _ = run("lock", "failing", "--", "sh", "-c", "sleep 600 & echo $!; exit 3")
+@pytest.mark.slow
+def test_the_programs_of_a_script_that_fails_can_report_before_they_are_stopped(run):
+    reporter = "while kill -0 $$; do :; done; echo reported; exec sleep 600"
+    code, output, _ = run("lock", "failing", "--", "sh", "-c", f"({reporter}) & echo $!; exit 3")
 
-    assert code == 3
+    pid, report = output.split()
+    assert (code, report) == (3, b"reported")
     with pytest.raises(ProcessLookupError):
         os.kill(int(pid), 0)
 
@@ -54,6 +58,16 @@ os.read(0, 1)
 """
 
 
+def start_holder(cluster, name: str, script: str) -> subprocess.Popen[bytes]:
+    """Run a shell script under `clerk lock`. In the script, `"$@"` runs `STUBBORN_PROGRAM`."""
+    command = [sys.executable, "-m", "kvorum.cli.clerk.main", "lock", name]
+    command += ["--endpoints", cluster.endpoints[0], "--timeout", "30", "--"]
+    command += ["sh", "-c", script, "sh", sys.executable, "-c", STUBBORN_PROGRAM]
+    return subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+    )
+
+
 @needs_proc
 @pytest.mark.parametrize(
     ("cause", "code"),
@@ -65,12 +79,7 @@ os.read(0, 1)
     ],
 )
 def test_the_program_of_a_script_does_not_outlive_the_lock(cluster, clerk, cause, code):
-    command = [sys.executable, "-m", "kvorum.cli.clerk.main", "lock", cause]
-    command += ["--endpoints", cluster.endpoints[0], "--timeout", "30", "--"]
-    command += ["sh", "-c", '"$@"; echo next line', "sh", sys.executable, "-c", STUBBORN_PROGRAM]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
-    ) as holder:
+    with start_holder(cluster, cause, '"$@"; echo next line') as holder:
         assert holder.stdin and holder.stdout
         program, shell = map(int, holder.stdout.readline().split())
         if cause == "sigterm":
@@ -95,6 +104,37 @@ def test_the_program_of_a_script_does_not_outlive_the_lock(cluster, clerk, cause
             os.kill(program, 0)
         assert holder.stdout.read() == b""
     assert not clerk.lock(cause).locked()
+
+
+@needs_proc
+@pytest.mark.parametrize(
+    ("ending", "code", "output"),
+    [
+        pytest.param("finished", ExitCode.INTERRUPTED, b"", marks=pytest.mark.slow),
+        pytest.param("second signal", ExitCode.INTERRUPTED, b"", marks=pytest.mark.exhaustive),
+        pytest.param("revoked", ExitCode.FAILED, b"terminated\n", marks=pytest.mark.exhaustive),
+    ],
+)
+def test_a_command_keeps_its_programs_while_it_stops(cluster, clerk, ending, code, output):
+    script = """exec 3<&0; trap 'trap "" TERM; echo stopping; wait' TERM; "$@" <&3 & wait"""
+    with start_holder(cluster, ending, script) as holder:
+        assert holder.stdin and holder.stdout
+        program, _ = map(int, holder.stdout.readline().split())
+        holder.terminate()
+        assert holder.stdout.readline() == b"stopping\n"
+        stays(clerk.lock(ending).locked, seconds=GRACE_S + 0.5)
+
+        if ending == "finished":
+            holder.stdin.close()
+        elif ending == "second signal":
+            holder.terminate()
+        else:
+            clerk.revoke(next(clerk.scan(f"{ending}//")).lease)
+
+        assert holder.wait(30) == code
+        with pytest.raises(ProcessLookupError):
+            os.kill(program, 0)
+        assert holder.stdout.read() == output
 
 
 @pytest.mark.slow
