@@ -27,6 +27,7 @@ COMMANDS = {
     "txn": "txn.txn",
     "scan": "reads.scan",
     "count": "reads.count",
+    "du": "usage.du",
     "delete-range": "writes.delete_range",
     "create": "writes.create",
     "cas": "writes.compare_and_set",

@@ -100,3 +100,11 @@ def test_count_prints_the_revision_of_its_region(run, orders):
     printed = json.loads(run("count", "counted/", "--json", *ORDERS)[1])
 
     assert printed == {"count": 2, "revision": revision}
+
+
+def test_du_reads_every_region_of_its_prefix(run, orders):
+    orders.admin.split_region("orders", "du5/")
+    for key in "du1/a", "du9/a", "du9/b":
+        orders.put(key, "")
+
+    assert run("du", "du", *ORDERS)[1] == b"10\t2\tdu9/\n5\t1\tdu1/\n15\t3\ttotal\n"
