@@ -65,10 +65,9 @@ def check_move(
 def _is_explained_by_data(
     process: NodeProcess, member: MemberFile, last: LastAddress, *, is_generated: bool
 ) -> bool:
-    node = process.address
-    uses_base_port = is_generated or last.addressing.is_generated
-    if uses_base_port and last.is_local_original:
+    if last.is_local_original:
         return True
+    node = process.address
     try:
         recorded = _recorded_members(member)
     except (Damaged, OutOfSpace, *CORRUPTION_ERRORS):
@@ -76,8 +75,8 @@ def _is_explained_by_data(
     if own := recorded.get(node.node_id):
         moved_from = process.config.moved_from.get(node.name)
         return own.peer == node.peer or own.client == moved_from
-    # Without recorded members, a copy knows only its new addresses, and cannot reach the original.
-    return uses_base_port and not recorded
+    # A new base port changes every address, so only a recorded one could lead to the original.
+    return (is_generated or last.addressing.is_generated) and not recorded
 
 
 def _recorded_members(member: MemberFile) -> Mapping[int, MemberAddress]:

@@ -32,6 +32,13 @@ def move(site: Deployment, node: int, slot: int) -> None:
         file.write_text(file.read_text().replace(str(first + node), str(first + slot)))
 
 
+def replace_with_copy(site: Deployment, node: int) -> None:
+    """On loopback, a node in its original directory would start at any address."""
+    directory = site.directory / f"data/node{node}"
+    original = directory.rename(site.directory / "original")
+    shutil.copytree(original, directory)
+
+
 @pytest.mark.parametrize("has_base_port", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_a_copy_with_new_addresses_contacts_nobody(site, tmp_path_factory, has_base_port):
     site.up(1)
@@ -53,10 +60,12 @@ def test_a_copy_with_new_addresses_contacts_nobody(site, tmp_path_factory, has_b
         assert remedy in refusal
 
 
-def test_a_local_cluster_with_an_added_member_moves_to_another_base_port_and_back(site):
+def test_a_local_cluster_with_an_added_member_moves_however_its_ports_are_chosen(site):
     site.up(1)
     site.run("member", "add", "node2")
-    for options in (["--base-port", str(reserve_base_port(2))], []):
+    for options in ([], ["--base-port", str(reserve_base_port(2))], []):
+        site.base_port = reserve_base_port(2)
+        site.configure(1)
         site.run("down")
         site.run("up", "--detach", *options)
         site.wait_for_voters(2)
@@ -67,6 +76,7 @@ def test_a_node_finds_its_move_in_its_own_log(site):
     site.run("down")
     with site.unsupervised(["node1"]):
         move(site, 1, 5)
+    replace_with_copy(site, 1)
     site.run("up", "--detach")
 
 
@@ -77,5 +87,6 @@ def test_a_node_that_was_down_learns_of_its_move_from_the_leader(site):
     site.run("down")
     with site.unsupervised(["node1", "node2"]):
         move(site, 3, 5)
+        replace_with_copy(site, 3)
         with site.unsupervised(["node3"]):
             until(lambda: site.endpoint(5) in record.read_text(), COMMAND_S)
