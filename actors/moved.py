@@ -1,5 +1,6 @@
 """Decides whether a node with a new address has moved, or may be a copy. It contacts nobody."""
 
+import math
 import signal
 import time
 from collections.abc import Mapping
@@ -30,13 +31,15 @@ from .ports import new_bootstrap
 from .process import CORRUPTION_ERRORS, FATAL_ERRORS, FINISHED, NodeProcess, refusal_code
 
 LEADER_WAIT_S = 3.0
+"""How long a node listens for a leader if a user is waiting to be told the result."""
 
 MAY_BE_A_COPY = (
     "{name} last ran at {old}, but is configured at {new}. It may be a copy of a running node, so"
-    " it contacts nobody. To copy a cluster, start empty nodes with a new key, and run `kvorum"
-    " bootstrap --from BACKUP`. If the node has really moved, run `kvorum member move {name} {new}`"
-    " and start it again. If that finds no leader, list every moved node in each host's config, as"
-    ' in `moved_from: {{{name}: "{old}"}}`'
+    " it contacts nobody until a leader calls it there. To copy a cluster, start empty nodes with a"
+    " new key, and run `kvorum bootstrap --from BACKUP`. If the node has really moved, start the"
+    " other nodes, and run `kvorum member move {name} {new}` unless you already have. If they"
+    " cannot elect a leader, list every moved node in each host's config, as in"
+    ' `moved_from: {{{name}: "{old}"}}`, and restart the nodes'
 )
 
 
@@ -44,19 +47,21 @@ def check_move(
     config: Config,
     name: str,
     last: LastAddress,
-    log: EventLog,
+    notifier: Notifier,
     *,
     is_generated: bool,
     is_unattended: bool,
 ) -> int | None:
     """Return None if the node may run at its address in `config`, and otherwise an exit code."""
+    log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
     try:
-        process = NodeProcess(config, name, config.data_directory, log, Event(), Notifier(), None)
+        process = NodeProcess(config, name, config.data_directory, log, Event(), notifier, None)
         identity = Identity(process.key.cluster, process.address.node_id)
         with closing(lock_node(process.path, identity, create_member_key)) as member:
             if _is_explained_by_data(process, member, last, is_generated=is_generated):
                 return None
-            return _wait_for_leader(process, member, last)
+            wait_s = math.inf if is_unattended else LEADER_WAIT_S
+            return _wait_for_leader(process, member, last, wait_s)
     except (*FATAL_ERRORS, ConfigError, OSError) as error:
         log.event("refused", "error", reason=error)
         return refusal_code(error, is_unattended=is_unattended)
@@ -94,26 +99,32 @@ def _recorded_members(member: MemberFile) -> Mapping[int, MemberAddress]:
     return {node: each for node, each in machine.catalog.members.items() if each and each.peer}
 
 
-def _wait_for_leader(process: NodeProcess, member: MemberFile, last: LastAddress) -> int | None:
+def _wait_for_leader(
+    process: NodeProcess, member: MemberFile, last: LastAddress, wait_s: float
+) -> int | None:
     """A node that was down during `member move` learns of it when the leader calls it here."""
+    node = process.address
+    reason = MAY_BE_A_COPY.format(name=node.name, old=last.addressing.client, new=node.client)
+    process.log.event("waiting", "warning", reason=reason)
     was_called = Event()
+    listener = partial(LeaderListener, process, member, was_called, wait_s)
     handlers = {number: signal.getsignal(number) for number in stop_signals()}
-    code = process.run_actors([("moved", partial(LeaderListener, process, member, was_called))])
+    code = process.run_actors([("moved", listener)])
     for number, handler in handlers.items():  # the node runs in another `NodeProcess`
         signal.signal(number, handler)
     if code != FINISHED:
         return code
     if was_called.is_set():
         return None
-    node = process.address
-    old = last.addressing.client
-    raise ConfigError(MAY_BE_A_COPY.format(name=node.name, old=old, new=node.client))
+    raise ConfigError(reason)
 
 
 class LeaderListener(Actor):
-    """Listens on the peer port until a leader calls, for at most `LEADER_WAIT_S`."""
+    """Listens on the peer port until a leader calls, for at most `wait_s` seconds."""
 
-    def __init__(self, process: NodeProcess, member: MemberFile, was_called: Event) -> None:
+    def __init__(
+        self, process: NodeProcess, member: MemberFile, was_called: Event, wait_s: float
+    ) -> None:
         super().__init__()
         self._process = process
         self._was_called = was_called
@@ -127,7 +138,7 @@ class LeaderListener(Actor):
             bootstrap=new_bootstrap(process, member.state),
             partitioned=process.partitioned,
         )
-        self._deadline = time.monotonic() + LEADER_WAIT_S
+        self._deadline = time.monotonic() + wait_s
 
     def sockets(self) -> dict[Socket, Handler]:
         """Return the peer port's socket, with its message handler."""

@@ -114,7 +114,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
 def _check_address(
     cluster: ClusterHandle, name: str, notifier: Notifier, *, is_unattended: bool
 ) -> Addressing:
-    """Exit if the node may be a copy of one at another address."""
+    """Wait or exit if the node may be a copy of one at another address."""
     config = cluster.config
     address = config.node(name)
     configured = next((each for each in cluster.configured if each.name == name), address)
@@ -123,9 +123,8 @@ def _check_address(
         with importing():
             from ...actors.moved import check_move  # noqa: PLC0415 - loads most of the server
 
-        log = EventLog(name, config.logging.level, config.logging.format, notifier.on_event)
         code = check_move(
-            config, name, last, log, is_generated=is_generated, is_unattended=is_unattended
+            config, name, last, notifier, is_generated=is_generated, is_unattended=is_unattended
         )
         if code is not None:
             raise click.exceptions.Exit(code)

@@ -631,6 +631,9 @@ class MemberChanges:
         check_ports(self._cluster.config.with_nodes([*others, node]))
 
     def _check_ports_free(self, node: NodeAddress, before: NodeAddress) -> None:
+        configured = {each.name: each.peer for each in self._cluster.configured}
+        if configured.get(node.name) == node.peer:
+            return  # the node itself may be listening there, for a leader
         own = {before.client_port, before.peer_port} if before.host == node.host else set()
         for port in sorted({node.client_port, node.peer_port} - own):
             if is_local(node.host) and not is_free(port, node.host):

@@ -8,9 +8,10 @@ from select import select
 
 import pytest
 
+from kvorum.actors.moved import LEADER_WAIT_S
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 
@@ -27,6 +28,12 @@ def move(site: Deployment, node: int, slot: int) -> None:
     with site.clerk() as clerk:
         peer = f"{site.host(node)}:{base + 100 + slot}"
         clerk.admin.set_member(node, f"node{node}", site.endpoint(slot), peer, force=True)
+    configure_slot(site, node, slot)
+
+
+def configure_slot(site: Deployment, node: int, slot: int) -> None:
+    """Give a node the ports of the node with the number `slot`, in the config."""
+    base = site.base_port
     file = site.directory / "config.yaml"
     for first in (base, base + 100):
         file.write_text(file.read_text().replace(str(first + node), str(first + slot)))
@@ -80,13 +87,29 @@ def test_a_node_finds_its_move_in_its_own_log(site):
     site.run("up", "--detach")
 
 
-def test_a_node_that_was_down_learns_of_its_move_from_the_leader(site):
+def test_a_node_that_missed_its_move_waits_for_the_leader_and_says_why(site, capfd):
     site.up(3)
     record = site.directory / "data/node3/address"
     until(record.exists)
     site.run("down")
     with site.unsupervised(["node1", "node2"]):
         move(site, 3, 5)
-        replace_with_copy(site, 3)
-        with site.unsupervised(["node3"]):
+    replace_with_copy(site, 3)
+
+    with site.unsupervised(["node3"]):
+        until(lambda: "until a leader calls" in capfd.readouterr().err, COMMAND_S)
+        stays(lambda: site.endpoint(3) in record.read_text(), LEADER_WAIT_S + 1)
+        with site.unsupervised(["node1", "node2"]):
             until(lambda: site.endpoint(5) in record.read_text(), COMMAND_S)
+
+
+def test_a_waiting_node_starts_once_its_move_is_recorded(site, capfd):
+    site.up(3)
+    site.run("member", "move", "node3", site.endpoint(4))
+    site.run("down")
+    replace_with_copy(site, 3)
+    configure_slot(site, 3, 5)
+
+    with site.unsupervised(["node1", "node2", "node3"]):
+        until(lambda: "until a leader calls" in capfd.readouterr().err, COMMAND_S)
+        site.run("member", "move", "node3", site.endpoint(5))
