@@ -1,18 +1,19 @@
 # ruff: noqa: INP001, S603 - the chart runs this script in a job, with a fixed command
-"""Fails if the cluster has a member that is not among the pods named in the arguments."""
+"""Fails unless every member of the cluster is among the pods named in the arguments."""
 
 import json
 import subprocess
 import sys
 
 LIST_MEMBERS = ["kvorum", "member", "list", "--json", "--timeout", "5"]
-NO_RESPONSE = 1
 MEMBER_ROLES = {"leader", "voter", "joining", "learner"}  # a learner may vote in regions
 
 listing = subprocess.run(LIST_MEMBERS, stdout=subprocess.PIPE, check=False)
-if listing.returncode == NO_RESPONSE:
-    sys.exit(0)  # the cluster is down, and this change may be its repair
-listing.check_returncode()
+if listing.returncode:
+    sys.exit(
+        "the members could not be listed, so nothing was changed: try again, or pass --no-hooks if"
+        " you are sure that no member would be dropped"
+    )
 
 pods = sys.argv[1:]
 rows = json.loads(listing.stdout)["members"]
