@@ -76,7 +76,9 @@ etcd:
 {{/* The entries of `env` for the settings, followed by extraEnv. */}}
 {{- define "kvorum.settingVariables" -}}
 {{- range $name, $section := include "kvorum.settings" . | fromYaml }}
-{{- if kindIs "map" $section }}
+{{- if eq $name "moved_from" }}
+- {name: KVORUM_MOVED_FROM, value: {{ toJson $section | quote }}}
+{{- else if kindIs "map" $section }}
 {{- range $key, $value := $section }}
 {{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
 - {name: KVORUM_{{ upper $name }}_{{ upper $key }}, value: {{ quote $text }}}

@@ -232,9 +232,10 @@ def test_every_setting_reaches_the_node(tmp_path):
     settings: dict[str, Any] = {
         name: {key: documented[name].get(key) for key in section["properties"]}
         for name, section in sections.items()
-        if name != "cluster"
+        if "properties" in section
     }
     settings["cluster"] = "123"
+    settings["moved_from"] = {"kvorum-0": "kvorum-0.kvorum.old:7101", "kvorum-1": None}
     settings["etcd"]["cipher_suites"] = ["A", "B"]
     settings["storage"]["quota_bytes"] = 8 * 2**30  # Helm reads numbers as floats
 
@@ -243,6 +244,7 @@ def test_every_setting_reaches_the_node(tmp_path):
     config = config_of(render(**features), tmp_path)
 
     assert (config.cluster, config.etcd.cipher_suites) == ("123", ("A", "B"))
+    assert config.moved_from == {"kvorum-0": "kvorum-0.kvorum.old:7101"}
     assert config.storage.quota_bytes == 8 * 2**30
     assert config.security.initial_admin and config.etcd.port
     assert [node.zone for node in config.nodes] == ["1", "b", ""]

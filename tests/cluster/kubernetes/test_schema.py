@@ -1,6 +1,6 @@
 """The chart's schema has the settings of `config/`, with the same limits. This needs no Helm."""
 
-from typing import Any
+from typing import Any, get_args, get_origin
 
 import msgspec
 from msgspec.structs import fields
@@ -8,7 +8,7 @@ from msgspec.structs import fields
 from kvorum.config.settings import INTERNAL, SECTIONS, Config
 from tests.cluster.kubernetes.chart import SCHEMA
 
-OWNED_BY_THE_CHART = {"nodes", "moved_from", "data_directory", "host", "supervisor", "port_offset"}
+OWNED_BY_THE_CHART = {"nodes", "data_directory", "host", "supervisor", "port_offset"}
 OWNED_BY_THE_CHART |= {"port", "node_ports", "cert", "key", "client_ca"}
 
 
@@ -21,6 +21,10 @@ def expected_schema(annotation: type) -> dict[str, Any]:
             if field.name not in INTERNAL | OWNED_BY_THE_CHART
         }
         return {"type": ["object", "null"], "additionalProperties": False, "properties": properties}
+    if get_origin(annotation) is dict:
+        key, value = map(expected_schema, get_args(annotation))
+        names = {"pattern": key["pattern"]}
+        return {"type": ["object", "null"], "propertyNames": names, "additionalProperties": value}
     schema = msgspec.json.schema(annotation, schema_hook=lambda _path: {"type": "string"})
     if "enum" in schema:
         return {"enum": [*schema["enum"], None]}
