@@ -534,8 +534,9 @@ class AsyncWatch(BaseWatch[V]):
         return self
 
     async def __anext__(self) -> Event[V]:
-        while not (self._events or self._is_closed):  # `_wait` would add a coroutine to each event
-            if not self._advance():
+        if not self._events:  # this repeats `_wait`, which would add a coroutine to each event
+            self._join_running_loop()
+            while not (self._is_closed or self._advance()):
                 await self._calls.sleep(math.inf)
         if self._is_closed:
             raise StopAsyncIteration
@@ -546,6 +547,7 @@ class AsyncWatch(BaseWatch[V]):
 
     async def __aenter__(self) -> Self:
         while not (self._loop.has_started or self._is_closed):
+            self._join_running_loop()
             self._advance()
             if not self._loop.has_started:
                 await asyncio.shield(self._calls.sleep(math.inf))  # the task of `each` waits too
@@ -557,22 +559,25 @@ class AsyncWatch(BaseWatch[V]):
     async def _wait(self, timeout: Duration) -> bool:
         """Wait until there is an event. Return False on timeout, or if the watch is closed."""
         deadline = monotonic() + to_seconds(timeout, "timeout")
-        while not (self._events or self._is_closed):
-            if not self._advance():
-                if monotonic() >= deadline:
-                    return False
-                await self._calls.sleep(deadline)
+        if not self._events:
+            self._join_running_loop()
+        while not (self._is_closed or self._advance()):
+            if monotonic() >= deadline:
+                return False
+            await self._calls.sleep(deadline)
         return not self._is_closed
 
-    def _advance(self) -> bool:
-        """Receive what has arrived, and return whether there are events."""
-        if self._calls.event_loop is not asyncio.get_running_loop():
+    def _join_running_loop(self) -> None:
+        if self._calls.event_loop is not asyncio.get_running_loop() and not self._is_closed:
             self._calls.close_soon()
             self._loop.rewind(self._loop.positions)
             self._connect()
-        # Without this check, `advance` would run twice for each event: once to receive it, and
-        # once more before the next sleep.
-        if self._calls.is_due:
+
+    def _advance(self) -> bool:
+        """Return whether there are events. If there were none, first receive what has arrived."""
+        # Without `is_due`, `advance` would run twice for each event: once to receive it, and once
+        # more before the next sleep.
+        if self._calls.is_due and not self._events:
             self._calls.advance()
             self._calls.is_due = self._calls.error is not None or self._loop.has_deferred_work
         return bool(self._events)
