@@ -29,6 +29,7 @@ TINY_LAYOUT = Layout(
     batch=2,
     compacted_min=1,
     head_value_bytes=3,
+    bulk_puts_min=2,
     compacted_bytes_min=200,
 )
 """Storage limits so small that a few keys exercise all code that splits or merges data."""

@@ -9,7 +9,7 @@ scan, makes many calls, and the changes in memory may be flushed to disk between
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from itertools import accumulate, islice
+from itertools import accumulate, islice, repeat
 from operator import attrgetter
 from typing import Any, TypeVar
 
@@ -169,6 +169,8 @@ class Keyspace:
         old_expiries = {}
         if disk.is_cold:
             disk.read_heads_ahead(key for _, key, _, _ in writes if key not in memtable.newest)
+        if len(writes) >= self._layout.bulk_puts_min and self._create_all(writes):
+            return {}
         for revision, key, value, expiry in writes:
             head = (
                 memtable.newest.get(key)
@@ -207,6 +209,34 @@ class Keyspace:
             if self._gaps.edges:
                 self._gaps.remove(key)
         return old_expiries
+
+    def _create_all(self, writes: Sequence[KeyWrite]) -> bool:
+        """Add the keys of one revision at once if all are clearly new, as they are in a restore."""
+        revision, last_revision = writes[0][0], writes[-1][0]
+        if revision != last_revision:
+            return False
+        _, keys, values, _ = zip(*writes, strict=True)
+        start, end = min(keys), max(keys) + b"\0"
+        if (
+            self._disk.live.has_rows(start, end)
+            or self._disk.deleted.has_rows(start, end)
+            or len(set(keys)) < len(keys)
+            or not all(each.newest.keys().isdisjoint(keys) for each in self._memtables)
+        ):
+            return False
+        _, first = split_position(self._next_position(revision))
+        self._index = first + len(writes) - 1
+        positions = map(position_of, repeat(revision), range(first, self._index + 1))
+        versions = [
+            Version(key, revision, revision, 1, value, expiry, at, 1, b"", 1)
+            for (_, key, value, expiry), at in zip(writes, positions, strict=True)
+        ]
+        size = sum(map(len, keys + values))
+        self.live_bytes += size
+        self.memtable.add_created(keys, versions, size)
+        for key in keys if self._gaps.edges else ():
+            self._gaps.remove(key)
+        return True
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:
         """Append to a key's value, creating the key if it does not exist."""

@@ -1,7 +1,7 @@
 """Holds the versions of keys written since the last flush, in write order and indexed by key."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
@@ -22,12 +22,13 @@ class SortedKeys:
     The keys are kept in sorted runs, each less than half as long as the one before it.
     """
 
-    __slots__ = ("_runs", "_unsorted", "add")
+    __slots__ = ("_runs", "_unsorted", "add", "add_all")
 
     def __init__(self) -> None:
         self._runs: list[list[bytes]] = []
         self._unsorted: list[bytes] = []
         self.add = self._unsorted.append
+        self.add_all = self._unsorted.extend
 
     def count(self, start: bytes, end: bytes) -> int:
         """Return the number of keys in `[start, end)`."""
@@ -110,6 +111,15 @@ class Memtable:
             (self._created if version.key_growth > 0 else self._deleted).add(key)
         if not version.depth:
             self.checkpoints.setdefault(key, []).append(version.position)
+
+    def add_created(self, keys: Sequence[bytes], versions: list[Version], size: int) -> None:
+        """Like `add`, for the first versions of distinct keys."""
+        self.keys.add_all(keys)
+        self.newest.update(zip(keys, versions, strict=True))
+        self.versions += versions
+        self.data_bytes += size
+        self.key_growth += len(keys)
+        self._created.add_all(keys)
 
     def pop(self) -> Version:
         """Undo the latest write: remove its key version from the memtable, and return it.

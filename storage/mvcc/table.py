@@ -122,6 +122,10 @@ class Table:
             self._verify(segment)
         return None
 
+    def has_rows(self, start: bytes, end: bytes) -> bool:
+        """Return whether `[start, end)` has any row. Their absence is not verified."""
+        return any(self._database.between(*self._bounds(start, end)))
+
     def get_many(self, keys: Sequence[bytes]) -> list[bytes]:
         """Return the data stored under each key. Raise CorruptRecord if a key is missing."""
         keys = self._stored(keys)

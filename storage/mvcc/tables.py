@@ -64,6 +64,7 @@ class Layout(NamedTuple):
     compacted_min: int = 50_000  # versions that a flush may compact, however small it is
     head_value_bytes: int = 128  # a value up to this size is repeated in the key's head
     compacted_bytes_min: int = 33_554_432  # like `compacted_min`, for the size of the versions
+    bulk_puts_min: int = 32  # puts for which one check of their range is cheaper than lookups
 
 
 class Status(NamedTuple):
