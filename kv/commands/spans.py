@@ -8,7 +8,7 @@ from ...messages.client import Operation
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange
 from ...messages.regions import Shard, Sharding, contains, intersection
-from . import COMMANDS, OPCODE, PART, PART_OPCODES, TRANSACTION_OPCODES, decode, long_form
+from . import COMMANDS, OPCODE, PART, PART_OPCODES, PUT_MANY, TRANSACTION, decode
 from .spec import Kind, Scope, never, opcodes_where
 
 RANGE_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.RANGE)
@@ -16,6 +16,7 @@ PLAIN_KEY_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.KEY and spec.
 
 _RANGE_WRITES = RANGE_OPCODES & opcodes_where(lambda spec: spec.kind is Kind.WRITE)
 _ONE_SHARD_OPCODES = opcodes_where(lambda spec: spec.scope in (Scope.SHARD, Scope.SPACE))
+_new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 
 
 class Span(NamedTuple):
@@ -34,8 +35,12 @@ def spans_of(operation: Operation) -> Iterator[Span]:
     if operation[OPCODE] in PART_OPCODES:
         operation = operation[PART]
     opcode = operation[OPCODE]
-    if opcode in TRANSACTION_OPCODES:
-        _, compares, then, otherwise = long_form(operation)
+    if opcode == PUT_MANY:
+        _, keys, _, space = operation
+        yield from [_new(Span, (space or b"", (key, key + b"\0"), False)) for key in keys]
+        return
+    if opcode == TRANSACTION:
+        _, compares, then, otherwise = operation
         yield from [Span(space or b"", (start, end)) for _, _, start, end, _, space in compares]
         for nested in (*then, *otherwise):
             yield from spans_of(nested)

@@ -16,12 +16,12 @@ from . import (
     OPCODES,
     PART,
     PART_OPCODES,
+    PUT,
     PUT_MANY,
     SPACE,
     TRANSACTION,
     TRANSACTION_OPCODES,
     cost_of,
-    long_form,
 )
 from .command import (
     NAME_BYTES_MAX,
@@ -216,14 +216,15 @@ class Validator:
 
     def _puts_fit(self, operation: Operation, depth: int) -> bool:
         """Hold a `PutMany` to the limits of its long form."""
-        _, keys, values, _ = operation
+        _, keys, values, space = operation
         if len(keys) != len(values):
             raise CodecError(f"a PutMany has {len(keys)} keys, but {len(values)} values")
         _check_depth(depth)
-        size = approximate_size(long_form(operation))
+        put_overhead = approximate_size((PUT, b"", b"", space))
+        overhead = approximate_size((TRANSACTION, (), (), ())) + len(keys) * put_overhead
+        self._omitted_bytes += overhead - approximate_size((PUT_MANY, (), (), space))
         self._txn_parts += len(keys)
-        if depth > 1:
-            self._omitted_bytes += size - approximate_size(operation)
+        size = overhead + sum(map(len, keys + values))
         return self._txn_parts <= self._txn_parts_max and size <= self._txn_bytes_max
 
     def _part_fits(self, part: Operation, index: int) -> bool:

@@ -1,5 +1,7 @@
 """An example of each command, with its wire format."""
 
+from typing import Any
+
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.admin import (
     backup_record,
@@ -24,6 +26,7 @@ from kvorum.kv.commands.command import Bound, Key, Name, Signed, Value
 from kvorum.kv.commands.noop import Noop
 from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
 from kvorum.kv.commands.transaction import Transaction
+from kvorum.messages.client import Operation
 
 FILTERS = {
     "min_create_revision": 6,
@@ -36,7 +39,7 @@ FILTERS = {
 PART, REGIONS = Transaction((), (), ()), two_phase.RegionIds((3,))
 ENTRY = Bound(b"head"), Bound(b"tail"), Value(b"v"), 5
 
-GOLDEN = [
+GOLDEN: list[tuple[op.Request[Any], Operation]] = [
     (op.Request(Noop()), (0,)),
     (op.put("k", "v"), (1, b"k", b"v", None)),
     (op.in_space("s", op.put("k", "v")), (1, b"k", b"v", b"s")),

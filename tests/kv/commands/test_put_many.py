@@ -7,9 +7,11 @@ from hypothesis import strategies as st
 
 from kvorum.kv.clerk import op
 from kvorum.kv.commands import PUT_MANY, TRANSACTION, encode, long_form
+from kvorum.kv.commands.command import approximate_size
 from kvorum.kv.commands.validate import SizeLimits, Validator
 from kvorum.messages import client_codec
 from kvorum.messages.client import Operation, WriteRequest
+from kvorum.messages.client_codec import REQUEST_HEADER_BYTES, request_bytes_max
 from tests.fuzz.operations import EVE, OPERATOR, SET_UP, AuthNode
 
 KEYS = st.sampled_from([b"a", b"a\0", b"b", b"c", b"k" * 600])
@@ -57,16 +59,19 @@ def test_has_the_results_errors_and_history_of_its_puts(requests):
         assert state_of(nodes[0]) == state_of(nodes[1])
 
 
-LARGE_VALUES = st.integers(0, 2**20 + 1).map(bytes)
+@given(st.lists(put_many(), min_size=1, max_size=2), st.integers(-1, 1))
+def test_has_the_size_limit_of_its_puts(batches, excess):
+    def padded(size: int) -> list[Operation]:
+        opcode, keys, values, space = batches[0]
+        padding = (bytes(size // 4),) * 3 + (bytes(size - size // 4 * 3),)
+        return [(opcode, (*keys, *4 * [b"a"]), values + padding, space), *batches[1:]]
 
-
-@settings(max_examples=200, deadline=None)
-@given(st.lists(put_many(values=LARGE_VALUES), min_size=1, max_size=2))
-def test_has_the_size_limits_of_its_puts(batches):
     validator = Validator(SizeLimits(value_bytes_max=2**20))
-    short, long = both_forms(batches)
+    _, unpadded = both_forms(padded(0))
+    room = request_bytes_max(2**20) - REQUEST_HEADER_BYTES - approximate_size(unpadded)
 
-    assert validator.first_too_large((short,)) == validator.first_too_large((long,))
+    for form in both_forms(padded(room + excess)):
+        assert validator.first_too_large((form,)) == (0 if excess > 0 else None)
 
 
 def test_keys_that_are_equal_once_encoded_are_both_put():
