@@ -132,7 +132,8 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
             size = _file_size(lines)
             with KeyCounter() as bar:
                 for chunk in read_chunks(lines):
-                    _import_chunk(clerk, chunk, skipped, missing=missing)
+                    if missing or not _try_put_many(clerk, chunk):
+                        _put_each(clerk, chunk, skipped, missing=missing)
                     keys += len(chunk.keys)
                     bar.advance(len(chunk.keys))
                     if size and chunk.end_offset:
@@ -144,17 +145,24 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     _summarize(session, "imported", keys - sum(skipped.values()), started, skipped)
 
 
-def _import_chunk(clerk: Clerk, chunk: Chunk, skipped: dict[str, int], *, missing: bool) -> None:
+def _try_put_many(clerk: Clerk, chunk: Chunk) -> bool:
+    """Write a chunk in one command, or return False if its keys need one each."""
+    items = {key: value for key, value, _ in chunk.keys}
     has_expiry = any(each.lifetime.had_lease or each.lifetime.ttl_s for each in chunk.keys)
-    if not (missing or has_expiry):
-        try:
-            clerk.put_many({key: value for key, value, _ in chunk.keys})
-        except Unavailable:
-            raise
-        except NotApplied:
-            pass  # write one key at a time, so that the error names the key that is refused
-        else:
-            return
+    if has_expiry or not items or len(items) < len(chunk.keys):
+        return False
+    if is_sharded(clerk, clerk.target.space):  # separate puts are faster than a two-phase commit
+        return False
+    try:
+        clerk.put_many(items)
+    except Unavailable:
+        raise
+    except NotApplied:  # the error of a separate put names the key that is refused
+        return False
+    return True
+
+
+def _put_each(clerk: Clerk, chunk: Chunk, skipped: dict[str, int], *, missing: bool) -> None:
     write: Callable[..., Request[Any]] = op.create if missing else op.put
     calls = []
     with clerk.pipeline() as pipeline:

@@ -11,7 +11,7 @@ from ...messages.errors import ErrorCode
 from ..commands import COMMANDS, OPCODE, OPCODES, decode
 from ..commands.command import Command
 from ..commands.spans import spans_of
-from ..commands.transaction import BranchResult, Transaction
+from ..commands.transaction import BranchResult, PutMany, Transaction
 from ..commands.two_phase import Decide, Vote
 from ..commands.watch import Changes
 
@@ -78,7 +78,7 @@ def describe_attempt(operation: Operation) -> Action:
     if operation[OPCODE] not in COMMANDS:
         return "read", {}
     spec = COMMANDS[operation[OPCODE]]
-    kind = spec.command
+    kind = Transaction if spec.command is PutMany else spec.command
     if spec.audit:
         return _describe_audited(decode(operation))
     action = "watch" if kind is Changes else re.sub(r"\B([A-Z])", r"_\1", kind.__name__).lower()

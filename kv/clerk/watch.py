@@ -244,7 +244,7 @@ class WatchLoop:
         reached, _ = stream.position  # read first, so that no batch before it can be missed
         while stream.batches:
             batch, revision = stream.take()
-            batch.events = batch.events or make_events(batch.changes)
+            batch.events = batch.events or make_events(batch.changes)  # once for all watches
             segment.incomplete += batch.events
             if segment.incomplete and segment.incomplete[-1].revision <= revision:
                 self.events += segment.incomplete

@@ -169,7 +169,7 @@ class Keyspace:
         old_expiries = {}
         if disk.is_cold:
             disk.read_heads_ahead(key for _, key, _, _ in writes if key not in memtable.newest)
-        if len(writes) >= self._layout.bulk_puts_min and self._create_all(writes):
+        if len(writes) >= self._layout.bulk_puts_min and self._try_create_all(writes):
             return {}
         for revision, key, value, expiry in writes:
             head = (
@@ -210,7 +210,7 @@ class Keyspace:
                 self._gaps.remove(key)
         return old_expiries
 
-    def _create_all(self, writes: Sequence[KeyWrite]) -> bool:
+    def _try_create_all(self, writes: Sequence[KeyWrite]) -> bool:
         """Add the keys of one revision at once if all are clearly new, as they are in a restore."""
         revision, last_revision = writes[0][0], writes[-1][0]
         if revision != last_revision:
@@ -227,15 +227,17 @@ class Keyspace:
         _, first = split_position(self._next_position(revision))
         self._index = first + len(writes) - 1
         positions = map(position_of, repeat(revision), range(first, self._index + 1))
+        number = depth = growth = 1
         versions = [
-            Version(key, revision, revision, 1, value, expiry, at, 1, b"", 1)
+            Version(key, revision, revision, number, value, expiry, at, depth, b"", growth)
             for (_, key, value, expiry), at in zip(writes, positions, strict=True)
         ]
         size = sum(map(len, keys + values))
         self.live_bytes += size
         self.memtable.add_created(keys, versions, size)
-        for key in keys if self._gaps.edges else ():
-            self._gaps.remove(key)
+        if self._gaps.edges:
+            for key in keys:
+                self._gaps.remove(key)
         return True
 
     def append(self, revision: int, key: bytes, suffix: bytes) -> None:

@@ -335,6 +335,8 @@ def put_many(
     command = PutMany(tuple(map(encode_key, items)), tuple(map(encode_if_text, values)))
 
     def recode(codec: "Codec[Any]") -> Command:
+        if codec is BYTES and set(map(type, command.values)) == {bytes}:
+            return command
         return PutMany(command.keys, tuple(map(codec.encode, values)))  # type: ignore[arg-type]
 
     return Request(command, timeout, None, _put_revisions, recode)

@@ -5,7 +5,10 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvorum.kv.audit.records import describe_attempt
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.op.requests import bind
+from kvorum.kv.clerk.op.values import BYTES
 from kvorum.kv.commands import PUT_MANY, TRANSACTION, encode, long_form
 from kvorum.kv.commands.command import approximate_size
 from kvorum.kv.commands.validate import SizeLimits, Validator
@@ -72,6 +75,20 @@ def test_has_the_size_limit_of_its_puts(batches, excess):
 
     for form in both_forms(padded(room + excess)):
         assert validator.first_too_large((form,)) == (0 if excess > 0 else None)
+
+
+def test_a_refusal_is_audited_as_that_of_a_transaction():
+    short, long = both_forms([encode(op.put_many({"key": "value"}).command)])
+
+    assert describe_attempt(short) == describe_attempt(long)
+
+
+def test_a_mutable_value_is_copied_when_the_request_is_built():
+    buffer = bytearray(b"old")
+    request = op.put_many({"key": buffer})
+    buffer[:] = b"new"
+
+    assert bind(request, b"", BYTES).command == op.put_many({"key": b"old"}).command
 
 
 def test_keys_that_are_equal_once_encoded_are_both_put():
