@@ -249,7 +249,7 @@ class WatchLoop:
             if segment.incomplete and segment.incomplete[-1].revision <= revision:
                 self.events += segment.incomplete
                 segment.incomplete.clear()
-            if revision > reached:
+            if revision > reached:  # the batch has arrived during this loop
                 reached = revision
         if reached > segment.after:
             segment.after = reached

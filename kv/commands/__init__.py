@@ -200,10 +200,12 @@ def cost_of(operation: Operation) -> Cost:
 
     The operation must have been validated. A read with an unknown opcode counts as LIGHT.
     """
-    if operation[OPCODE] not in TRANSACTION_OPCODES:
+    if operation[OPCODE] == PUT_MANY:
+        operation = long_form(operation)
+    if operation[OPCODE] != TRANSACTION:
         spec = COMMANDS.get(operation[OPCODE])
         return spec.cost if spec else Cost.LIGHT
-    _, compares, then, otherwise = long_form(operation)
+    _, compares, then, otherwise = operation
     if len(compares) + len(then) + len(otherwise) > LIGHT_TXN_SIZE_MAX:
         return Cost.HEAVY
     for target, _, start, end, _, _ in compares:

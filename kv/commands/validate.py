@@ -201,10 +201,12 @@ class Validator:
             raise UnknownOperation(opcode, index)
 
     def _parts_fit(self, operation: Operation, index: int, depth: int) -> bool:
+        if operation[OPCODE] in TRANSACTION_OPCODES and depth >= NESTING_MAX:
+            raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
         if operation[OPCODE] == TRANSACTION:
             return self._transaction_fits(operation, index, depth + 1)
         if operation[OPCODE] == PUT_MANY:
-            return self._puts_fit(operation, depth + 1)
+            return self._puts_fit(operation)
         if operation[OPCODE] in PART_OPCODES:
             return self._part_fits(operation[PART], index)
         _, prefix, entries, _, _ = operation
@@ -214,12 +216,11 @@ class Validator:
         key_fits = len(prefix) + STAMP_BYTES + longest <= self._limits.key_bytes_max
         return key_fits and self._stamped_bytes <= self._txn_bytes_max
 
-    def _puts_fit(self, operation: Operation, depth: int) -> bool:
+    def _puts_fit(self, operation: Operation) -> bool:
         """Hold a `PutMany` to the limits of its long form."""
         _, keys, values, space = operation
         if len(keys) != len(values):
             raise CodecError(f"a PutMany has {len(keys)} keys, but {len(values)} values")
-        _check_depth(depth)
         put_overhead = approximate_size((PUT, b"", b"", space))
         overhead = approximate_size((TRANSACTION, (), (), ())) + len(keys) * put_overhead
         self._omitted_bytes += overhead - approximate_size((PUT_MANY, (), (), space))
@@ -236,7 +237,6 @@ class Validator:
 
     def _transaction_fits(self, operation: Operation, index: int, depth: int) -> bool:
         _, compares, then, otherwise = operation
-        _check_depth(depth)
         if depth == 1:
             self._omitted_bytes = 0
         # Measuring the size needs valid fields, so a count ends the work on a huge request early.
@@ -258,11 +258,6 @@ class Validator:
         if self._has_unknown_read:  # its fields are unchecked, so they cannot be measured
             return True
         return depth > 1 or approximate_size(operation) + self._omitted_bytes <= self._txn_bytes_max
-
-
-def _check_depth(depth: int) -> None:
-    if depth > NESTING_MAX:
-        raise CodecError(f"transactions are nested more than {NESTING_MAX} deep")
 
 
 def _check_shape(operation: Operation) -> None:

@@ -1,7 +1,11 @@
 """Automatic compaction. The leader decides how much history to keep and logs that revision."""
 
 from collections import deque
+from itertools import starmap
 from typing import Any, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import astuple
 
 CHECKPOINTS = 64
 """The history is discarded in about this many increments per retention period."""
@@ -39,7 +43,7 @@ occupy the disk until a later write is compacted.
 """
 
 
-class Checkpoint(NamedTuple):
+class Checkpoint(Struct):
     """The store's revision and the total bytes of history written, at one point in time.
 
     Automatic compaction uses these samples to find the revisions that are old enough to discard.
@@ -89,7 +93,7 @@ class AutoCompaction:
         self._history_ms = history_ms
         self._history_bytes = history_bytes
         self._configured_bytes = history_bytes
-        self._checkpoints = deque(map(Checkpoint._make, checkpoints))
+        self._checkpoints = deque(starmap(Checkpoint, checkpoints))
         self._applied_bytes = self._full_bytes = 0
         self._full_bytes_max = reserve_bytes // FULL_RESERVE_SHARE
         self._is_full = False
@@ -104,7 +108,7 @@ class AutoCompaction:
         """Return the state as plain values. The sizes are relative to the current ones."""
         checkpoints = [
             (at_ms, revision, applied_bytes - self._applied_bytes, full_bytes - self._full_bytes)
-            for at_ms, revision, applied_bytes, full_bytes in self._checkpoints
+            for at_ms, revision, applied_bytes, full_bytes in map(astuple, self._checkpoints)
         ]
         return self.revision, checkpoints
 
@@ -127,8 +131,13 @@ class AutoCompaction:
         if checkpoints and checkpoints[-1].revision == revision:
             return
         # The latest revision always has a checkpoint, because the node may stop at any time.
-        if len(checkpoints) > 1 and self._is_recent(checkpoints[-2], clock_ms):
-            checkpoints.pop()
+        # It replaces the previous one, unless that would leave too large a gap.
+        if len(checkpoints) > 1 and not self._is_full:
+            gap_ms = clock_ms - checkpoints[-2].at_ms
+            gap_bytes = self._applied_bytes - checkpoints[-2].applied_bytes
+            is_recent = gap_ms <= self._history_ms // CHECKPOINTS
+            if is_recent and gap_bytes <= self._history_bytes // CHECKPOINTS:
+                checkpoints.pop()
         checkpoints.append(Checkpoint(clock_ms, revision, self._applied_bytes, self._full_bytes))
 
     def on_compacted(self, revision: int) -> None:
@@ -160,14 +169,6 @@ class AutoCompaction:
         needs_space = self._is_full or added_bytes > self._history_bytes
         idle_ms = now_ms - scan.read_at_ms
         return idle_ms >= (SCAN_IDLE_MS_MIN if needs_space else SCAN_IDLE_MS_MAX)
-
-    def _is_recent(self, checkpoint: Checkpoint, clock_ms: int) -> bool:
-        """Return whether a checkpoint is so close that none is needed between it and now."""
-        return (
-            not self._is_full
-            and clock_ms - checkpoint.at_ms <= self._history_ms // CHECKPOINTS
-            and self._applied_bytes - checkpoint.applied_bytes <= self._history_bytes // CHECKPOINTS
-        )
 
     def _is_due(self, checkpoint: Checkpoint, clock_ms: int) -> bool:
         """Return whether the history before a checkpoint may be discarded."""
