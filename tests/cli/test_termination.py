@@ -48,5 +48,6 @@ def test_commands_that_show_progress_have_advice_for_an_interruption():
 
     without_advice = [file for file in long if "if_interrupted(" not in texts[file]]
 
-    # These only verify a file, and inspect a cluster.
-    assert without_advice == [ROOT / "cli/kvorum/backup_files.py", ROOT / "cli/kvorum/doctor.py"]
+    # These change nothing: they measure keys, verify a file, and inspect a cluster.
+    harmless = "clerk/usage.py", "kvorum/backup_files.py", "kvorum/doctor.py"
+    assert without_advice == [ROOT / "cli" / name for name in harmless]
