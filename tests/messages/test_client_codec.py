@@ -5,7 +5,7 @@ from random import Random
 import msgpack
 import pytest
 
-from kvorum.messages.client import VALUE_BYTES_LIMIT, WriteRequest
+from kvorum.messages.client import VALUE_BYTES_LIMIT, WriteRequest, reported_protocol
 from kvorum.messages.client_codec import (
     OPERATIONS_MAX,
     REPLY_BYTES_MAX,
@@ -199,3 +199,8 @@ def test_a_put_of_the_largest_value_fits_into_a_request():
 def test_inconsistent_watch_events_are_rejected(fields):
     with pytest.raises(CodecError):
         decode_reply(encode(EVENTS._replace(**fields)))
+
+
+def test_a_node_reports_its_protocol_among_its_counters():
+    assert reported_protocol({"protocol": 99}) == 99
+    assert reported_protocol({}) == 0
