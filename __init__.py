@@ -61,19 +61,6 @@ if TYPE_CHECKING:
     from .client.recipes.cache import AsyncCache
     from .client.recipes.election import AsyncElection
     from .client.recipes.lock import AsyncLock, AsyncSemaphore
-    from .client.recipes.monitoring.metrics import JobCollector
-    from .client.recipes.queue._sync.job import Job
-    from .client.recipes.queue._sync.queue import Queue
-    from .client.recipes.queue._sync.worker import Worker
-    from .client.recipes.queue.job import AsyncJob
-    from .client.recipes.queue.keys import DeadLetter, QueueCounts
-    from .client.recipes.queue.queue import AsyncQueue
-    from .client.recipes.queue.worker import AsyncWorker
-    from .client.recipes.scheduler._sync.runs import Run
-    from .client.recipes.scheduler._sync.scheduler import Scheduler
-    from .client.recipes.scheduler.firings import Attempt, ScheduledJob
-    from .client.recipes.scheduler.runs import AsyncRun
-    from .client.recipes.scheduler.scheduler import AsyncScheduler
     from .client.txn import AsyncTransaction
     from .client.watch import AsyncWatch, Watch
     from .cluster.embedded.api import open as open  # noqa: A004
@@ -88,6 +75,19 @@ if TYPE_CHECKING:
     )
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
+    from .jobs.monitoring.metrics import JobCollector
+    from .jobs.queue._sync.job import Job
+    from .jobs.queue._sync.queue import Queue
+    from .jobs.queue._sync.worker import Worker
+    from .jobs.queue.job import AsyncJob
+    from .jobs.queue.keys import DeadLetter, QueueCounts
+    from .jobs.queue.queue import AsyncQueue
+    from .jobs.queue.worker import AsyncWorker
+    from .jobs.scheduler._sync.runs import Run
+    from .jobs.scheduler._sync.scheduler import Scheduler
+    from .jobs.scheduler.firings import Attempt, ScheduledJob
+    from .jobs.scheduler.runs import AsyncRun
+    from .jobs.scheduler.scheduler import AsyncScheduler
     from .kv.clerk import op
     from .kv.clerk.login import Credentials
     from .kv.clerk.op.results import Event, Item, TxnResult
@@ -182,34 +182,34 @@ __all__ = [
 _MODULES = {
     "AsyncCache": ".client.recipes.cache",
     "AsyncElection": ".client.recipes.election",
-    "AsyncJob": ".client.recipes.queue.job",
-    "AsyncWorker": ".client.recipes.queue.worker",
+    "AsyncJob": ".jobs.queue.job",
+    "AsyncWorker": ".jobs.queue.worker",
     "AsyncLock": ".client.recipes.lock",
-    "AsyncQueue": ".client.recipes.queue.queue",
-    "AsyncRun": ".client.recipes.scheduler.runs",
-    "AsyncScheduler": ".client.recipes.scheduler.scheduler",
+    "AsyncQueue": ".jobs.queue.queue",
+    "AsyncRun": ".jobs.scheduler.runs",
+    "AsyncScheduler": ".jobs.scheduler.scheduler",
     "AsyncSemaphore": ".client.recipes.lock",
-    "Attempt": ".client.recipes.scheduler.firings",
+    "Attempt": ".jobs.scheduler.firings",
     "Cache": ".client.recipes._sync.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ClusterUnreachable": ".cluster.embedded.errors",
     "ConfigError": ".config",
-    "DeadLetter": ".client.recipes.queue.keys",
+    "DeadLetter": ".jobs.queue.keys",
     "DirectoryLocked": ".cluster.embedded.errors",
     "DirectoryUnwritable": ".cluster.embedded.errors",
     "Election": ".client.recipes._sync.election",
     "ForeignDirectory": ".cluster.embedded.errors",
-    "Job": ".client.recipes.queue._sync.job",
-    "JobCollector": ".client.recipes.monitoring.metrics",
-    "Worker": ".client.recipes.queue._sync.worker",
+    "Job": ".jobs.queue._sync.job",
+    "JobCollector": ".jobs.monitoring.metrics",
+    "Worker": ".jobs.queue._sync.worker",
     "Lock": ".client.recipes._sync.lock",
     "OpenError": ".cluster.embedded.errors",
-    "Queue": ".client.recipes.queue._sync.queue",
-    "QueueCounts": ".client.recipes.queue.keys",
-    "Run": ".client.recipes.scheduler._sync.runs",
-    "ScheduledJob": ".client.recipes.scheduler.firings",
-    "Scheduler": ".client.recipes.scheduler._sync.scheduler",
+    "Queue": ".jobs.queue._sync.queue",
+    "QueueCounts": ".jobs.queue.keys",
+    "Run": ".jobs.scheduler._sync.runs",
+    "ScheduledJob": ".jobs.scheduler.firings",
+    "Scheduler": ".jobs.scheduler._sync.scheduler",
     "Semaphore": ".client.recipes._sync.lock",
     "UnsupportedPlatform": ".platforms",
     "WrongKey": ".cluster.embedded.errors",

@@ -11,6 +11,9 @@ from contextlib import suppress
 from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
 from ..actors.clerk.aio import AsyncPendingCall, AsyncTransport
+from ..jobs.queue.backoff import Backoff, default_backoff
+from ..jobs.queue.queue import AsyncQueue
+from ..jobs.scheduler.scheduler import AsyncScheduler
 from ..kv.clerk import op
 from ..kv.clerk.op import Consistency, Duration, Item, Request, Text
 from ..kv.clerk.op.pagination import Paginator
@@ -49,9 +52,6 @@ from .options import ClerkOptions, GetOptions, PutOptions, ReadOptions
 from .recipes.cache import AsyncCache
 from .recipes.election import AsyncElection
 from .recipes.lock import AsyncLock, AsyncSemaphore
-from .recipes.queue.backoff import Backoff, default_backoff
-from .recipes.queue.queue import AsyncQueue
-from .recipes.scheduler.scheduler import AsyncScheduler
 from .spaces import create_space, drop_space
 from .target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from .txn import AsyncTransaction

@@ -12,11 +12,11 @@ from weakref import WeakSet, ref
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.calls import ObservedCall
-from ..actors.clerk.forks import Process, current_process
-from ..actors.clerk.relay import logger
-from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
-from ..actors.clerk.threads import (
+from ..concurrency.forks import Process, current_process
+from ..concurrency.relay import logger
+from ..concurrency.tasks import start_task
+from ..concurrency.threads import (
     Domain,
     current_domain,
     new_wakeups,

@@ -18,10 +18,10 @@ from typing import Any, Generic, Self, TypeAlias
 
 from ..actors.clerk.aio import AsyncTransport
 from ..actors.clerk.calls import ObservedCall
-from ..actors.clerk.forks import after_fork, current_process
-from ..actors.clerk.tasks import start_task
 from ..actors.clerk.threaded import Transport
-from ..actors.clerk.threads import (
+from ..concurrency.forks import after_fork, current_process
+from ..concurrency.tasks import start_task
+from ..concurrency.threads import (
     current_domain,
     new_wakeups,
     park_if_forked,

@@ -25,7 +25,7 @@ pytest.register_assert_rewrite(*(f"tests.{path.stem}" for path in Path(__file__)
 import zmq  # noqa: E402 - checked above
 from hypothesis import settings  # noqa: E402
 
-from kvorum.actors.clerk.relay import logger  # noqa: E402
+from kvorum.concurrency.relay import logger  # noqa: E402
 from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms import raise_descriptor_limit  # noqa: E402

@@ -17,8 +17,8 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from ..client import KvorumError, OutcomeUnknown, Request
-from ..client.recipes.queue._sync.job import Job
-from ..client.recipes.queue.job import AsyncJob
+from ..jobs.queue._sync.job import Job
+from ..jobs.queue.job import AsyncJob
 
 
 def lease_of(job: "Job[str] | AsyncJob[str] | ChildJob") -> int:

@@ -8,12 +8,12 @@ from typing import Any, TypeVar
 
 from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, op
 from ..client.recipes.common import LeaseHolder
-from ..client.recipes.queue._sync.job import Job
-from ..client.recipes.queue._sync.queue import Queue
-from ..client.recipes.queue.job import AsyncJob
-from ..client.recipes.queue.queue import AsyncQueue
-from ..client.recipes.scheduler._sync.runs import Run
-from ..client.recipes.scheduler.runs import AsyncRun
+from ..jobs.queue._sync.job import Job
+from ..jobs.queue._sync.queue import Queue
+from ..jobs.queue.job import AsyncJob
+from ..jobs.queue.queue import AsyncQueue
+from ..jobs.scheduler._sync.runs import Run
+from ..jobs.scheduler.runs import AsyncRun
 from .child_jobs import ChildJob, child_handler, lease_of
 from .clients import Client, to_request
 from .history import RECIPES

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
+from ...concurrency.forks import Process, abandon, after_fork, current_process
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
@@ -23,7 +24,6 @@ from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode
 from ...platforms import monotonic
 from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
-from .forks import Process, abandon, after_fork, current_process
 
 TIMER_S_MIN = 0.001
 

@@ -12,11 +12,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, Self, TypeVar
 
+from ...concurrency.relay import Relay
+from ...concurrency.threads import start_thread
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import Ok
-from .relay import Relay
-from .threads import start_thread
 
 FUTURE_LOCK_S = 0.1
 """A thread that holds a future's lock for longer than this has probably been interrupted."""

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 
 import zmq
 
+from ...concurrency.forks import PerProcess
+from ...concurrency.relay import logger
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.decisions import Reason
@@ -61,8 +63,6 @@ from ...net.sockets import (
 from ...platforms import monotonic
 from .acceptance import AcceptanceMonitor
 from .diagnosis import NO_DIRECTORY, Diagnosis
-from .forks import PerProcess
-from .relay import logger
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
 RECEIVE_FRAMES_MAX = 1_024

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
-from .forks import Process, current_process
+from ...concurrency.forks import Process, current_process
 
 M = TypeVar("M")
 

@@ -21,6 +21,9 @@ from typing import Any, TypeVar
 
 import zmq
 
+from ...concurrency.forks import abandon
+from ...concurrency.relay import Relay, logger
+from ...concurrency.threads import Domain, current_domain, new_poll, park_if_forked, start_thread
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.explain import CLERK_BUG
 from ...kv.clerk.op import Request
@@ -42,10 +45,7 @@ from .connections import (
     Target,
     check_public_key,
 )
-from .forks import abandon
 from .inbox import Inbox
-from .relay import Relay, logger
-from .threads import Domain, current_domain, new_poll, park_if_forked, start_thread
 
 CLOSE_S = 5.0
 """How long `close` waits for the actor's thread."""

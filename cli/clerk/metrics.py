@@ -5,9 +5,9 @@
 
 import click
 
-from ...client.recipes.monitoring.discovery import Search
-from ...client.recipes.monitoring.overview import read_overview
 from ...config import PORT_MAX, ConfigError, join_endpoint
+from ...jobs.monitoring.discovery import Search
+from ...jobs.monitoring.overview import read_overview
 from ..commands import Command
 from .output import Result, write
 from .session import BYTES, CliSession, pass_session
@@ -70,7 +70,7 @@ def metrics(
 def _print(session: CliSession, queues: tuple[bytes, ...], schedulers: tuple[bytes, ...]) -> None:
     from prometheus_client import generate_latest  # noqa: PLC0415
 
-    from ...client.recipes.monitoring.metrics import OverviewCollector, chosen_names  # noqa: PLC0415
+    from ...jobs.monitoring.metrics import OverviewCollector, chosen_names  # noqa: PLC0415
 
     names = chosen_names(queues, schedulers) or Search(session.clerk).finish()
     collector = OverviewCollector(read_overview(session.clerk, names))
@@ -91,7 +91,7 @@ def _serve(
 ) -> None:
     from prometheus_client import CollectorRegistry, start_http_server  # noqa: PLC0415
 
-    from ...client.recipes.monitoring.metrics import JobCollector  # noqa: PLC0415
+    from ...jobs.monitoring.metrics import JobCollector  # noqa: PLC0415
 
     timeout = min(session.timeout, SCRAPE_TIMEOUT_S)
     collector = JobCollector(session.clerk, queues=queues, schedulers=schedulers, timeout=timeout)

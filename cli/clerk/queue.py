@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from ...client.recipes.monitoring.discovery import Search
-from ...client.recipes.monitoring.queues import ListedJob, QueueReader
-from ...client.recipes.queue._sync.queue import Queue
+from ...jobs.monitoring.discovery import Search
+from ...jobs.monitoring.queues import ListedJob, QueueReader
+from ...jobs.queue._sync.queue import Queue
 from ..commands import Group
 from ..output import ExitCode, format_table, warn
 from ..termination import if_interrupted

@@ -7,8 +7,8 @@ import click
 from msgspec import to_builtins
 
 from ...client import KeyNotFound
-from ...client.recipes.monitoring.schedules import ScheduleStatus, read_schedules
-from ...client.recipes.scheduler.firings import Attempt
+from ...jobs.monitoring.schedules import ScheduleStatus, read_schedules
+from ...jobs.scheduler.firings import Attempt
 from ..commands import Group
 from ..output import ExitCode, format_table
 from .output import Result, write_line

@@ -11,6 +11,9 @@ from contextlib import suppress
 from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
 from ...actors.clerk.threaded import PendingCall, Transport
+from ...jobs.queue._sync.queue import Queue
+from ...jobs.queue.backoff import Backoff, default_backoff
+from ...jobs.scheduler._sync.scheduler import Scheduler
 from ...kv.clerk import op
 from ...kv.clerk.op import Consistency, Duration, Item, Request, Text
 from ...kv.clerk.op.pagination import Paginator
@@ -47,9 +50,6 @@ from ..options import ClerkOptions, GetOptions, PutOptions, ReadOptions
 from ..recipes._sync.cache import Cache
 from ..recipes._sync.election import Election
 from ..recipes._sync.lock import Lock, Semaphore
-from ..recipes.queue._sync.queue import Queue
-from ..recipes.queue.backoff import Backoff, default_backoff
-from ..recipes.scheduler._sync.scheduler import Scheduler
 from ..spaces import create_space, drop_space
 from ..target import TIMEOUT_S, Endpoints, LoginArgument, resolve_target
 from ..watch import Watch

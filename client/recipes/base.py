@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
 from ...actors.clerk.connections import Target
+from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
@@ -17,7 +18,6 @@ from ..lease import AsyncLease, BaseLease, state_of
 from ..link import AsyncLink
 from ..opening import Opening
 from ..watch import AsyncWatch
-from .background import AsyncGroup
 from .common import deadline_after, together
 from .patience import Patience
 

@@ -6,6 +6,7 @@ import math
 from contextlib import suppress
 from typing import Self
 
+from ...concurrency.groups import AsyncGroup
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import V
 from ...kv.clerk.watch import encode_cursor
@@ -19,7 +20,6 @@ from ..errors import (
     UsageError,
 )
 from ..link import drive
-from .background import AsyncGroup
 from .base import AsyncClerkLike, check_clerk
 from .cache_contents import BaseCache, BaseMirror, CacheSnapshot
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from ...actors.clerk.forks import current_process
+from ...concurrency.forks import current_process
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes

@@ -6,7 +6,7 @@ import socket
 from traceback import format_exception_only
 from typing import Any, AnyStr, Generic, TypeVar
 
-from ...actors.clerk.forks import current_process
+from ...concurrency.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import to_bytes, to_milliseconds, to_seconds

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from ...client import Clerk, KvorumError, NoSuchSpace, PermissionDenied, Target
-from ...client.recipes.monitoring.discovery import Names, Search, as_text
-from ...client.recipes.monitoring.overview import read_overview
-from ...client.recipes.monitoring.queues import QueueStatus
-from ...client.recipes.monitoring.schedules import ScheduleStatus
+from ...jobs.monitoring.discovery import Names, Search, as_text
+from ...jobs.monitoring.overview import read_overview
+from ...jobs.monitoring.queues import QueueStatus
+from ...jobs.monitoring.schedules import ScheduleStatus
 from .checks import CLUSTER, FAILED, OK, SKIPPED, WARNING, Finding, Result
 
 TIMEOUT_S = 3.0

@@ -7,10 +7,10 @@ import threading
 import time
 from pathlib import Path
 
-from ...actors.clerk.forks import PerProcess
-from ...actors.clerk.threads import start_thread
 from ...client import Target
 from ...client.target import operator_target
+from ...concurrency.forks import PerProcess
+from ...concurrency.threads import start_thread
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...net.local import local_sockets

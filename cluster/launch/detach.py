@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ...actors.clerk.threads import new_poll
+from ...concurrency.threads import new_poll
 from ...platforms import mark_as_daemon
 from ..local.child import REFUSED_CODE
 from ..local.logs import last_reason

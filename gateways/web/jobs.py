@@ -6,12 +6,12 @@ from functools import lru_cache
 from typing import Any
 
 from ...client import Clerk, Target, op
-from ...client.recipes.monitoring.discovery import Search, as_text
-from ...client.recipes.monitoring.overview import read_overview
-from ...client.recipes.monitoring.queues import ListedJob, QueueReader, QueueStatus
-from ...client.recipes.monitoring.schedules import ScheduleStatus
-from ...client.recipes.queue.keys import ERROR_BYTES_MAX
-from ...client.recipes.scheduler.firings import Attempt
+from ...jobs.monitoring.discovery import Search, as_text
+from ...jobs.monitoring.overview import read_overview
+from ...jobs.monitoring.queues import ListedJob, QueueReader, QueueStatus
+from ...jobs.monitoring.schedules import ScheduleStatus
+from ...jobs.queue.keys import ERROR_BYTES_MAX
+from ...jobs.scheduler.firings import Attempt
 from .keys import TIMEOUT_S, Query
 from .live import from_base64, to_base64
 

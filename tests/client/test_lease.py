@@ -11,8 +11,8 @@ from unittest.mock import Mock, patch
 import pytest
 
 from kvorum import OutcomeUnknown, Unavailable
-from kvorum.actors.clerk.relay import logger
 from kvorum.client.lease import BaseLease, LeaseKeeper, RenewalSchedule, Terms, state_of
+from kvorum.concurrency.relay import logger
 from kvorum.kv.clerk.op import Request, keep_alive
 from kvorum.platforms import continuous_clock, continuous_time
 from tests.client.faults.harness import Fault, Trial

@@ -13,11 +13,11 @@ from unittest.mock import patch
 
 import msgpack
 
-from kvorum.client.recipes.queue.keys import Ticket
-from kvorum.client.recipes.scheduler.firings import Attempt, Firing, JobState, OpenAttempt
 from kvorum.config import TESTING
-from kvorum.contrib.apscheduler.record import Record
-from kvorum.contrib.celery import _EntryState
+from kvorum.jobs.apscheduler.record import Record
+from kvorum.jobs.celery import _EntryState
+from kvorum.jobs.queue.keys import Ticket
+from kvorum.jobs.scheduler.firings import Attempt, Firing, JobState, OpenAttempt
 from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.state.headroom import Loan
 from kvorum.kv.state.leases import LeaseState

@@ -10,10 +10,10 @@ import msgpack
 from msgspec import Struct, json
 from msgspec.structs import asdict
 
-from kvorum.client.recipes.queue.keys import Ticket
-from kvorum.client.recipes.scheduler.firings import Attempt, JobState
-from kvorum.contrib.apscheduler.record import Record
-from kvorum.contrib.celery import _EntryState
+from kvorum.jobs.apscheduler.record import Record
+from kvorum.jobs.celery import _EntryState
+from kvorum.jobs.queue.keys import Ticket
+from kvorum.jobs.scheduler.firings import Attempt, JobState
 from kvorum.kv import commands
 from kvorum.kv.state.headroom import Headroom
 from kvorum.kv.state.leases import _decode_lease, encode_lease

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from kvorum import AsyncClerk, AsyncJob, Clerk, Job, LeaseExpired, op
 from kvorum.kv.clerk.op import Request
-from tests.recipes import handlers
+from tests.jobs import handlers
 
 T = TypeVar("T")
 

@@ -5,8 +5,8 @@ from pathlib import Path
 from tests import ROOT
 
 CORES = {"messages", "raft", "raftstore", "kv"}
-NODE = CORES | {"storage", "config", "net", "host", "actors", "platforms"}
-PUBLIC = {"client", "config", "platforms"}
+NODE = CORES | {"storage", "config", "net", "host", "actors", "platforms", "concurrency"}
+PUBLIC = {"client", "jobs", "config", "platforms"}
 
 MAY_IMPORT = {
     "messages": set(),
@@ -15,13 +15,14 @@ MAY_IMPORT = {
     "kv": {"messages"},
     "platforms": set(),
     "version": set(),
+    "concurrency": {"platforms"},
     "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},
     "net": {"messages", "kv", "storage", "config", "platforms"},
     "host": {"messages", "kv", "config", "platforms", "net"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
-    "contrib": {"client"},
+    "jobs": {"client", "concurrency", "kv", "platforms"},
     "backup": PUBLIC | {"messages", "kv", "host"},
     "gateways": PUBLIC | {"messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC,

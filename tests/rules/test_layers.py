@@ -26,8 +26,8 @@ LIBRARY_USERS = {
     "rich": {"cli"},
     "ctypes": {"platforms"},
     "resource": {"platforms"},
-    "celery": {"contrib"},
-    "apscheduler": {"contrib"},
+    "celery": {"jobs"},
+    "apscheduler": {"jobs"},
 }
 """Libraries that are confined to certain packages."""
 
@@ -74,8 +74,8 @@ DISTRIBUTIONS = {
 EXTRAS = {
     "cloud": "backup/bucket",
     "etcd": "gateways/etcd",
-    "celery": "contrib/celery",
-    "apscheduler": "contrib/apscheduler",
+    "celery": "jobs/celery",
+    "apscheduler": "jobs/apscheduler",
 }
 """The code that may import the libraries of each extra."""
 
@@ -117,7 +117,8 @@ def test_gateways_and_backups_do_not_import_the_server_side_of_kv():
 
 def test_integrations_use_only_the_public_client():
     public = {f"kvorum.client.{name}" for name in kvorum.__all__}
-    assert {each.name for each in imports("contrib") if each.package == "client"} <= public
+    used = imports("jobs/celery", "jobs/apscheduler", "jobs/integration")
+    assert {each.name for each in used if each.package not in (None, "jobs")} <= public
 
 
 def test_commands_do_not_import_the_state_machine():
@@ -179,14 +180,15 @@ def test_only_the_platform_module_depends_on_the_operating_system():
 @pytest.mark.parametrize(
     ("pattern", "owners"),
     [
-        pytest.param("getpid|register_at_fork", ["actors/clerk/forks.py"], id="forks"),
-        pytest.param("create_task|ensure_future", ["actors/clerk/tasks.py"], id="eager tasks"),
+        pytest.param("getpid|register_at_fork", ["concurrency/forks.py"], id="forks"),
+        pytest.param("create_task|ensure_future", ["concurrency/tasks.py"], id="eager tasks"),
         pytest.param(r"time\.monotonic|from time import", [], id="freezegun"),
         pytest.param(r"threading\.(Condition|Semaphore)", [], id="signal handlers"),
     ],
 )
 def test_the_client_guards_against_each_habit_of_applications_in_one_place(pattern, owners):
-    sources = {file: file.read_text() for file in files("client", "actors/clerk")}
+    packages = "actors/clerk", "client", "concurrency", "jobs"
+    sources = {file: file.read_text() for file in files(*packages)}
     users = [file for file, text in sources.items() if re.search(pattern, text)]
     assert users == [ROOT / owner for owner in owners]
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
 from ....actors.clerk.connections import Target
+from ....concurrency.groups import Group
 from ....kv.clerk import op
 from ....kv.clerk.op import Request, Text
 from ....kv.clerk.op.values import Codec, V
@@ -17,7 +18,6 @@ from ..._sync.link import Link
 from ...errors import Compacted, KvorumError, LeaseExpired
 from ...lease import BaseLease, Lease, state_of
 from ...watch import Watch
-from ..background import Group
 from ..common import deadline_after, together
 from ..patience import Patience
 

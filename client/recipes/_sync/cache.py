@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 from typing import Self
 
+from ....concurrency.groups import Group
 from ....kv.clerk.op import Text
 from ....kv.clerk.op.values import V
 from ....kv.clerk.watch import encode_cursor
@@ -20,7 +21,6 @@ from ...errors import (
     Unavailable,
     UsageError,
 )
-from ..background import Group
 from ..cache_contents import BaseCache, BaseMirror, CacheSnapshot
 from .base import ClerkLike, check_clerk
 

@@ -10,7 +10,7 @@ from typing import Any
 from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
-from tests.recipes.handlers import fail_once_and_count
+from tests.jobs.handlers import fail_once_and_count
 from tests.waiting import async_until
 
 Scenario = Callable[[AsyncClerk, Trial], Any]

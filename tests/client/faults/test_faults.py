@@ -27,12 +27,12 @@ def _short_pauses(monkeypatch):
     for prefix in ("", "_sync."):
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}cache.RETRY_S", 0)
         monkeypatch.setattr(f"kvorum.client.recipes.{prefix}lock.RETRY_S", 0)
-        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}queue.RETRY_S", 0)
-        monkeypatch.setattr(f"kvorum.client.recipes.scheduler.{prefix}runs.RETRY_S", 0)
-        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}worker.RETRY_S", 0)
-        monkeypatch.setattr(f"kvorum.client.recipes.queue.{prefix}attempt.RETRY_S", 0)
-    monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.BATCH_S", 0.005)
-    monkeypatch.setattr("kvorum.client.recipes.queue.dispatcher.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.jobs.queue.{prefix}queue.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.jobs.scheduler.{prefix}runs.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.jobs.queue.{prefix}worker.RETRY_S", 0)
+        monkeypatch.setattr(f"kvorum.jobs.queue.{prefix}attempt.RETRY_S", 0)
+    monkeypatch.setattr("kvorum.jobs.queue.dispatcher.BATCH_S", 0.005)
+    monkeypatch.setattr("kvorum.jobs.queue.dispatcher.RETRY_S", 0)
 
 
 def run_blocking(cluster: Cluster, name: str, trial: Trial) -> None:

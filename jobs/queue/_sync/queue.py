@@ -1,0 +1,440 @@
+# Generated from jobs/queue/queue.py by `make generate`. Do not edit.
+"""A durable job queue with at-least-once delivery. keys.py describes its keys."""
+
+import inspect
+import logging
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Generic, Literal, Self, overload
+
+from ....client._sync.txn import Transaction
+from ....client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
+from ....client.functions import check_not_generator
+from ....client.hints import AttributeHints
+from ....client.recipes._sync.base import (
+    ClerkLike,
+    check_clerk,
+    clean_up,
+    read_clock,
+    read_together,
+    renew_if_overdue,
+)
+from ....client.recipes.common import check_count, check_limits, key_prefix
+from ....client.recipes.patience import LEAVE_S, RETRY_S, Patience
+from ....kv.clerk import op
+from ....kv.clerk.op import Item, Request, Text
+from ....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
+from ....kv.commands.command import Bound
+from ....kv.commands.sequences import DeleteFirst
+from ..backoff import Backoff, default_backoff
+from ..claims import Demand
+from ..dispatcher import GRACE_S, WorkOptions
+from ..job_ids import new_job_id
+from ..keys import (
+    DeadLetter,
+    QueueCounts,
+    Step,
+    Ticket,
+    Tickets,
+    delay_ms,
+    encode_id,
+)
+from .attempt import JobAttempt
+from .claimer import Claimer
+from .job import Job
+from .worker import Worker, WorkerLoops
+
+logger = logging.getLogger("kvorum")
+
+QUEUE_METHODS = {
+    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
+    **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
+    "get_nowait": "use take(timeout=0)",
+    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
+    "enqueue_many": "use put_many(values)",
+    "clear": "use purge()",
+    "task_done": "call done() on the job that take() returned",
+}
+"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
+
+
+class Queue(AttributeHints, Generic[V]):
+    """A first-in, first-out job queue; see `Clerk.queue`.
+
+    Iterating over the queue claims one job at a time, and waits whenever none is available.
+    """
+
+    _hints = QUEUE_METHODS
+
+    def __init__(
+        self,
+        clerk: ClerkLike[V],
+        name: Text,
+        *,
+        ttl: op.Duration = 30.0,
+        max_attempts: int | None = 10,
+        backoff: Backoff = default_backoff,
+        time_limit: op.Duration | None = None,
+    ) -> None:
+        check_clerk(clerk, "queue")
+        check_limits(ttl, max_attempts, time_limit)
+        self._clerk = clerk
+        self._raw_clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
+        self._time_limit = math.inf if time_limit is None else to_seconds(time_limit, "")
+        self._ttl = to_milliseconds(ttl) / 1000
+
+    def put(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+        txn: Transaction[Any] | None = None,
+    ) -> str:
+        """Add a job after all jobs that were added before this call, and return its ID.
+
+        Args:
+            value: What the worker gets as `job.value`.
+            delay: No worker gets the job before this has passed, in seconds or as a timedelta.
+            id: The job's ID, of up to 200 bytes. The call does nothing while a job with this ID is
+                waiting, running or a dead letter. Repeating it after an error is therefore safe,
+                but only until the job has been completed.
+            txn: Add the job only if and when this transaction commits.
+
+        Raises:
+            TooLarge: The value exceeds the cluster's limit.
+        """
+        (job_id,), request = self._add([value], delay, id)
+        self._send(request, txn)
+        return job_id
+
+    def put_many(
+        self,
+        values: Iterable[V | Text],
+        *,
+        delay: op.Duration = 0,
+        txn: Transaction[Any] | None = None,
+    ) -> list[str]:
+        """Add a job for each value, all or none, and return their IDs. See `put`.
+
+        Raises:
+            TooLarge: The request exceeds its size limit, by default 2 MiB. Each job takes about
+                250 bytes more than its value, so add up to a few thousand at a time.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"put_many takes a list of values, not {type(values).__name__}")
+        ids, request = self._add(list(values), delay, None)
+        if ids:
+            self._send(request, txn)
+        return ids
+
+    def put_request(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+    ) -> Request[str]:
+        """Build the request that `put` would send, for `txn` or `job.done`. Its result is the ID.
+
+        Example:
+            >>> db.txn(then=[op.put("user/7", "Ann"), queue.put_request("welcome 7")])
+        """
+        (job_id,), request = self._add([value], delay, id)
+        return Request(request.command, parse=lambda *_: job_id)
+
+    def take(self, *, timeout: op.Duration | None = None) -> Job[V]:
+        """Wait for an available job, and claim the oldest one.
+
+        By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
+
+        Raises:
+            TimeoutError: No job could be claimed within `timeout` seconds. If the cluster did not
+                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
+            QuotaExceeded: The user owns too many leases.
+            DiskFull: The store is full, and this clerk has used its share of the headroom.
+        """
+        patience = Patience(timeout)
+        # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
+        ttl = min(self._ttl, self._time_limit)
+        claimer = Claimer(self._raw_clerk, self._tickets, ttl, patience)
+        try:
+            claimer.reuse_lease()
+            job = self._wait_for_job(claimer, patience)
+        except BaseException:
+            self._give_up(claimer, LEAVE_S)
+            raise
+        if job is None:
+            self._give_up(claimer, patience.leave_s)
+            raise TimeoutError(
+                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+            )
+        return job
+
+    @overload
+    def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[False] = False,
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> None: ...
+    @overload
+    def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[True],
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> Worker: ...
+    def work(
+        self,
+        handler: Callable[[Any], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: bool = False,
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> Worker | None:
+        """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
+
+        A job is completed when the handler returns, unless it has called `done`, `fail` or
+        `requeue` itself. An exception is logged, and fails the attempt. While the cluster is
+        unavailable, the worker logs warnings and keeps trying.
+
+        Args:
+            handler: A function or a coroutine function. A blocking one runs on another thread,
+                and gets a blocking `Job`.
+            concurrency: How many jobs may run at the same time.
+            grace: After a signal, running jobs get this long to finish, and then go back to the
+                queue. A second signal ends the grace period.
+            background: Return the running worker at once, and leave the signals alone. Use this
+                outside the main thread, which alone can handle them.
+            processes: Run the handler in `concurrency` child processes, one job at a time in each.
+                It may then hold the GIL or crash, and the time limit kills it. Each child imports
+                the handler's module.
+            max_jobs_per_child: Replace a child process after this many attempts, whatever their
+                outcome, to free the memory that the handler leaks. None keeps it.
+
+        Raises:
+            TypeError: The handler does not take a job, or cannot be sent to a child process.
+            ValueError: A count is not positive, or `max_jobs_per_child` lacks `processes=True`.
+            PermissionDenied: The user cannot read and write the queue's keys.
+        """
+        check_count(concurrency, "concurrency")
+        if max_jobs_per_child is not None:
+            check_count(max_jobs_per_child, "max_jobs_per_child")
+            if not processes:
+                raise ValueError("max_jobs_per_child needs child processes; pass processes=True")
+        check_not_generator(handler, "a handler")
+        with suppress(ValueError):  # some built-in functions have no signature
+            inspect.signature(handler).bind(None)
+        grace_s = delay_ms(grace, "grace") / 1000
+        options = WorkOptions(
+            handler, concurrency, grace_s, self._time_limit, processes, max_jobs_per_child
+        )
+        self._check_permissions()
+        loops = WorkerLoops(self._clerk, self._claimer(), options)
+        if not background:
+            loops.run_until_signal()
+            return None
+        try:
+            loops.start()
+            return Worker(loops)
+        except BaseException:  # the interrupted caller has no means to stop the worker
+            loops.stop_within(0)
+            raise
+
+    def length(self) -> int:
+        """Return how many jobs are waiting, including delayed ones. See also `counts`."""
+        counts = self.counts()
+        return counts.ready + counts.delayed
+
+    def counts(self) -> QueueCounts:
+        """Return the number of jobs in each state, all at one revision."""
+        tickets = self._tickets
+        _, now_ms = read_clock(self._clerk, tickets.timer)
+        _, (due, waiting, dead, taken, workers) = read_together(
+            self._raw_clerk,
+            op.count(start=tickets.waiting, end=tickets.due_before(now_ms)),
+            *map(op.count, (tickets.waiting, tickets.dead)),
+            *tickets.read_taken(),
+        )
+        lost = len(tickets.orphans(taken, workers))
+        return QueueCounts(
+            ready=due + lost, delayed=waiting - due, running=len(taken) - lost, dead=dead
+        )
+
+    def cancel(self, job_id: str) -> bool:
+        """Delete a waiting job. Return False if it is running, dead or does not exist."""
+        return self._change(job_id, self._tickets.waiting, lambda _: None)
+
+    def purge(self) -> int:
+        """Delete the waiting jobs and the dead letters, and return how many there were.
+
+        Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
+        """
+        return self._delete_all(self._tickets.waiting, self._tickets.dead)
+
+    def dead_letters(self) -> Iterator[DeadLetter[V]]:
+        """Iterate over the jobs that have used up their attempts, in the order of `put`."""
+        tickets = self._tickets
+        for items in self._pages(tickets.dead):
+            errors = self._raw_clerk.batch(tickets.read_error(item.key) for item in items)
+            for item, error in zip(items, errors, strict=True):
+                ticket = tickets.ticket_of(item.key)
+                value: Any = item.value
+                with suppress(DecodeError):  # which may be why the job has failed
+                    value = decode_value(self._clerk.codec, ticket.id, value)
+                text = error.decode(errors="ignore").rstrip()
+                yield DeadLetter(ticket.id.decode(), value, ticket.failures, text)
+
+    def retry(self, job_id: str) -> bool:
+        """Return a dead letter to the queue with new attempts. Return False if there is none."""
+        return self._change(
+            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
+        )
+
+    def discard(self, job_id: str) -> bool:
+        """Delete a dead letter. Return False if there is none with this ID."""
+        return self._change(job_id, self._tickets.dead, lambda _: None)
+
+    def discard_all(self) -> int:
+        """Delete the dead letters, and return how many there were.
+
+        Other jobs are not affected. This is not atomic, and spares jobs that die meanwhile.
+        """
+        return self._delete_all(self._tickets.dead)
+
+    def __len__(self) -> int:
+        return self.length()
+
+    def __bool__(self) -> bool:
+        return True  # as for `queue.Queue`, and without a request
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Job[V]:
+        return self.take()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}>"
+
+    def _claimer(self) -> Claimer:
+        return Claimer(self._raw_clerk, self._tickets, self._ttl)
+
+    def _add(
+        self, values: Sequence[object], delay: op.Duration, job_id: str | None
+    ) -> tuple[list[str], Request[Any]]:
+        ids = [new_job_id() for _ in values] if job_id is None else [job_id]
+        encode: Callable[[Any], bytes] = self._clerk.codec.encode
+        jobs = list(zip(map(encode_id, ids), map(encode, values), strict=True))
+        requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
+        transaction = op.in_space(self._clerk.target.space, op.txn(then=requests))
+        return ids, Request(transaction.command)
+
+    def _check_permissions(self) -> None:
+        start, end = key_range(self._tickets.root)
+        delete_nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
+        read_nothing = op.sort(start=start, end=end, limit=0)
+        try:
+            self._clerk.txn(then=[delete_nothing, read_nothing])
+        except (OutcomeUnknown, Overloaded, Unavailable) as error:
+            logger.warning("the worker is waiting for the cluster: %s", error)
+
+    def _send(self, request: Request[Any], txn: Transaction[Any] | None) -> None:
+        if txn is None:
+            self._clerk.call(request)
+        elif isinstance(txn, Transaction):
+            txn._include(request)  # noqa: SLF001 - not for applications
+        else:
+            raise TypeError(f"txn must be of type Transaction, not {type(txn).__name__}")
+
+    def _wait_for_job(self, claimer: Claimer, patience: Patience) -> Job[V] | None:
+        while patience.seconds_left:
+            try:
+                if job := self._claim(claimer, patience, is_waiting=True):
+                    return job
+                if claimer.may_sleep:
+                    patience.on_waiting()
+                    claimer.sleep(patience.deadline)
+            except (OutcomeUnknown, Overloaded, Unavailable):
+                if not patience.may_retry:
+                    raise
+                time.sleep(RETRY_S)
+        claimer.survey()
+        return self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+
+    def _give_up(self, claimer: Claimer, wait_s: float) -> None:
+        try:
+            clean_up(claimer.leave, wait_s)
+        finally:
+            claimer.close(is_reusable=True)
+
+    def _claim(self, claimer: Claimer, patience: Patience, *, is_waiting: bool) -> Job[V] | None:
+        # In a sharded space, the lease is granted before the claim. It can expire in between if
+        # this process is paused.
+        try:
+            claims = claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            if not claims:
+                return None
+            renew_if_overdue(self._clerk, claims[0].lease, patience)
+        except LeaseExpired:
+            return None
+        claim = claimer.limit(claims[0], self._time_limit)
+        attempt = JobAttempt(self._clerk, claimer, claim, self._time_limit)
+        attempt.own_lease()
+        job = Job(self._clerk.codec, claim, attempt)
+        claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
+        return job
+
+    def _change(
+        self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
+    ) -> bool:
+        """Change or remove the job with an ID, if it is under `prefix`."""
+        encoded_id = encode_id(job_id)
+        id_prefix = self._tickets.id_prefix(encoded_id)
+        tried_name = b""
+        while found := self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
+            name = found[0].key.removeprefix(id_prefix) + encoded_id
+            # A step fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # new ticket is a reason to try again.
+            if name == tried_name:
+                break
+            tried_name = name
+            new_ticket = change(Ticket.parse(name))
+            step = Step(prefix + name, new_ticket)
+            if all(self._claimer().apply([step])):
+                return True
+        return False
+
+    def _pages(self, prefix: bytes, *, keys_only: bool = False) -> Iterator[list[Item]]:
+        rest: tuple[bytes, bytes] | None = key_range(prefix)
+        while rest is not None:
+            page = op.page(*rest, limit=self._tickets.batch_max, keys_only=keys_only)
+            _, items, rest, _ = self._raw_clerk.call(page)
+            if items:
+                yield items
+
+    def _delete_all(self, *prefixes: bytes) -> int:
+        count = 0
+        revision, _ = read_clock(self._clerk, self._tickets.timer)
+        for prefix in prefixes:
+            for items in self._pages(prefix, keys_only=True):
+                old = [item.key for item in items if item.mod_revision <= revision]
+                removals = [Step(key, new=None) for key in old]
+                were_removed = self._claimer().apply(removals)
+                count += sum(were_removed)
+        return count

@@ -1,0 +1,470 @@
+"""A durable job queue with at-least-once delivery. keys.py describes its keys."""
+
+import asyncio
+import inspect
+import logging
+import math
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Generic, Literal, Self, overload
+
+from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
+from ...client.functions import check_not_generator
+from ...client.hints import AttributeHints
+from ...client.recipes.base import (
+    AsyncClerkLike,
+    check_clerk,
+    clean_up,
+    read_clock,
+    read_together,
+    renew_if_overdue,
+)
+from ...client.recipes.common import check_count, check_limits, key_prefix
+from ...client.recipes.patience import LEAVE_S, RETRY_S, Patience
+from ...client.txn import AsyncTransaction
+from ...kv.clerk import op
+from ...kv.clerk.op import Item, Request, Text
+from ...kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
+from ...kv.commands.command import Bound
+from ...kv.commands.sequences import DeleteFirst
+from ._sync.job import Job
+from .attempt import AsyncJobAttempt
+from .backoff import Backoff, default_backoff
+from .claimer import AsyncClaimer
+from .claims import Demand
+from .dispatcher import GRACE_S, WorkOptions
+from .job import AsyncJob
+from .job_ids import new_job_id
+from .keys import (
+    DeadLetter,
+    QueueCounts,
+    Step,
+    Ticket,
+    Tickets,
+    delay_ms,
+    encode_id,
+)
+from .worker import AsyncWorker, AsyncWorkerLoops
+
+logger = logging.getLogger("kvorum")
+
+QUEUE_METHODS = {
+    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
+    **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
+    "get_nowait": "use take(timeout=0)",
+    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
+    "enqueue_many": "use put_many(values)",
+    "clear": "use purge()",
+    "task_done": "call done() on the job that take() returned",
+}
+"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
+
+
+class AsyncQueue(AttributeHints, Generic[V]):
+    """A first-in, first-out job queue; see `AsyncClerk.queue`.
+
+    Iterating over the queue claims one job at a time, and waits whenever none is available.
+    """
+
+    _hints = QUEUE_METHODS
+
+    def __init__(
+        self,
+        clerk: AsyncClerkLike[V],
+        name: Text,
+        *,
+        ttl: op.Duration = 30.0,
+        max_attempts: int | None = 10,
+        backoff: Backoff = default_backoff,
+        time_limit: op.Duration | None = None,
+    ) -> None:
+        check_clerk(clerk, "queue")
+        check_limits(ttl, max_attempts, time_limit)
+        self._clerk = clerk
+        self._raw_clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._tickets = Tickets(key_prefix(name, b"queue"), max_attempts, backoff)
+        self._time_limit = math.inf if time_limit is None else to_seconds(time_limit, "")
+        self._ttl = to_milliseconds(ttl) / 1000
+
+    async def put(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+        txn: AsyncTransaction[Any] | None = None,
+    ) -> str:
+        """Add a job after all jobs that were added before this call, and return its ID.
+
+        Args:
+            value: What the worker gets as `job.value`.
+            delay: No worker gets the job before this has passed, in seconds or as a timedelta.
+            id: The job's ID, of up to 200 bytes. The call does nothing while a job with this ID is
+                waiting, running or a dead letter. Repeating it after an error is therefore safe,
+                but only until the job has been completed.
+            txn: Add the job only if and when this transaction commits.
+
+        Raises:
+            TooLarge: The value exceeds the cluster's limit.
+        """
+        (job_id,), request = self._add([value], delay, id)
+        await self._send(request, txn)
+        return job_id
+
+    async def put_many(
+        self,
+        values: Iterable[V | Text],
+        *,
+        delay: op.Duration = 0,
+        txn: AsyncTransaction[Any] | None = None,
+    ) -> list[str]:
+        """Add a job for each value, all or none, and return their IDs. See `put`.
+
+        Raises:
+            TooLarge: The request exceeds its size limit, by default 2 MiB. Each job takes about
+                250 bytes more than its value, so add up to a few thousand at a time.
+        """
+        if isinstance(values, str | bytes | Mapping):
+            raise TypeError(f"put_many takes a list of values, not {type(values).__name__}")
+        ids, request = self._add(list(values), delay, None)
+        if ids:
+            await self._send(request, txn)
+        return ids
+
+    def put_request(
+        self,
+        value: V | Text,
+        *,
+        delay: op.Duration = 0,
+        id: str | None = None,  # noqa: A002 - as in `job.id`
+    ) -> Request[str]:
+        """Build the request that `put` would send, for `txn` or `job.done`. Its result is the ID.
+
+        Example:
+            >>> await db.txn(then=[op.put("user/7", "Ann"), queue.put_request("welcome 7")])
+        """
+        (job_id,), request = self._add([value], delay, id)
+        return Request(request.command, parse=lambda *_: job_id)
+
+    async def take(self, *, timeout: op.Duration | None = None) -> AsyncJob[V]:
+        """Wait for an available job, and claim the oldest one.
+
+        By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
+
+        Raises:
+            TimeoutError: No job could be claimed within `timeout` seconds. If the cluster did not
+                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
+            QuotaExceeded: The user owns too many leases.
+            DiskFull: The store is full, and this clerk has used its share of the headroom.
+        """
+        patience = Patience(timeout)
+        # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
+        ttl = min(self._ttl, self._time_limit)
+        claimer = AsyncClaimer(self._raw_clerk, self._tickets, ttl, patience)
+        try:
+            claimer.reuse_lease()
+            job = await self._wait_for_job(claimer, patience)
+        # async-only: begin
+        except GeneratorExit:  # an abandoned coroutine can no longer wait, so its lease expires
+            raise
+        # async-only: end
+        except BaseException:
+            await self._give_up(claimer, LEAVE_S)
+            raise
+        if job is None:
+            await self._give_up(claimer, patience.leave_s)
+            raise TimeoutError(
+                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+            )
+        return job
+
+    @overload
+    async def work(
+        self,
+        handler: Callable[[AsyncJob[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[False] = False,
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> None: ...
+    @overload
+    async def work(
+        self,
+        handler: Callable[[AsyncJob[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[True],
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> AsyncWorker: ...
+    # async-only: begin
+    @overload
+    async def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[False] = False,
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> None: ...
+    @overload
+    async def work(
+        self,
+        handler: Callable[[Job[V]], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: Literal[True],
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> AsyncWorker: ...
+    # async-only: end
+    async def work(
+        self,
+        handler: Callable[[Any], object],
+        *,
+        concurrency: int = 1,
+        grace: op.Duration = GRACE_S,
+        background: bool = False,
+        processes: bool = False,
+        max_jobs_per_child: int | None = None,
+    ) -> AsyncWorker | None:
+        """Call `handler(job)` for each job, until SIGTERM or Ctrl-C, or until the clerk is closed.
+
+        A job is completed when the handler returns, unless it has called `done`, `fail` or
+        `requeue` itself. An exception is logged, and fails the attempt. While the cluster is
+        unavailable, the worker logs warnings and keeps trying.
+
+        Args:
+            handler: A function or a coroutine function. A blocking one runs on another thread,
+                and gets a blocking `Job`.
+            concurrency: How many jobs may run at the same time.
+            grace: After a signal, running jobs get this long to finish, and then go back to the
+                queue. A second signal ends the grace period.
+            background: Return the running worker at once, and leave the signals alone. Use this
+                outside the main thread, which alone can handle them.
+            processes: Run the handler in `concurrency` child processes, one job at a time in each.
+                It may then hold the GIL or crash, and the time limit kills it. Each child imports
+                the handler's module.
+            max_jobs_per_child: Replace a child process after this many attempts, whatever their
+                outcome, to free the memory that the handler leaks. None keeps it.
+
+        Raises:
+            TypeError: The handler does not take a job, or cannot be sent to a child process.
+            ValueError: A count is not positive, or `max_jobs_per_child` lacks `processes=True`.
+            PermissionDenied: The user cannot read and write the queue's keys.
+        """
+        check_count(concurrency, "concurrency")
+        if max_jobs_per_child is not None:
+            check_count(max_jobs_per_child, "max_jobs_per_child")
+            if not processes:
+                raise ValueError("max_jobs_per_child needs child processes; pass processes=True")
+        check_not_generator(handler, "a handler")
+        with suppress(ValueError):  # some built-in functions have no signature
+            inspect.signature(handler).bind(None)
+        grace_s = delay_ms(grace, "grace") / 1000
+        options = WorkOptions(
+            handler, concurrency, grace_s, self._time_limit, processes, max_jobs_per_child
+        )
+        await self._check_permissions()
+        loops = AsyncWorkerLoops(self._clerk, self._claimer(), options)
+        if not background:
+            await loops.run_until_signal()
+            return None
+        try:
+            await loops.start()
+            return AsyncWorker(loops)
+        except BaseException:  # the interrupted caller has no means to stop the worker
+            loops.stop_within(0)
+            raise
+
+    async def length(self) -> int:
+        """Return how many jobs are waiting, including delayed ones. See also `counts`."""
+        counts = await self.counts()
+        return counts.ready + counts.delayed
+
+    async def counts(self) -> QueueCounts:
+        """Return the number of jobs in each state, all at one revision."""
+        tickets = self._tickets
+        _, now_ms = await read_clock(self._clerk, tickets.timer)
+        _, (due, waiting, dead, taken, workers) = await read_together(
+            self._raw_clerk,
+            op.count(start=tickets.waiting, end=tickets.due_before(now_ms)),
+            *map(op.count, (tickets.waiting, tickets.dead)),
+            *tickets.read_taken(),
+        )
+        lost = len(tickets.orphans(taken, workers))
+        return QueueCounts(
+            ready=due + lost, delayed=waiting - due, running=len(taken) - lost, dead=dead
+        )
+
+    async def cancel(self, job_id: str) -> bool:
+        """Delete a waiting job. Return False if it is running, dead or does not exist."""
+        return await self._change(job_id, self._tickets.waiting, lambda _: None)
+
+    async def purge(self) -> int:
+        """Delete the waiting jobs and the dead letters, and return how many there were.
+
+        Running jobs are not affected. This is not atomic, and spares jobs that are added meanwhile.
+        """
+        return await self._delete_all(self._tickets.waiting, self._tickets.dead)
+
+    async def dead_letters(self) -> AsyncIterator[DeadLetter[V]]:
+        """Iterate over the jobs that have used up their attempts, in the order of `put`."""
+        tickets = self._tickets
+        async for items in self._pages(tickets.dead):
+            errors = await self._raw_clerk.batch(tickets.read_error(item.key) for item in items)
+            for item, error in zip(items, errors, strict=True):
+                ticket = tickets.ticket_of(item.key)
+                value: Any = item.value
+                with suppress(DecodeError):  # which may be why the job has failed
+                    value = decode_value(self._clerk.codec, ticket.id, value)
+                text = error.decode(errors="ignore").rstrip()
+                yield DeadLetter(ticket.id.decode(), value, ticket.failures, text)
+
+    async def retry(self, job_id: str) -> bool:
+        """Return a dead letter to the queue with new attempts. Return False if there is none."""
+        return await self._change(
+            job_id, self._tickets.dead, lambda old: old._replace(failures=0, was_lost=False)
+        )
+
+    async def discard(self, job_id: str) -> bool:
+        """Delete a dead letter. Return False if there is none with this ID."""
+        return await self._change(job_id, self._tickets.dead, lambda _: None)
+
+    async def discard_all(self) -> int:
+        """Delete the dead letters, and return how many there were.
+
+        Other jobs are not affected. This is not atomic, and spares jobs that die meanwhile.
+        """
+        return await self._delete_all(self._tickets.dead)
+
+    # sync-only: def __len__(self) -> int:
+    # sync-only:     return self.length()
+
+    # sync-only: def __bool__(self) -> bool:
+    # sync-only:     return True  # as for `queue.Queue`, and without a request
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> AsyncJob[V]:
+        return await self.take()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r}>"
+
+    def _claimer(self) -> AsyncClaimer:
+        return AsyncClaimer(self._raw_clerk, self._tickets, self._ttl)
+
+    def _add(
+        self, values: Sequence[object], delay: op.Duration, job_id: str | None
+    ) -> tuple[list[str], Request[Any]]:
+        ids = [new_job_id() for _ in values] if job_id is None else [job_id]
+        encode: Callable[[Any], bytes] = self._clerk.codec.encode
+        jobs = list(zip(map(encode_id, ids), map(encode, values), strict=True))
+        requests = self._tickets.add(jobs, delay_ms(delay), is_unique=job_id is not None)
+        transaction = op.in_space(self._clerk.target.space, op.txn(then=requests))
+        return ids, Request(transaction.command)
+
+    async def _check_permissions(self) -> None:
+        start, end = key_range(self._tickets.root)
+        delete_nothing = Request[int](DeleteFirst(Bound(start), Bound(end), limit=0))
+        read_nothing = op.sort(start=start, end=end, limit=0)
+        try:
+            await self._clerk.txn(then=[delete_nothing, read_nothing])
+        except (OutcomeUnknown, Overloaded, Unavailable) as error:
+            logger.warning("the worker is waiting for the cluster: %s", error)
+
+    async def _send(self, request: Request[Any], txn: AsyncTransaction[Any] | None) -> None:
+        if txn is None:
+            await self._clerk.call(request)
+        elif isinstance(txn, AsyncTransaction):
+            txn._include(request)  # noqa: SLF001 - not for applications
+        else:
+            raise TypeError(f"txn must be of type AsyncTransaction, not {type(txn).__name__}")
+
+    async def _wait_for_job(self, claimer: AsyncClaimer, patience: Patience) -> AsyncJob[V] | None:
+        while patience.seconds_left:
+            try:
+                if job := await self._claim(claimer, patience, is_waiting=True):
+                    return job
+                if claimer.may_sleep:
+                    patience.on_waiting()
+                    await claimer.sleep(patience.deadline)
+            except (OutcomeUnknown, Overloaded, Unavailable):
+                if not patience.may_retry:
+                    raise
+                await asyncio.sleep(RETRY_S)
+        await claimer.survey()
+        return await self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+
+    async def _give_up(self, claimer: AsyncClaimer, wait_s: float) -> None:
+        try:
+            await clean_up(claimer.leave, wait_s)
+        finally:
+            claimer.close(is_reusable=True)
+
+    async def _claim(
+        self, claimer: AsyncClaimer, patience: Patience, *, is_waiting: bool
+    ) -> AsyncJob[V] | None:
+        # In a sharded space, the lease is granted before the claim. It can expire in between if
+        # this process is paused.
+        try:
+            claims = await claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            if not claims:
+                return None
+            await renew_if_overdue(self._clerk, claims[0].lease, patience)
+        except LeaseExpired:
+            return None
+        claim = claimer.limit(claims[0], self._time_limit)
+        attempt = AsyncJobAttempt(self._clerk, claimer, claim, self._time_limit)
+        attempt.own_lease()
+        job = AsyncJob(self._clerk.codec, claim, attempt)
+        claimer.on_jobs_received()  # last, so that an interrupted `take` returns the job
+        return job
+
+    async def _change(
+        self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
+    ) -> bool:
+        """Change or remove the job with an ID, if it is under `prefix`."""
+        encoded_id = encode_id(job_id)
+        id_prefix = self._tickets.id_prefix(encoded_id)
+        tried_name = b""
+        while found := await self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
+            name = found[0].key.removeprefix(id_prefix) + encoded_id
+            # A step fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # new ticket is a reason to try again.
+            if name == tried_name:
+                break
+            tried_name = name
+            new_ticket = change(Ticket.parse(name))
+            step = Step(prefix + name, new_ticket)
+            if all(await self._claimer().apply([step])):
+                return True
+        return False
+
+    async def _pages(self, prefix: bytes, *, keys_only: bool = False) -> AsyncIterator[list[Item]]:
+        rest: tuple[bytes, bytes] | None = key_range(prefix)
+        while rest is not None:
+            page = op.page(*rest, limit=self._tickets.batch_max, keys_only=keys_only)
+            _, items, rest, _ = await self._raw_clerk.call(page)
+            if items:
+                yield items
+
+    async def _delete_all(self, *prefixes: bytes) -> int:
+        count = 0
+        revision, _ = await read_clock(self._clerk, self._tickets.timer)
+        for prefix in prefixes:
+            async for items in self._pages(prefix, keys_only=True):
+                old = [item.key for item in items if item.mod_revision <= revision]
+                removals = [Step(key, new=None) for key in old]
+                were_removed = await self._claimer().apply(removals)
+                count += sum(were_removed)
+        return count

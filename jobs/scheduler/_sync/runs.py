@@ -1,0 +1,266 @@
+# Generated from jobs/scheduler/runs.py by `make generate`. Do not edit.
+"""Claims and runs a scheduler's jobs in one process."""
+
+import logging
+import math
+import secrets
+import time
+from collections.abc import Mapping
+from concurrent.futures import Future
+from contextvars import ContextVar
+from functools import partial
+
+from ....client._sync.link import drive
+from ....client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
+from ....client.lease import Lease
+from ....client.recipes._sync.base import ClerkLike, abandon, is_sharded, read_clock
+from ....client.recipes.common import deadline_after, seconds_until
+from ....client.watch import Watch
+from ....concurrency.groups import Group, Wakeups
+from ....kv.clerk import op
+from ....kv.clerk.op.values import to_seconds
+from ....platforms import monotonic
+from ...runners._sync.process import ProcessRunner, Runner
+from ...runners.calls import Call, Failure, RunArgument, UnusableFunction
+from ...runners.inline import InlineRunner
+from ...runners.stacks import STACK_WAIT_S
+from ..definitions import BaseRun, BaseRunner
+from ..firings import Definition, Draft, Outcome
+from ..keys import JobStore
+
+logger = logging.getLogger("kvorum")
+
+RETRY_S = 1.0
+"""The pause after a failed request."""
+
+_running_for = ContextVar[object]("kvorum_scheduler", default=None)
+"""In a job's function, the runner that has called it."""
+
+
+class Run(BaseRun[Lease]):
+    """One attempt at one firing of a scheduled job, which the job's function receives.
+
+    Attributes:
+        name: The job's name.
+        scheduled_at: When the firing was due, in the schedule's time zone. It is the same in all
+            attempts, so other systems can use it to deduplicate.
+        attempt: 1, plus the number of this firing's attempts that were lost.
+        coalesced: How many missed firings before `scheduled_at` this one stands for as well.
+        is_manual: Whether the firing comes from `trigger` or `clerk schedule run`.
+        token: A fencing token for other systems, greater than that of the job's earlier attempts.
+    """
+
+
+class JobRunner(BaseRunner):
+    """Runs jobs from one `start` until the next `stop`.
+
+    It visits a job when the job is due, and whenever one of its keys changes.
+    """
+
+    def __init__(
+        self,
+        clerk: ClerkLike[bytes],
+        store: JobStore,
+        jobs: Mapping[str, Definition],
+        ttl: op.Duration,
+    ) -> None:
+        super().__init__(store, jobs, ttl)
+        self._clerk = clerk
+        self._group = Group()
+
+    def register(self, job: Definition) -> None:
+        """Store a job's schedule."""
+        self._since_ms[job.name] = drive(self._store.register(job), self._clerk.call)
+
+    def start(self) -> None:
+        self._group.spawn(self._run, "kvorum-scheduler")
+
+    def check_functions(self) -> None:
+        """Raise TypeError unless child processes can load the functions that need one."""
+        for job in list(self._jobs.values()):
+            if job.options.processes:
+                runner = ProcessRunner(job.function)
+                runner.prepare()
+                runner.close()
+
+    def join(self, timeout: op.Duration | None) -> bool:
+        if _running_for.get() is self:  # a job that stops its scheduler would wait for itself
+            return self.is_stopping
+        return self._group.join(deadline_after(timeout))
+
+    def _run(self) -> None:
+        try:
+            while not self.is_stopping:
+                try:
+                    revision, _ = read_clock(self._clerk, self._store.prefix)
+                    with self._clerk.watch(self._store.prefix, after=revision) as watch:
+                        self._watch = watch
+                        self._follow(watch)
+                except ClerkClosed:
+                    return
+                except KvorumError as error:
+                    logger.warning(
+                        "the scheduler cannot follow its jobs, and will retry: %s", error
+                    )
+                    time.sleep(RETRY_S)
+        finally:
+            self.is_stopping = True
+
+    def _follow(self, watch: Watch) -> None:
+        visit_at: dict[str, float] = {}  # on the monotonic clock
+        while not self.is_stopping:
+            for job in list(self._jobs.values()):
+                if visit_at.get(job.name, 0) <= monotonic():
+                    visit_at[job.name] = deadline_after(self._try_visit(job))
+            timeout = min(visit_at.values(), default=math.inf) - monotonic()
+            for event in watch.poll_batch(timeout):
+                visit_at.pop(self._store.job_of(event.key), None)
+
+    def _try_visit(self, job: Definition) -> float:
+        try:
+            return 0 if self.is_stopping else self._visit(job)
+        except ClerkClosed:
+            raise
+        except Exception as error:  # noqa: BLE001 - one job's state must not stop the others
+            logger.warning("the scheduler cannot check job %r, and will retry: %s", job.name, error)
+            return RETRY_S
+
+    def _visit(self, job: Definition) -> float:
+        """Start the job's next attempt if it is due. Return the seconds until the next visit."""
+        draft = drive(self._store.load(job.name), self._clerk.call)
+        if draft.stored is None or job.name not in self._since_ms:
+            self.register(job)
+            return 0
+        draft.state.follow_clock(job.schedule, draft.now_ms)
+        self._since_ms[job.name] = min(self._since_ms[job.name], draft.now_ms)
+        due_ms = draft.state.due_ms(job, self._since_ms[job.name])
+        if due_ms <= draft.now_ms and not self.is_stopping:
+            self._claim(job, draft)
+            return 0
+        # Saving records any attempts that were lost, and any change made by `follow_clock`.
+        drive(self._store.save(draft), self._clerk.call)
+        return seconds_until(due_ms, draft.now_ms)
+
+    def _claim(self, job: Definition, draft: Draft) -> None:
+        claim = secrets.token_hex(8)
+        since_ms = self._since_ms[job.name]
+        attempt = draft.state.start(job, since_ms, draft.now_ms, claim, self._holder)
+        draft.attempts.append(attempt)
+        key = self._store.claim_key(job.name, claim)
+        deadline = deadline_after(job.time_limit_s)
+        # The claim must outlast the time limit until the failure has been recorded. Otherwise the
+        # attempt would count as lost, and be repeated.
+        claim_s = job.time_limit_s + STACK_WAIT_S + to_seconds(self._ttl, "ttl")
+        lease = self._clerk.lease(self._ttl, time_limit=claim_s if claim_s < math.inf else None)
+        is_started = False
+        try:
+            steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
+            if drive(steps, self._clerk.call):
+                argument = RunArgument(
+                    name=job.name,
+                    scheduled_at=attempt.scheduled_at.astimezone(job.schedule.timezone),
+                    attempt=attempt.attempt,
+                    coalesced=attempt.coalesced,
+                    is_manual=attempt.is_manual,
+                    token=draft.revision,
+                    fence=op.in_space(self._clerk.target.space, op.lease(key) == lease.id),
+                    lease=lease.id,
+                    ttl=lease.ttl,
+                )
+                execute = partial(self._execute, job, argument, lease, claim, deadline)
+                self._group.spawn(execute, "kvorum-scheduler")
+                is_started = True
+        finally:
+            if not is_started:
+                abandon(lease)
+
+    def _execute(
+        self, job: Definition, argument: RunArgument, lease: Lease, claim: str, deadline: float
+    ) -> None:
+        """Supervise one attempt, and record how it has ended."""
+        run = Run(argument, lease)
+        call = Call((run,) if job.takes_run else (), lambda: argument, lease)
+        runner_type = ProcessRunner if job.options.processes else InlineRunner
+        runner = runner_type(job.function)
+        outcome = Future[Failure | None]()
+        Group().spawn(partial(self._call, runner, call, outcome), f"kvorum-job-{job.name}")
+        try:
+            self._wait_for(outcome, deadline)
+            if outcome.done():
+                failure = outcome.result()
+                # A function that blocks this process can return before its time limit is noticed.
+                if failure is None and monotonic() >= deadline:
+                    failure = Failure.overdue(job.time_limit_s)
+                self._report(run, claim, failure)
+                return
+            if deadline <= self._abort_at:
+                failure = Failure.overdue(job.time_limit_s, runner.stack())
+                runner.abort()
+                self._report(run, claim, failure)
+                lease.forget()
+            else:
+                logger.error("%r has exceeded its grace period, so the attempt is lost", run)
+                runner.abort()
+                abandon(lease)
+            # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
+            self._wait_for(outcome, math.inf)
+        finally:
+            lease.forget()
+            if self.process.is_current:
+                runner.close()
+
+    def _call(self, runner: Runner, call: Call, outcome: Future[Failure | None]) -> None:
+        _running_for.set(self)
+        try:
+            runner.prepare()
+            failure = runner.run(call)
+        except (UnusableFunction, OSError) as error:
+            failure = Failure.of(error)
+        # If the function has forked, only the parent process reports the outcome.
+        if self.process.is_current:
+            outcome.set_result(failure)
+
+    def _wait_for(self, outcome: Future[Failure | None], deadline: float) -> None:
+        """Wait for a call's outcome, but only until its deadline or the end of the grace period."""
+        wakeups = Wakeups()
+        outcome.add_done_callback(lambda _: wakeups.wake())
+        self._supervisors.add(wakeups)
+        try:
+            while not outcome.done():
+                seconds = min(deadline, self._abort_at) - monotonic()
+                if seconds <= 0:
+                    return
+                wakeups.wait(seconds)
+        finally:
+            self._supervisors.remove(wakeups)
+
+    def _report(self, run: Run, claim: str, failure: Failure | None) -> None:
+        if failure:
+            attempt = f"attempt {run.attempt} at the firing {run.scheduled_at}"
+            failure.log(attempt, f"of scheduled job {run.name!r} has failed")
+        self._finish(run, claim, failure.summary if failure else "")
+
+    def _finish(self, run: Run, claim: str, failure: str) -> None:
+        """Record a run's outcome. It keeps trying, because the firing would otherwise run again."""
+        give_up_at = deadline_after(run.lease.ttl)
+        while True:
+            try:
+                draft = drive(self._store.load(run.name), self._clerk.call)
+                if claim not in draft.state.claims or draft.leases[claim] != run.lease.id:
+                    return  # it was lost, or an earlier try was applied
+                outcome: Outcome = "failed" if failure else "succeeded"
+                draft.attempts.append(draft.state.finish(claim, outcome, draft.now_ms, failure))
+                # In a sharded space, revoking would span regions, and lock keys that others read.
+                is_separate = is_sharded(self._clerk)
+                key = self._store.claim_key(run.name, claim)
+                end = op.delete(key) if is_separate else op.revoke(run.lease)
+                if drive(self._store.save(draft, [run.fence], [end]), self._clerk.call):
+                    if is_separate:
+                        abandon(run.lease)
+                    return
+            except KvorumError as error:
+                logger.warning("could not record the outcome of %r: %s", run, error)
+                is_hopeless = isinstance(error, ClerkClosed | NoSuchSpace | PermissionDenied)
+                if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
+                    return
+                time.sleep(RETRY_S)

@@ -1,0 +1,115 @@
+"""Functions for child processes, which must be able to import them."""
+
+import asyncio
+import ctypes
+import logging
+import multiprocessing
+import os
+import signal
+import subprocess
+import sys
+import threading
+from pathlib import Path
+from unittest.mock import patch
+
+from kvorum import UsageError, op
+from kvorum.jobs.runners.channel import Channel
+
+
+def hold_the_gil(seconds: int) -> None:
+    ctypes.PyDLL(None).sleep(seconds)
+
+
+def hang(pid_file: Path, *, is_detached: bool = True) -> None:
+    """Start a subprocess, write both process IDs to a file, and hold the GIL for an hour."""
+    helper = subprocess.Popen(["sleep", "3600"], start_new_session=is_detached)
+    draft = pid_file.with_suffix(".new")
+    draft.write_text(f"{os.getpid()} {helper.pid}")
+    draft.rename(pid_file)
+    hold_the_gil(3600)
+
+
+def use_pools() -> None:
+    for _ in range(10):
+        with multiprocessing.get_context("fork").Pool(2) as pool:
+            pool.apply_async(hold_the_gil, (3600,))
+
+
+def obey(job) -> None:
+    """Do what the job's value says."""
+    match job.value.decode().split():
+        case ["exit"]:
+            os._exit(7)
+        case ["kill"]:
+            signal.raise_signal(signal.SIGKILL)
+        case ["raise"]:
+            raise ZeroDivisionError
+        case ["gil", counter]:
+            hold_the_gil(3)
+            job.done(op.increment(counter))
+        case ["hang", file]:
+            hang(Path(file))
+        case ["hang-in-group", file]:
+            hang(Path(file), is_detached=False)
+        case ["interrupt"]:
+            with patch.object(Channel, "receive", side_effect=TimeoutError):  # as from SIGALRM
+                job.check()
+        case ["pools"]:
+            use_pools()
+        case ["pid", key]:
+            job.done(op.put(key, f"{os.getpid()} {job.attempt}"))
+
+
+def use_the_job(clerk, job) -> None:
+    job.check()
+    logging.getLogger("application").info("got %s", job.value, extra={"lock": threading.Lock()})
+    if clerk.txn([job.fence], [op.increment("calls")]).results == [1]:
+        job.requeue()
+    elif job.attempt == 1:
+        job.fail("once")
+    else:
+        job.done(op.put("result", job.value))
+        try:
+            job.done()
+        except UsageError:
+            clerk.put("is lost", job.is_lost)
+
+
+async def await_the_job(job) -> None:
+    await asyncio.sleep(0)
+    await job.done(op.put(job.value, "done"))
+
+
+def fail_once_and_count(job) -> None:
+    if job.attempt == 1:
+        raise ValueError
+    job.done(op.increment("count"))
+
+
+def busy_run(clerk, run) -> None:
+    hold_the_gil(3)
+    run.check()
+    clerk.txn([run.fence], [op.increment("busy/runs")])
+
+
+def crash() -> None:
+    os._exit(7)
+
+
+def complete_and_exit(job) -> None:
+    job.done()
+    if job.value == b"sys":
+        sys.exit()
+    os._exit(0)
+
+
+def wait_on_a_thread(_job) -> None:
+    threading.Event().wait(5)
+
+
+async def wait_in_a_coroutine(_job) -> None:
+    await asyncio.Event().wait()
+
+
+def compute_in_c(_job) -> None:
+    sum(range(10**15))  # runs no Python signal handler

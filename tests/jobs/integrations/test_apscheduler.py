@@ -1,0 +1,323 @@
+"""Several schedulers in one process, each with its own job store."""
+
+import asyncio
+import random
+import sys
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from unittest.mock import Mock
+from uuid import uuid4
+
+import pytest
+from apscheduler.events import EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
+from apscheduler.executors.pool import ProcessPoolExecutor
+from apscheduler.jobstores.base import ConflictingIdError, JobLookupError
+from apscheduler.jobstores.memory import MemoryJobStore
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.background import BackgroundScheduler
+from apscheduler.triggers.combining import OrTrigger
+from apscheduler.triggers.cron import CronTrigger
+from apscheduler.triggers.date import DateTrigger
+from apscheduler.triggers.interval import IntervalTrigger
+
+from kvorum import Compacted, Unavailable, Watch
+from kvorum.jobs.apscheduler import KvorumJobStore
+from tests.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+def work(*_args: object):
+    pass
+
+
+def in_hours(hours):
+    return datetime.now(UTC) + timedelta(hours=hours)
+
+
+@pytest.fixture
+def events():
+    return []
+
+
+@pytest.fixture
+def start(db, events):
+    """Return a function that starts a scheduler. Tests claim by hand from a paused one's store."""
+    schedulers = []
+
+    def start(*, paused=False, database=db, declare=lambda _: None, **options: object):
+        scheduler = BackgroundScheduler(job_defaults={"misfire_grace_time": None}, **options)
+        scheduler.store = KvorumJobStore(database)
+        scheduler.add_jobstore(scheduler.store)
+        scheduler.add_listener(events.append, EVENT_JOB_EXECUTED | EVENT_JOB_MISSED)
+        declare(scheduler)
+        scheduler.start(paused)
+        schedulers.append(scheduler)
+        return scheduler
+
+    yield start
+    for scheduler in schedulers:
+        if scheduler.running:
+            scheduler.shutdown()
+
+
+def claim(scheduler, now):
+    [job] = until(lambda: scheduler.store.get_due_jobs(now))
+    return job
+
+
+def test_jobs_added_elsewhere_run_once_with_their_misfire_options(start, events):
+    runners, adder = [start() for _ in range(3)], start(paused=True)
+    overdue = {"trigger": "interval", "hours": 1, "jitter": 5, "next_run_time": in_hours(-2.5)}
+    adder.add_job(work, id="each", coalesce=False, **overdue)
+    adder.add_job(work, id="coalesced", **overdue)
+    adder.add_job(work, id="missed", misfire_grace_time=1, **overdue)
+    expected = ["each"] * 3 + ["coalesced", "missed"] + [adder.add_job(work).id for _ in range(20)]
+
+    until(lambda: len(events) >= len(expected))
+    for runner in runners:
+        runner.shutdown()
+    assert sorted(event.job_id for event in events) == sorted(expected)
+    assert [event.job_id for event in events if event.code == EVENT_JOB_MISSED] == ["missed"]
+    assert len(adder.get_jobs()) == 3
+
+
+def test_the_job_store_contract(start, db):
+    scheduler = start()
+    db.put("apscheduler/jobs/junk", "junk")
+    for name, when in [("paused", None), ("late", in_hours(2)), ("soon", in_hours(1))]:
+        scheduler.add_job(work, id=name, next_run_time=when)
+    assert [job.id for job in scheduler.get_jobs()] == ["soon", "late", "paused"]
+    with pytest.raises(ConflictingIdError):
+        scheduler.add_job(work, id="soon")
+
+    scheduler.remove_all_jobs()
+    assert scheduler.get_jobs() == [] and scheduler.get_job("soon") is None
+    with pytest.raises(JobLookupError):
+        scheduler.remove_job("soon")
+
+
+def test_start_up_code_in_every_process_changes_nothing(start):
+    own_id = uuid4().hex
+
+    def declare(scheduler):
+        either = OrTrigger([IntervalTrigger(hours=1), CronTrigger(year=2999)])
+        scheduler.add_job(work, either, id=own_id, replace_existing=True)
+        scheduler.add_job(work, "interval", hours=1, id="paused", replace_existing=True)
+        scheduler.add_job(work, "cron", hour=3, jitter=60, id="cron", replace_existing=True)
+        for _ in range(2):
+            scheduler.scheduled_job("interval", hours=1)(work)
+
+    first = start(paused=True, declare=declare)
+    first.pause_job("paused")
+    before = {job.id: job.next_run_time for job in first.get_jobs()}
+    second = start(paused=True, declare=declare)
+
+    assert len(before) == 5 and own_id in before
+    assert {job.id: job.next_run_time for job in second.get_jobs()} == before
+    second.add_job(work, "interval", hours=50, id="cron", replace_existing=True)
+    assert first.get_job("cron").next_run_time > in_hours(49)
+
+
+def test_a_decorator_on_running_schedulers_adds_one_job(start, monkeypatch):
+    function = work
+    monkeypatch.delattr(sys.modules[__name__], "work")  # as while it is being decorated
+    for scheduler in (start(), start()):
+        scheduler.scheduled_job("interval", hours=1)(function)
+    monkeypatch.undo()
+    assert len(start().get_jobs()) == 1
+
+
+def test_a_process_with_a_slow_clock_cannot_bring_a_firing_back(start):
+    fast, slow = start(paused=True), start(paused=True)
+    once = fast.add_job(work, "date", run_date=in_hours(1), id="once")
+    claim(fast, once.next_run_time)
+    slow.add_job(work, once.trigger, id="once", replace_existing=True)
+    assert slow.get_jobs() == []
+
+    first = fast.add_job(work, "cron", hour=3, timezone="Asia/Tokyo", id="daily").next_run_time
+    claim(fast, first)
+    slow.resume_job("daily")
+    assert slow.get_job("daily").next_run_time == first + timedelta(days=1)
+
+
+def test_a_job_resumes_after_the_clock_was_ahead(start):
+    scheduler = start(paused=True)
+    first = scheduler.add_job(work, "interval", hours=1, id="job").next_run_time
+    ahead = claim(scheduler, in_hours(9_000)).next_run_time
+
+    def next_run_at(now):
+        assert scheduler.store.get_due_jobs(now) == []
+        return scheduler.get_job("job").next_run_time
+
+    until(lambda: next_run_at(in_hours(0)) == first)
+    until(lambda: next_run_at(ahead) == ahead + timedelta(hours=1))  # that firing is not repeated
+
+
+def test_a_repeated_hour_is_claimed_firing_by_firing(start):
+    scheduler, begin = start(paused=True), datetime(2097, 10, 27, 0, 30, tzinfo=UTC)
+    scheduler.add_job(work, "interval", minutes=30, start_date=begin, timezone="Europe/Berlin")
+    for step in range(4):
+        now = begin + timedelta(minutes=30 * step)
+        assert [run.astimezone(UTC) for run in claim(scheduler, now)._get_run_times(now)] == [now]
+
+
+def test_concurrent_changes_are_not_reverted(start):
+    runner, editor, other = (start(paused=True) for _ in range(3))
+    runner.add_job(work, "interval", hours=1, id="job")
+    edited = editor.get_job("job")
+    claimed = claim(runner, in_hours(1))
+    other.pause_job("job")
+
+    edited.args = ("new",)
+    editor.store.update_job(edited)
+    runner.store.update_job(claimed)
+    assert (other.get_job("job").args, other.get_job("job").next_run_time) == (("new",), None)
+
+    other.remove_job("job")
+    runner.store.update_job(claimed)
+    with pytest.raises(JobLookupError):
+        editor.store.update_job(edited)
+
+
+def test_jobs_that_a_process_cannot_run_are_left_to_others(start, events, monkeypatch, caplog):
+    new = start(paused=True, executors={"new": ProcessPoolExecutor(1)})
+    new.add_job(work, id="function")
+    new.add_job("os:getcwd", id="executor", executor="new")
+    monkeypatch.delattr(sys.modules[__name__], "work")
+    old = start(jobstore_retry_interval=600)
+
+    until(lambda: caplog.text.count("leaving") >= 2)
+    assert [job.id for job in old.get_jobs()] == ["executor"]
+    assert old.store.get_next_run_time() > in_hours(0.1)
+    monkeypatch.undo()
+    new.resume()
+    until(lambda: {event.job_id for event in events} == {"function", "executor"})
+
+
+def test_wake_ups_survive_a_failed_start_and_compaction(start, db, events, monkeypatch):
+    poll_batch, adder = Watch.poll_batch, start(paused=True)
+    adder.store.shutdown()
+
+    def fall_behind(watch, timeout):
+        if poll_batch(watch, timeout):
+            raise Compacted("the watch fell behind")
+
+    monkeypatch.setattr(Watch, "poll_batch", fall_behind)
+    start(database=Mock(side_effect=[Unavailable("down"), db]))
+    for _ in range(2):
+        adder.add_job(work)
+        until(lambda: events and events.pop())
+
+
+@pytest.mark.parametrize("stop", ["pause", "shutdown"])
+def test_a_stopping_scheduler_gives_back_an_unconfirmed_claim(start, node, db, stop):
+    first = start()
+    due = first.add_job(work, "date", run_date=in_hours(0.5), id="job").next_run_time
+    until(lambda: first.store.get_next_run_time() == due)
+    node.pause("node1")
+    assert first.store.get_due_jobs(due) == []
+    getattr(first, stop)()
+    node.resume("node1")
+
+    until(lambda: db.lookup("apscheduler/jobs/job").version == 3)
+    assert claim(start(paused=True), due).id == "job"
+
+
+async def test_an_outage_is_coalesced_and_does_not_block_the_event_loop(node, db, events):
+    store = KvorumJobStore(db)
+
+    scheduler = AsyncIOScheduler(jobstores={"default": store})
+    scheduler.add_listener(events.append, EVENT_JOB_EXECUTED)
+    scheduler.add_job(work, "interval", seconds=0.2, misfire_grace_time=None)
+    scheduler.start(paused=True)
+    until(lambda: store._entries())
+    node.pause("node1")
+    scheduler.resume()
+    await asyncio.to_thread(until, lambda: store._claims)
+    end = datetime.now(UTC) + timedelta(seconds=1.1)
+    await asyncio.to_thread(until, lambda: datetime.now(UTC) > end)
+    node.resume("node1")
+    await asyncio.to_thread(until, lambda: events)
+    scheduler.shutdown()
+    assert events[0].scheduled_run_time >= end - timedelta(seconds=0.2)
+
+
+def attempt(scheduler, method, *args: object, **options: object):
+    """Call a scheduler's method, and return its error and the resulting jobs."""
+    failure = None
+    try:
+        getattr(scheduler, method)(*args, **options)
+    except (ConflictingIdError, JobLookupError) as error:
+        failure = type(error)
+    jobs = scheduler.get_jobs()
+    return failure, [(job.id, job.args, repr(job.trigger), job.next_run_time) for job in jobs]
+
+
+def test_random_changes_have_the_same_effect_as_in_apschedulers_store(start, request):
+    ours, theirs = start(paused=True), BackgroundScheduler(jobstores={"default": MemoryJobStore()})
+    theirs.start(paused=True)
+    request.addfinalizer(theirs.shutdown)
+    choose = random.Random(1).choice
+    ids = ["report", uuid4().hex, str(uuid4())]
+    for step in range(300):
+        job_id = choose(ids)
+        when = in_hours(30 + step)  # a new time, because repeating a trigger differs on purpose
+        daily = IntervalTrigger(days=1, start_date=when)
+        trigger = choose(
+            [daily, OrTrigger([daily]), DateTrigger(when), CronTrigger(hour=3, start_date=when)]
+        )
+        new = {"id": job_id, "args": [step], "replace_existing": choose([True, True, False])}
+        next_run = {"next_run_time": choose([None, in_hours(5)])}
+        calls: list[tuple[str, tuple[object, ...], dict[str, Any]]] = [
+            ("add_job", (work, trigger), new),
+            ("add_job", (work, trigger), new | next_run),
+            ("modify_job", (job_id,), next_run),
+            ("reschedule_job", (job_id,), {"trigger": trigger}),
+            (choose(["pause_job", "resume_job", "remove_job"]), (job_id,), {}),
+        ]
+        method, args, options = choose(calls)
+        assert attempt(ours, method, *args, **options) == attempt(theirs, method, *args, **options)
+
+
+def test_only_a_changed_declaration_moves_a_job(start):
+    scheduler = start(paused=True)
+
+    def declare(**options: object):
+        scheduler.add_job(work, "interval", days=1, id="job", replace_existing=True, **options)
+        return scheduler.get_job("job").next_run_time
+
+    first = declare()
+    assert declare(start_date=in_hours(0)) == first
+    assert declare(next_run_time=None) is None
+    assert declare() > first
+    morning = in_hours(9).replace(microsecond=1)
+    assert declare(start_date=morning) == morning
+    scheduler.modify_job("job", name="renamed")
+    assert declare(start_date=morning.replace(microsecond=2)) == morning
+    assert declare() > first
+
+
+def test_a_finished_jobs_id_can_be_used_for_an_earlier_date(start, events):
+    scheduler = start()
+    for hours in (-1, -2):
+        scheduler.add_job(work, "date", run_date=in_hours(hours), id="once")
+        until(lambda: events and events.pop())
+
+
+def test_chosen_uuids_stay_with_their_jobs(start):
+    first, second, third = (uuid4().hex for _ in range(3))
+
+    def deploy(hours, *, replace=True):
+        def declare(scheduler):
+            for job_id, hour in hours.items():
+                scheduler.add_job(work, "cron", hour=hour, id=job_id, replace_existing=replace)
+
+        jobs = start(paused=True, declare=declare).get_jobs()
+        assert {job.id: job.next_run_time.hour for job in jobs} == hours
+
+    deploy({first: 9, second: 17})
+    deploy({first: 17, second: 9})
+    deploy({first: 5, second: 6, third: 9})
+    with pytest.raises(ConflictingIdError):
+        deploy({first: 7}, replace=False)

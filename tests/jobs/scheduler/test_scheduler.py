@@ -1,0 +1,168 @@
+"""Schedulers on a real cluster. test_firings.py covers the rules that depend on dates."""
+
+import asyncio
+import os
+import threading
+import time
+from contextlib import ExitStack
+from itertools import pairwise
+from queue import SimpleQueue
+
+import pytest
+
+from kvorum import QuotaExceeded, Run, UsageError
+from kvorum.jobs.scheduler.keys import JobStore
+from tests.client.conftest import run_in_fork
+from tests.waiting import until
+
+WAIT_S = 30
+
+
+@pytest.mark.slow
+def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
+    runs = list[Run]()
+    with ExitStack() as stack:
+        for _ in range(3):
+            scheduler = stack.enter_context(cluster.clerk(timeout=0.3)).scheduler("outage", ttl=2)
+            scheduler.every(0.1, name="tick")(lambda run: runs.append(run))
+            stack.enter_context(scheduler)
+        until(lambda: len(runs) > 3)
+        for action in cluster.kill, cluster.start:
+            for node in "node1", "node2", "node3":
+                action(node)
+        count = len(runs)
+        until(lambda: len(runs) > count + 3)
+    assert any(run.coalesced for run in runs)
+    for earlier, later in pairwise(sorted(runs, key=lambda run: run.token)):
+        ticks = round((later.scheduled_at - earlier.scheduled_at).total_seconds() * 10)
+        assert ticks == later.coalesced + 1 if ticks else later.attempt > earlier.attempt
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(("name", "attempt"), [("again", 2), ("once", 1)])
+def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
+    paused = run("schedule", name)
+    paused.wait()
+    scheduler, runs = clerk.scheduler(name), SimpleQueue[Run]()
+    scheduler.every(0.2, name="job")(runs.put)
+    with scheduler:
+        successor = runs.get(timeout=WAIT_S)
+        paused.resume()
+        assert paused.join() == "False"
+    first = scheduler.history("job")[0]
+    assert first.outcome == "lost" and first.scheduled_at.timestamp() <= time.time()
+    assert successor.attempt == attempt
+    assert (successor.scheduled_at == first.scheduled_at) == (name == "again")
+
+
+def test_hung_run_fails_once_at_its_time_limit_and_delays_the_stop(clerk):
+    release = threading.Event()
+    runs = list[Run]()
+    with clerk.scheduler("hung") as scheduler:
+
+        @scheduler.cron("@yearly", time_limit=0.5)
+        def defined_late(run):
+            runs.append(run)
+            release.wait(WAIT_S)
+
+        until(scheduler.jobs)
+        scheduler.trigger("defined_late")
+        until(lambda: runs and runs[0].is_lost)
+        is_fenced = not clerk.txn([runs[0].fence]).succeeded
+        is_stopped = scheduler.stop(timeout=0.1)
+        release.set()
+    (attempt,) = scheduler.history("defined_late")
+    assert is_fenced and not is_stopped and attempt.outcome == "failed"
+    assert attempt.error.startswith("it exceeded its time limit of 0.5 s in defined_late (")
+
+
+def test_both_schedulers_run_both_kinds_of_function(cluster, clerk):
+    is_on_main_thread = {}
+
+    def define(scheduler, kind):
+        def blocking():
+            is_on_main_thread[kind, "def"] = threading.current_thread() is threading.main_thread()
+
+        async def coroutine():
+            is_on_main_thread[kind, "async"] = threading.current_thread() is threading.main_thread()
+
+        for function in blocking, coroutine:
+            scheduler.every(0.1)(function)
+        return scheduler
+
+    async def main():
+        async with cluster.async_clerk(WAIT_S) as db, define(db.scheduler("async"), "async"):
+            await asyncio.to_thread(until, lambda: len(is_on_main_thread) == 4)
+
+    with define(clerk.scheduler("blocking"), "blocking"):
+        asyncio.run(main())
+    assert [key for key, is_main in is_on_main_thread.items() if is_main] == [("async", "async")]
+
+
+def test_forked_child_starts_its_own_scheduler(clerk):
+    def child():
+        has_run = threading.Event()
+        scheduler.every(0.1, name="child")(has_run.set)
+        with scheduler:
+            assert has_run.wait(WAIT_S)
+
+    with clerk.scheduler("fork") as scheduler:
+        assert run_in_fork(child) == 0
+        with pytest.raises(UsageError, match="already running"):
+            scheduler.start()
+
+
+def outcome_of(scheduler, function):
+    """Run a function as a job, and return the outcome of its first attempt."""
+    scheduler.cron("@yearly", name="job")(function)
+    with scheduler:
+        scheduler.trigger("job")
+        until(lambda: any(each.finished_at for each in scheduler.history("job")))
+    return scheduler.history("job")[0].outcome
+
+
+def test_a_run_does_not_end_when_its_forked_child_exits(clerk):
+    def job():
+        if not (child := os.fork()):
+            threading.excepthook = lambda _: os._exit(0)
+            threading.Timer(WAIT_S, os._exit, [1]).start()
+            raise SystemExit
+        assert os.waitpid(child, 0) == (child, 0)
+
+    assert outcome_of(clerk.scheduler("child"), job) == "succeeded"
+
+
+def test_awaiting_something_cancelled_is_a_failure(clerk):
+    async def job():
+        future = asyncio.Future[None]()
+        future.cancel()
+        await future
+
+    assert outcome_of(clerk.scheduler("cancelled"), job) == "failed"
+
+
+@pytest.mark.slow
+def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monkeypatch):
+    def refuse(*_: object):
+        was_refused.set()
+        raise QuotaExceeded("a NOSPACE alarm is active")
+
+    scheduler, was_refused = clerk.scheduler("full", ttl=1), threading.Event()
+    scheduler.every(0.1, name="job")(lambda: monkeypatch.setattr(JobStore, "save", refuse))
+    scheduler.start()
+    assert was_refused.wait(WAIT_S) and scheduler.stop(timeout=WAIT_S)
+
+
+def test_bad_definitions_are_refused(clerk):
+    scheduler = clerk.scheduler()
+    scheduler.every(1, name="taken")(dict)
+    for message, define in {
+        "Bad minute": lambda: scheduler.cron("61 * * * *"),
+        "unknown time zone": lambda: scheduler.cron("@daily", timezone="Europe"),
+        "interval must be more than 0": lambda: scheduler.every(0),
+        "needs a job name": lambda: scheduler.every(1)(lambda: None),
+        "already has a job": lambda: scheduler.every(1, name="taken")(dict),
+        "no argument or the run": lambda: scheduler.every(1)(divmod),
+    }.items():
+        with pytest.raises((TypeError, ValueError), match=message):
+            define()
