@@ -5,7 +5,7 @@ a ROUTER. Responses return the same way, except that Raft sends to other nodes o
 
     Actor        File               Sockets                      Core
     -----------  -----------------  ---------------------------  -----------------------
-    Clerk        clerk/threaded.py  DEALER to each KVServer      kv/clerk/router.py
+    Clerk        clerk/threaded.py  DEALER to each KVServer      kv/clerk/core.py
                  or clerk/aio.py
 
     KVServer     kvserver.py        ROUTER for Clerks            kv/server/server.py

@@ -15,7 +15,7 @@ from pathlib import Path
 from ..host.audit import AuditLog
 from ..host.failed_entry import FailedEntryFile
 from ..host.logging import EventLog
-from ..kv.region.host import LargeReply
+from ..kv.region.shared import LargeReply
 from ..kv.server.server import Server
 from ..messages import local_codec
 from ..messages.client import ClientReply

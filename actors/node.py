@@ -32,8 +32,8 @@ from ..host.systemd import Notifier
 from ..kv.placement.peers import StoreSetup
 from ..kv.placement.settings import PlacementSettings
 from ..kv.region.downtime import downtime_command
-from ..kv.region.host import SLICE_STEPS, Limits
 from ..kv.region.replica import RegionSetup, load_machine
+from ..kv.region.shared import SLICE_STEPS, Limits
 from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.metrics import HostProbe

@@ -18,12 +18,12 @@ from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 from ..client import Request, op
+from ..kv.clerk.core import Router
 from ..kv.clerk.outcomes import NEVER, Completion, Ok
 from ..kv.clerk.reads import ReadCall
-from ..kv.clerk.router import Router
 from ..kv.clerk.watch import WatchLoop
 from ..kv.commands import encode
-from ..kv.region.host import SLICE_STEPS, Limits
+from ..kv.region.shared import SLICE_STEPS, Limits
 from ..messages import client_codec, envelope
 from ..messages.client import WAIT
 from ..messages.local import LogWritten, StateFlushed

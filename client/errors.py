@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from ..kv.clerk.core import Router
 from ..kv.clerk.explain import (
     CLERK_BUG,
     REVISION_ADVICE,
@@ -13,7 +14,6 @@ from ..kv.clerk.explain import (
 )
 from ..kv.clerk.op.values import DecodeError as DecodeError  # noqa: PLC0414
 from ..kv.clerk.outcomes import Failed, Unknown
-from ..kv.clerk.router import Router
 from ..kv.commands import decode, encode
 from ..kv.commands.command import REWRITTEN_BYTES_MAX, Command
 from ..kv.commands.leases import Renew

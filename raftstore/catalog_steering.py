@@ -8,8 +8,8 @@ from ..messages.peer import NOBODY
 from ..raft import core
 from ..raft.state.record import CANDIDATE, LEADER, Raft
 from .catch_up import is_behind
+from .member_tracker import SenderFilter
 from .reconcile import change_peers, next_peer_changes, preferred_leader
-from .senders import SenderFilter
 
 RETURN_TIMEOUTS, RETURN_TIMEOUTS_MAX = 4, 200
 """How many election timeouts a leader waits before it transfers to the preferred leader.

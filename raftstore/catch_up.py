@@ -11,7 +11,7 @@ from ..messages.peer import SYSTEM_REGION, LimitWrites
 from ..raft import core
 from ..raft.state.progress import Progress
 from ..raft.state.record import Raft
-from .senders import SenderFilter
+from .member_tracker import SenderFilter
 
 UPDATE_TICKS = 10
 

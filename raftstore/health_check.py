@@ -7,7 +7,7 @@ from ..messages.local import Propose
 from ..messages.payload import Voters, without_requests
 from ..raft import core, timeouts
 from ..raft.state.record import LEADER, Raft, Refusal
-from .senders import SenderFilter
+from .member_tracker import SenderFilter
 
 
 class HealthCheck:

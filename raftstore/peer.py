@@ -78,9 +78,9 @@ from .catalog_steering import CatalogSteering
 from .catch_up import UPDATE_TICKS, CatchUps
 from .delayed_sends import DelayedSends
 from .health_check import HealthCheck, discount_full_disks
+from .member_tracker import SenderFilter
 from .open_snapshots import OpenSnapshots
 from .reconcile import admit_server, remove_servers
-from .senders import SenderFilter
 
 FULL_DISK_REPORT_MS = 2_000
 """How long a follower counts as full after it has said so."""

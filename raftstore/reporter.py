@@ -11,7 +11,7 @@ from ..messages.client import CounterList, RaftView, RaftViewRequest
 from ..messages.local import LogWritten, RoleChanged, StageChunk, ToServer, WriteLog
 from ..messages.peer import SYSTEM_REGION, PeerMessage
 from ..raft.state.record import LEADER
-from .pace import Pace
+from .delay_monitor import Pace
 from .peer import Peer
 from .trace import MessageTrace, RaftCounters
 

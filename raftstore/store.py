@@ -50,9 +50,9 @@ from ..messages.peer import (
 from ..raft import core, timeouts
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
+from .delay_monitor import PERIOD_TICKS, Pace
 from .idle import IdleRegions
 from .outdated import check_notice, commit_notices, is_superseded
-from .pace import PERIOD_TICKS, Pace
 from .peer import Peer
 from .reporter import BugReporter, Reporter
 from .trace import RARE

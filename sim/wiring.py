@@ -12,8 +12,8 @@ from typing import Any
 from ..kv.clerk.outcomes import NEVER
 from ..kv.containment import BugReporter
 from ..kv.placement.peers import StoreSetup
-from ..kv.region.host import LargeReply, Limits
 from ..kv.region.replica import DurableState, RegionSetup
+from ..kv.region.shared import LargeReply, Limits
 from ..kv.server.admin import NodeInfo
 from ..kv.server.flush import FlushLimits
 from ..kv.server.server import Server

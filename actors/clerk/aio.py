@@ -15,10 +15,10 @@ from typing import Any, TypeVar
 
 from ...concurrency.forks import Process, abandon, after_fork, current_process
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.core import Router
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.clerk.reads import ReadCall
-from ...kv.clerk.router import Router
 from ...kv.clerk.stream import Stream
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode

@@ -19,11 +19,11 @@ from ...concurrency.forks import PerProcess
 from ...concurrency.relay import logger
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.core import Router
 from ...kv.clerk.decisions import Reason
 from ...kv.clerk.login import Credentials, Forwarding
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
-from ...kv.clerk.router import Router
 from ...kv.clerk.session import Observer
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command

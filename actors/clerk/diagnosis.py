@@ -5,11 +5,11 @@ from typing import Any, Protocol
 
 from ...config import NO_ADDRESS
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.core import Router
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Failed, Unknown
-from ...kv.clerk.router import Router
 from ...messages.errors import ErrorCode
 from ...net.curve import Encryption
 from ...platforms import monotonic

@@ -25,12 +25,12 @@ from ...concurrency.forks import abandon
 from ...concurrency.relay import Relay, logger
 from ...concurrency.threads import Domain, current_domain, new_poll, park_if_forked, start_thread
 from ...kv.clerk.admin import NodeRequest
+from ...kv.clerk.core import Router
 from ...kv.clerk.explain import CLERK_BUG
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import Completion, Failed, Ok, Unknown
 from ...kv.clerk.reads import ReadCall
-from ...kv.clerk.router import Router
 from ...kv.clerk.stream import Stream
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode

@@ -2,7 +2,7 @@
 
 import zmq
 
-from ...kv.region.host import LARGE_BYTES, ResponseBudget
+from ...kv.region.shared import LARGE_BYTES, ResponseBudget
 from ...kv.timers import Timers
 from ...net.sockets import Socket
 from ..loop import send

@@ -22,8 +22,8 @@ from ...actors.kvserver import TICK_MS as SERVER_TICK_MS
 from ...client import Request
 from ...config import Config
 from ...config.raft import raft_config
+from ...kv.clerk.core import Router
 from ...kv.clerk.outcomes import NEVER, Ok
-from ...kv.clerk.router import Router
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
 from ...messages import client_codec, envelope

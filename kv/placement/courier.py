@@ -15,8 +15,8 @@ from ...messages.peer import SYSTEM_REGION, RegionNotices
 from ...messages.regions import RegionState
 from ..commands import encode
 from ..commands.two_phase import REVOCABLE, HandleNotice
-from ..region.host import Host
 from ..region.region import Region
+from ..region.shared import Host
 
 ROUNDS_PER_REPORT = 50
 """The courier works in rounds, of which this many make up one interval between region reports."""

@@ -53,9 +53,9 @@ from ..commands.regions import Seal, SetClosed
 from ..containment import BugReporter, raise_again
 from ..region.disk_queue import PageCache
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
-from ..region.host import Host
 from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
+from ..region.shared import Host
 from ..state.machine import StateMachine
 from ..state.sharded.region_catalog import align_clocks, initial_state, planned_shifts
 from .copy_rounds import CopyRounds

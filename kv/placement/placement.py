@@ -26,8 +26,8 @@ from ...messages.regions import (
 )
 from ..commands import encode
 from ..commands.regions import PlaceRegion
-from ..region.host import Host
 from ..region.region import Region
+from ..region.shared import Host
 from .controller import Controller
 from .courier import Courier
 from .exposure import Voters, exposure_gauges

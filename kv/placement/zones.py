@@ -10,8 +10,8 @@ from ...messages.peer import NOBODY, SYSTEM_REGION, ZoneReport
 from ..commands import encode
 from ..commands.command import Value
 from ..commands.members import SetZone
-from ..region.host import Host
 from ..region.region import Region
+from ..region.shared import Host
 
 RETRY_MS = 100
 

@@ -10,8 +10,8 @@ from ...messages.payload import SessionWrite
 from ...messages.peer import Entry
 from ..commands.command import Sliced
 from ..state.machine import Response
-from .host import Host
 from .replica import Replica
+from .shared import Host
 
 APPLIED_REPORT_BYTES = 1_048_576
 """The applied index is reported to Raft after this many applied bytes, and on a timer.

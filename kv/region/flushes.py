@@ -2,8 +2,8 @@
 
 from ...messages.local import FlushReason, FlushState, StateSaved
 from .compaction import AutoCompaction
-from .host import Host
 from .replica import Replica
+from .shared import Host
 
 
 class Flushes:

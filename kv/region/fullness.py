@@ -16,9 +16,9 @@ from ..commands.delete import DeleteRange
 from ..commands.spec import Kind, Scope
 from ..commands.when_full import fits_full_disk, may_rewrite
 from ..state.headroom import LEASE_BYTES_MAX
-from .host import Host
 from .proposals import BATCH_COST_MAX, Batch, Pending
 from .replica import Replica
+from .shared import Host
 
 REPORT_MS = 400
 """How often a follower reports a full disk to its leader."""

@@ -17,10 +17,10 @@ from ..commands.scan import PAGE_BYTES
 from ..commands.spec import Scope
 from ..state.view import ReadView
 from .disk_queue import PageCache
-from .host import LARGE_BYTES, Host
 from .renewals import Renewals
 from .replica import Replica
 from .scheduler import Job, Lane, ReadScheduler
+from .shared import LARGE_BYTES, Host
 
 RESPONSE_BYTES_MAX = 16_777_216
 """The size limit for the results of one request. On TOO_LARGE, the client splits the request."""

@@ -31,12 +31,12 @@ from .applier import Applier, EntryCost
 from .flushes import Flushes
 from .fullness import Fullness
 from .hash_check import HashCheck
-from .host import Host
 from .pauses import is_long
 from .proposals import Pending
 from .reads import Reads
 from .replica import RegionSetup, Replica
 from .scheduler import Job, Lane, ReadScheduler
+from .shared import Host
 from .sweeper import Sweeper
 from .throttle import REPEAT_MS
 from .watches import Watches

@@ -15,9 +15,9 @@ from typing import NamedTuple
 from ...messages.client import ReadRequest, ReadResponse
 from ...messages.errors import ErrorCode
 from ..shares import is_within_share
-from .host import Host
 from .proposals import Proposals
 from .replica import Replica
+from .shared import Host
 
 PROMISED_MAX = 50_000
 """The most leases whose renewal the leader has accepted but not yet applied through the log.

@@ -13,7 +13,7 @@ from ..state.keyspace import Keyspaces
 from ..state.machine import StateMachine
 from ..state.view import ReadView
 from .hash_check import CHECK_INTERVAL_MS
-from .host import Host
+from .shared import Host
 
 PARKED_MAX = 4_096
 """The most requests that a node holds (parks) while it waits for a leader to be elected.

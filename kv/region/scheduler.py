@@ -17,8 +17,8 @@ from msgspec import Struct
 from ...messages.local import ReadIndexRequest
 from ..fair_queue import FairQueue
 from .batch_delay import BATCH_MS
-from .host import Host
 from .replica import Replica
+from .shared import Host
 
 READ_INDEXES_MAX = 64
 """No batch starts while this many wait for their read index. That covers a round trip of 250 ms."""

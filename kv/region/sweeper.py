@@ -2,8 +2,8 @@
 
 from ...messages.access import OPERATOR
 from ..commands import encode
-from .host import Host
 from .replica import Replica
+from .shared import Host
 from .writes import Writes
 
 PAUSE_MS = 50

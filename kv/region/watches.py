@@ -34,10 +34,10 @@ from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
 from ..shares import watch_bytes
 from ..state.view import LAG_REVISIONS_MAX, ReadView
-from .host import Host
 from .range_index import RangeIndex
 from .replica import Replica
 from .scheduler import JOB_STEPS, Job, Lane, ReadScheduler
+from .shared import Host
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 LISTED_PER_MS = 20

@@ -18,11 +18,11 @@ from .applier import EntryCost
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
 from .fullness import Fullness, cost_on_full_disk
-from .host import Host
 from .pauses import Pauses
 from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
+from .shared import Host
 from .throttle import Throttle
 
 TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000

@@ -35,8 +35,8 @@ from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import encode_row
 from ..placement.placement import Placement
-from ..region.host import Host
 from ..region.region import Region
+from ..region.shared import Host
 from ..region.watches import RANGES_MAX
 from ..shares import is_within_share
 from .metrics import SAMPLE_MS, HostProbe, OperationTotals, SampleHistory, ServerMetrics

@@ -32,10 +32,10 @@ from ..commands.two_phase import REVOCABLE, Prepare
 from ..commands.validate import SizeLimits, UnknownOperation, Validator
 from ..commands.watch import Changes
 from ..commands.when_full import may_run_when_full
-from ..region.host import Limits, Outbox, SystemReplica
 from ..region.proposals import OPERATION_COST, Pending
 from ..region.region import Region
 from ..region.replica import Replica
+from ..region.shared import Limits, Outbox, SystemReplica
 from ..shares import user_account
 from ..state.restores import WITHOUT_KEYS, is_overtaken
 

@@ -7,8 +7,8 @@ from ...messages.client import DefragmentRequest, DefragmentResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import Defragment, Defragmented, FlushReason
 from ...messages.peer import SYSTEM_REGION
-from ..region.host import Host
 from ..region.region import Region
+from ..region.shared import Host
 from .flush import FlushPolicy
 
 WAITING_MAX = 128

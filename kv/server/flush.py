@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from ...messages.local import FlushReason
 from ...messages.peer import SYSTEM_REGION
-from ..region.host import DiskStatus, Limits
 from ..region.region import Region
+from ..region.shared import DiskStatus, Limits
 from ..shares import Shares
 
 FULL_DISK_INTERVAL_S = 1.0

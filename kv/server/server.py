@@ -75,7 +75,10 @@ from ..containment import Containment
 from ..placement.peers import StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
 from ..region.disk_queue import DiskQueue
-from ..region.host import (
+from ..region.proposals import Pending
+from ..region.region import Region
+from ..region.replica import RegionSetup
+from ..region.shared import (
     JOBS_BYTES_MAX,
     WATCHES_BYTES_MAX,
     DiskStatus,
@@ -86,9 +89,6 @@ from ..region.host import (
     Outgoing,
     ResponseBudget,
 )
-from ..region.proposals import Pending
-from ..region.region import Region
-from ..region.replica import RegionSetup
 from ..shares import Shares
 from ..timers import Timers
 from .admin import AdminRequest, AdminService, NodeInfo

@@ -5,10 +5,10 @@ from collections.abc import Callable
 from math import ceil
 from random import Random
 
+from ...kv.clerk.core import Router
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Outcome, Token
 from ...kv.clerk.reads import ReadCall
-from ...kv.clerk.router import Router
 from ...kv.clerk.watch import WatchCall
 from ...messages.client import ClientReply
 from ...messages.client_codec import decode_reply, encode

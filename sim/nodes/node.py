@@ -10,8 +10,8 @@ from typing import Any, NamedTuple, cast
 
 from ...kv.placement.peers import StoreSetup
 from ...kv.region.hash_check import StateMismatch
-from ...kv.region.host import LargeReply, Limits
 from ...kv.region.replica import PARKED_MAX, MachineFactory, RegionSetup
+from ...kv.region.shared import LargeReply, Limits
 from ...kv.server.admin import NodeInfo
 from ...kv.server.admission import OPERATION_OVERHEAD_BYTES
 from ...kv.server.flush import FlushLimits

@@ -5,11 +5,11 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ...kv.clerk import op
+from ...kv.clerk.core import Router
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
-from ...kv.clerk.router import Router
 from ...kv.clerk.sharded.coordinator import StepToken
 from ...kv.clerk.sharded.routes import RoutedCall
 from ...kv.clerk.watch import WatchCall

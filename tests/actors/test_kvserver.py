@@ -13,7 +13,7 @@ from kvorum.host.logging import EventLog
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.scan import PAGE_KEYS, Scan
-from kvorum.kv.region.host import LARGE_BYTES, UNSENT_BYTES_MAX
+from kvorum.kv.region.shared import LARGE_BYTES, UNSENT_BYTES_MAX
 from kvorum.messages import local_codec
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode
@@ -46,7 +46,7 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
 
 
 def test_medium_responses_are_dropped_until_their_client_reads_again(monkeypatch):
-    monkeypatch.setattr("kvorum.kv.region.host.UNSENT_BYTES_MAX", 2 * LARGE_BYTES)
+    monkeypatch.setattr("kvorum.kv.region.shared.UNSENT_BYTES_MAX", 2 * LARGE_BYTES)
     server, frame = Node().server, bytes(LARGE_BYTES // 4)
     responses = LargeResponses(server.response_budget, server.timers)
     with (

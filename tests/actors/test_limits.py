@@ -2,7 +2,7 @@
 
 from kvorum.actors.node import _limits
 from kvorum.config import load
-from kvorum.kv.region.host import Limits
+from kvorum.kv.region.shared import Limits
 from kvorum.messages.payload import Quotas
 
 

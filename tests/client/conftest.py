@@ -10,7 +10,7 @@ import pytest
 from kvorum import AsyncClerk, Clerk, Cluster, Credentials
 from kvorum.actors.clerk.aio import AsyncRunner
 from kvorum.actors.clerk.threaded import ClerkActor
-from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.core import Router
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from kvorum.net.keys import read_key

@@ -11,7 +11,7 @@ from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
-from kvorum.kv.region.host import SLICE_STEPS, Limits
+from kvorum.kv.region.shared import SLICE_STEPS, Limits
 from kvorum.kv.server.admin import NodeInfo
 from kvorum.kv.server.flush import FlushLimits
 from kvorum.kv.server.server import Server

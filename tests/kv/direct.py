@@ -7,14 +7,14 @@ from typing import Any, TypeVar
 
 from kvorum.client.errors import make_error
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.outcomes import NEVER, Ok, Outcome
 from kvorum.kv.clerk.reads import ReadCall
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.clerk.stream import Stream
 from kvorum.kv.commands import encode as encode_command
 from kvorum.kv.commands.watch import Changes
-from kvorum.kv.region.host import Limits
+from kvorum.kv.region.shared import Limits
 from kvorum.messages.client import WAIT, ClientRequest
 from kvorum.messages.client_codec import decode_reply, encode
 from kvorum.messages.local import Committed, FlushReason, Proposed, StateFlushed

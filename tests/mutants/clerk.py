@@ -7,7 +7,7 @@ WRITE_QUEUE = "kv/clerk/write_queue.py"
 
 LIVENESS = "tests/kv/clerk/test_liveness.py::"
 RETRIES = "tests/kv/clerk/test_retries.py::"
-ROUTER = "tests/kv/clerk/test_router.py::"
+ROUTER = "tests/kv/clerk/test_core.py::"
 QUEUE = "tests/kv/clerk/test_write_queue.py::"
 
 MUTANTS = (

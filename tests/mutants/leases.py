@@ -58,7 +58,7 @@ MUTANTS = (
     Mutant(
         "write-overtakes-pin",
         "order",
-        "kv/clerk/sharded/shard_router.py",
+        "kv/clerk/sharded/calls.py",
         "if needed:",
         "if False:",
         "A write overtakes an earlier one that has a lease.",

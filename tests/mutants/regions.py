@@ -40,7 +40,7 @@ MUTANTS = (
     Mutant(
         "write-in-doubt-resubmitted",
         "exactly once",
-        "kv/clerk/sharded/shard_router.py",
+        "kv/clerk/sharded/calls.py",
         "if isinstance(outcome, Failed) and call.token is not None:",
         "if call.token is not None:",
         "A child executes a write that its dropped parent has already executed.",

@@ -5,7 +5,7 @@ import pytest
 from kvorum.messages.local import Applied, DiskSpace
 from kvorum.messages.payload import decode_payload
 from kvorum.messages.peer import SYSTEM_REGION, FullDisk, Ping
-from kvorum.raftstore.pace import PERIOD_TICKS
+from kvorum.raftstore.delay_monitor import PERIOD_TICKS
 from kvorum.raftstore.peer import FULL_DISK_REPORT_MS
 from kvorum.raftstore.store import Store
 from tests.raftstore.log_writer import settle

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, op
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.op import Request
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import decode
 from kvorum.kv.commands.backups import ReissueLeases
 from tests.waiting import until

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.router import Router
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.subscriptions import Subscriptions
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from kvorum.kv.clerk import op
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.clerk.sharded.routes import Routes
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands.members import RemoveMember

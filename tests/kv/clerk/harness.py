@@ -2,10 +2,10 @@
 
 from random import Random
 
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Completion
 from kvorum.kv.clerk.reads import ReadCall
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get

@@ -9,9 +9,9 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, NamedTuple, cast
 
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.outcomes import Completion, Failed, Ok, Outcome
 from kvorum.kv.clerk.reads import ReadCall
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound, Key, Value

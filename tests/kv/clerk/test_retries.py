@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from kvorum.kv.clerk.core import Router
 from kvorum.kv.clerk.decisions import Reason
 from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.clerk.reads import ReadCall
-from kvorum.kv.clerk.router import Router
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.leases import Renew
 from kvorum.kv.commands.two_phase import Finish

@@ -12,7 +12,8 @@ from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
-from kvorum.kv.region import host, watch_pages, watches
+from kvorum.kv.region import shared as host
+from kvorum.kv.region import watch_pages, watches
 from kvorum.kv.region.range_index import RangeIndex
 from kvorum.kv.region.scheduler import Job
 from kvorum.kv.shares import watch_bytes

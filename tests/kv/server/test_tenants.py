@@ -10,7 +10,8 @@ from kvorum.kv.clerk.op.admin import remove_member
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands.validate import SizeLimits
-from kvorum.kv.region import host, proposals
+from kvorum.kv.region import proposals
+from kvorum.kv.region import shared as host
 from kvorum.kv.region.scheduler import JOB_STEPS
 from kvorum.kv.state.sessions import Sessions
 from kvorum.messages.access import ROLE_PREFIX, USERS

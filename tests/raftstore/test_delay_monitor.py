@@ -25,7 +25,7 @@ from kvorum.messages.peer import SYSTEM_REGION, Membership, Ping, Snapshot
 from kvorum.messages.regions import peer_id
 from kvorum.raft import core
 from kvorum.raft.state.record import LEADER, NO_DELAYS
-from kvorum.raftstore.pace import PERIOD_TICKS, PERIODS
+from kvorum.raftstore.delay_monitor import PERIOD_TICKS, PERIODS
 from kvorum.sim.wiring import empty_log, start_store
 
 SECOND = 100  # in ticks

@@ -45,9 +45,9 @@ from .op.values import to_seconds
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token
 from .reads import ReadCall
 from .session import Observer, Outgoing, RegionSession, SharedState
+from .sharded.calls import ROUTED_TOKENS, ShardRouter
 from .sharded.routes import RoutedCall
 from .sharded.shard_keys import named_space
-from .sharded.shard_router import ROUTED_TOKENS, ShardRouter
 from .sharded.two_phase_commit import Send
 from .stream import Stream
 from .subscriptions import CHECK_INTERVAL_S

@@ -16,8 +16,8 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.core import start
 from kvorum.raft.state.record import LEADER, PersistentState, RaftConfig
+from kvorum.raftstore.member_tracker import SILENT_TIMEOUTS
 from kvorum.raftstore.peer import Peer
-from kvorum.raftstore.senders import SILENT_TIMEOUTS
 from tests.raftstore.log_writer import settle
 
 CONFIG = RaftConfig(check_quorum=False, pre_vote=False)

@@ -15,7 +15,7 @@ from ..messages.peer import SYSTEM_REGION, Ping
 from ..raft.state.quorum import majority
 from ..raft.state.record import NO_DELAYS, Delays, Raft
 from ..raft.timeouts import MARGIN
-from .fitness import Fitness
+from .leader_ranking import Fitness
 
 PERIOD_TICKS = 50
 """The length of a period. Only the longest duration of each period is kept."""
