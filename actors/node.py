@@ -36,7 +36,7 @@ from ..kv.region.replica import RegionSetup, load_machine
 from ..kv.region.shared import SLICE_STEPS, Limits
 from ..kv.server.admin import Move, NodeInfo
 from ..kv.server.flush import FlushLimits
-from ..kv.server.metrics import HostProbe
+from ..kv.server.metrics import ProcessProbe
 from ..kv.server.server import Server
 from ..kv.state.initial import initial_entries
 from ..kv.state.machine import StateMachine
@@ -528,7 +528,7 @@ class Node:
             on_apply_failed=self._on_apply_failed,
             peers_max=map_sizes().regions_max,
         )
-        probe = HostProbe(partial(self._counters, int(time.time())), partial(sizes, data))
+        probe = ProcessProbe(partial(self._counters, int(time.time())), partial(sizes, data))
         server = Server(
             info,
             _limits(config),

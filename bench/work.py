@@ -18,7 +18,7 @@ from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
 from ..client import Request, op
-from ..kv.clerk.core import Router
+from ..kv.clerk.core import ClerkCore
 from ..kv.clerk.outcomes import NEVER, Completion, Ok
 from ..kv.clerk.reads import ReadCall
 from ..kv.clerk.watch import WatchLoop
@@ -71,7 +71,7 @@ class LockstepCluster:
             )
             for node in NODES
         }
-        self.clients = [Router(NODES.values(), Random(each), 0) for each in range(clients)]
+        self.clients = [ClerkCore(NODES.values(), Random(each), 0) for each in range(clients)]
         self._now_ms = 0
         self._log_bytes = 0
         self._results: list[Completion] = []

@@ -163,8 +163,8 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         Sharded spaces count their revisions separately, and those are not included. To get a
         revision in a sharded space, use the one that a write returns, or `op.with_revision`.
         """
-        router = self._transport.router
-        return router.revision if router else 0
+        core = self._transport.core
+        return core.revision if core else 0
 
     @property
     def codec(self) -> Codec[V]:
@@ -203,9 +203,9 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         After the first successful login, a password is replaced by the secret derived from it.
         """
         credentials = self._transport.target.credentials
-        router = self._transport.router
-        if credentials and router and router.secret:
-            return credentials._replace(password="", secret=router.secret)
+        core = self._transport.core
+        if credentials and core and core.secret:
+            return credentials._replace(password="", secret=core.secret)
         return credentials
 
     @property
@@ -215,12 +215,12 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         Until the client has connected, this is the highest limit that a cluster can be configured
         with.
         """
-        router = self._transport.router
-        return router.limits.value_bytes_max if router else VALUE_BYTES_LIMIT
+        core = self._transport.core
+        return core.limits.value_bytes_max if core else VALUE_BYTES_LIMIT
 
     def _sharding_of(self, space: bytes) -> Sharding | None:
-        router = self._transport.router
-        return router.shards.sharding_of(space) if router else None
+        core = self._transport.core
+        return core.shards.sharding_of(space) if core else None
 
     def _derive(self, space: bytes | None, codec: Codec[Any]) -> Self:
         derived = copy(self)

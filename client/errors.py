@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from ..kv.clerk.core import Router
+from ..kv.clerk.core import ClerkCore
 from ..kv.clerk.explain import (
     CLERK_BUG,
     REVISION_ADVICE,
@@ -270,16 +270,16 @@ _LIMIT_TEXTS = {
 }
 
 
-def check_one_shard(router: Router | None, reads: Iterable[tuple[bytes, KeyRange]]) -> None:
+def check_one_shard(core: ClerkCore | None, reads: Iterable[tuple[bytes, KeyRange]]) -> None:
     """Raise `CrossShard` if a set of `(keyspace, key range)` reads spans several shards.
 
     Such reads cannot be served at one revision, because each shard may be in a different Raft group
     with its own revisions.
     """
     reads = list(reads)
-    if router is not None and router.shards.is_cross_shard(reads):
-        diagnosis = f"{show_crossing(reads, router.shards.sharding_of)}; {REVISION_ADVICE}"
-        raise make_error(Failed(ErrorCode.CROSS_SHARD), None, router.limits, diagnosis) from None
+    if core is not None and core.shards.is_cross_shard(reads):
+        diagnosis = f"{show_crossing(reads, core.shards.sharding_of)}; {REVISION_ADVICE}"
+        raise make_error(Failed(ErrorCode.CROSS_SHARD), None, core.limits, diagnosis) from None
 
 
 def make_error(

@@ -42,9 +42,9 @@ class GetMany:
         try:
             values = yield [self._get(key, revision=revision) for key in self._keys]
         except KvorumError:  # such as `FutureRevision`, from a shard with another counter
-            check_one_shard(self._transport.router, ranges)
+            check_one_shard(self._transport.core, ranges)
             raise
-        check_one_shard(self._transport.router, ranges)
+        check_one_shard(self._transport.core, ranges)
         return values
 
     def latest(self) -> Batches:
@@ -90,6 +90,6 @@ class GetMany:
 
     def _count_shard_keys(self) -> int:
         """Return how many shard keys the keys have, or 0 if the space seems to be unsharded."""
-        router = self._transport.router
-        sharding = router and router.shards.sharding_of(self._space)
+        core = self._transport.core
+        sharding = core and core.shards.sharding_of(self._space)
         return len(set(map(sharding.shard_key, self._keys))) if sharding else 0

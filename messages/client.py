@@ -429,7 +429,7 @@ class Samples(NamedTuple):
 
 
 class PeersRequest(NamedTuple):
-    """Ask a node for the status of the region replicas that it hosts."""
+    """Ask a node for the status of the region replicas that it holds."""
 
     request_id: Natural
 

@@ -149,7 +149,7 @@ class RegionPeer(NamedTuple):
 
     @property
     def node(self) -> int:
-        """The ID of the node that hosts the peer."""
+        """The ID of the node that holds the peer."""
         return node_of(self.id)
 
 
@@ -254,7 +254,7 @@ class RegionCatalog(NamedTuple):
         return any(each in self.regions for one in self.partners(record) for each in one.parents)
 
     def nodes(self) -> set[int]:
-        """Return the IDs of the nodes that host at least one peer."""
+        """Return the IDs of the nodes that hold at least one peer."""
         return {peer.node for record in self.regions.values() for peer in record.peers}
 
 
@@ -363,7 +363,7 @@ def decode_row(row: tuple[int, ...]) -> PeerReport:
 
 
 class StoreStatus(NamedTuple):
-    """A node's free disk space, and the status of each region replica that it hosts."""
+    """A node's free disk space, and the status of each region replica that it holds."""
 
     free_bytes: int  # 0 if its disk is full
     peers: tuple[PeerReport, ...]

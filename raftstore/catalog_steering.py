@@ -8,7 +8,7 @@ from ..messages.peer import NOBODY
 from ..raft import core
 from ..raft.state.record import CANDIDATE, LEADER, Raft
 from .catch_up import is_behind
-from .member_tracker import SenderFilter
+from .member_tracker import MemberTracker
 from .reconcile import change_peers, next_peer_changes, preferred_leader
 
 RETURN_TIMEOUTS, RETURN_TIMEOUTS_MAX = 4, 200
@@ -23,15 +23,15 @@ class CatalogSteering:
 
     Args:
         raft: The region's Raft core.
-        senders: Knows which followers respond.
+        member_tracker: Knows which followers respond.
         transfer_to: Starts a leadership transfer, given the successor and the reason to log.
     """
 
     def __init__(
-        self, raft: Raft, senders: SenderFilter, transfer_to: Callable[[int, str], None]
+        self, raft: Raft, member_tracker: MemberTracker, transfer_to: Callable[[int, str], None]
     ) -> None:
         self._raft = raft
-        self._senders = senders
+        self._member_tracker = member_tracker
         self._transfer_to = transfer_to
         self._desired: DesiredPeers | None = None
         self._slower_nodes: Container[int] = ()
@@ -45,7 +45,7 @@ class CatalogSteering:
             self._transfer_at = 0
             self._transfer_delay = RETURN_TIMEOUTS * self._raft.config.election_ticks_max
         self._desired = desired
-        self._senders.expect(desired.voters)
+        self._member_tracker.expect(desired.voters)
 
     def avoid(self, slower_nodes: Container[int]) -> None:
         """Keep the leadership away from these nodes, unless this peer is leaving."""
@@ -84,7 +84,7 @@ class CatalogSteering:
             if raft.role is not CANDIDATE:
                 core.campaign(raft)
         elif raft.clock % raft.config.heartbeat_ticks == 0 and may_change_members():
-            change_peers(raft, desired, self._senders.recently_silent())
+            change_peers(raft, desired, self._member_tracker.recently_silent())
             self._transfer_if_ready(self._successor(desired))
 
     def _successor(self, desired: DesiredPeers) -> int:
@@ -97,7 +97,9 @@ class CatalogSteering:
         if successor == NOBODY or raft.clock < self._transfer_at or is_behind(raft, successor):
             return
         progress = raft.progress[successor]
-        is_active = progress.recent_active and successor not in self._senders.recently_silent()
+        is_active = (
+            progress.recent_active and successor not in self._member_tracker.recently_silent()
+        )
         if is_active and raft.log.term_at(progress.match_index) == raft.current_term:
             delay_max = RETURN_TIMEOUTS_MAX * raft.config.election_ticks_max
             self._transfer_at = raft.clock + self._transfer_delay

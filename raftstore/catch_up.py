@@ -11,7 +11,7 @@ from ..messages.peer import SYSTEM_REGION, LimitWrites
 from ..raft import core
 from ..raft.state.progress import Progress
 from ..raft.state.record import Raft
-from .member_tracker import SenderFilter
+from .member_tracker import MemberTracker
 
 UPDATE_TICKS = 10
 
@@ -115,9 +115,9 @@ class _CatchUp:
 class CatchUps:
     """Tracks a leader's followers from the start of a snapshot until they have caught up."""
 
-    def __init__(self, raft: Raft, senders: SenderFilter, tick_ms: int) -> None:
+    def __init__(self, raft: Raft, member_tracker: MemberTracker, tick_ms: int) -> None:
         self._raft = raft
-        self._senders = senders
+        self._member_tracker = member_tracker
         self._tick_ms = tick_ms
         self._backlog_max = BACKLOG_FACTOR * raft.config.log_behind_bytes_max
         self._followers: dict[int, _CatchUp] = {}
@@ -141,7 +141,7 @@ class CatchUps:
         self._observe()
         messages: list[ToServer] = []
         percents = []
-        silent = self._senders.silent()
+        silent = self._member_tracker.silent()
         for server, each in self._followers.items():
             if each.has_stalled(self._now_s):
                 if each.needed_after < raft.log.truncated_index or self._is_lost(server):
@@ -179,7 +179,7 @@ class CatchUps:
         return self._raft.log.bytes_between(each.needed_after, self._raft.log.last_index)
 
     def _is_lost(self, server: int) -> bool:
-        return self._senders.silent_ticks(server) * self._tick_ms >= LOST_S * 1000
+        return self._member_tracker.silent_ticks(server) * self._tick_ms >= LOST_S * 1000
 
     def _is_viable(self, server: int) -> bool:
         each = self._followers[server]

@@ -15,7 +15,7 @@ from ..messages.peer import SYSTEM_REGION, Ping
 from ..raft.state.quorum import majority
 from ..raft.state.record import NO_DELAYS, Delays, Raft
 from ..raft.timeouts import MARGIN
-from .leader_ranking import Fitness
+from .leader_ranking import LeaderRanking
 
 PERIOD_TICKS = 50
 """The length of a period. Only the longest duration of each period is kept."""
@@ -30,7 +30,7 @@ LASTING_PERIODS = 3
 """A delay counts once it has occurred in this many periods. One outage is not slowness."""
 
 HEALTHY_PING_PERIODS = 4
-"""How rarely a node pings while it has a leader, has seen no delay, and is as fit as the others."""
+"""How rarely a node pings while it has a leader, has seen no delay, and ranks like the others."""
 
 HANDOVER_PAUSES = 4
 """A write or a ping passes between threads, so a starved node adds up to this many pauses to it."""
@@ -79,7 +79,7 @@ class Latency(NamedTuple):
     write: int
 
 
-class Pace:
+class DelayMonitor:
     """One node's measurements, from which it derives the `Delays` of each of its Raft groups.
 
     Args:
@@ -97,7 +97,7 @@ class Pace:
         self._neighbors: dict[int, Neighbor] = {}  # by node
         self._is_slow = False  # some measurement is not negligible
         self.is_outdated = False  # `update` has work to do
-        self.fitness = Fitness(system)
+        self.ranking = LeaderRanking(system)
 
     def tick(
         self, now: int, servers: Mapping[int, int], *, has_space: bool, is_stalled: bool
@@ -108,7 +108,7 @@ class Pace:
         was_slow = self._is_slow
         self._forget_oldest_period()
         responsive = self._latencies().keys()
-        is_uneven = self.fitness.update(responsive, has_space=has_space, is_stalled=is_stalled)
+        is_uneven = self.ranking.update(responsive, has_space=has_space, is_stalled=is_stalled)
         if was_slow or is_uneven:
             self.is_outdated = True
         is_healthy = self._system.leader_id and not self._is_slow and not is_uneven
@@ -131,7 +131,7 @@ class Pace:
 
     def on_ping(self, ping: Ping, now: int) -> list[Ping]:
         """Record a member's figures, and return the reply if it asks for one."""
-        self.fitness.on_ping(ping)
+        self.ranking.on_ping(ping)
         node = node_of(ping.source)
         before = self._neighbors.get(node) or Neighbor(Samples())
         after = before._replace(write=ping.write_ticks, pause=ping.pause_ticks)
@@ -211,7 +211,7 @@ class Pace:
         return ticks
 
     def _ping(self, server: int, sent_at: int, *, is_reply: bool) -> Ping:
-        condition = self.fitness.own
+        condition = self.ranking.own
         return Ping(
             group=SYSTEM_REGION,
             source=self._system.server_id,
@@ -269,7 +269,7 @@ class Pace:
 
         def slowness(node: int) -> tuple[bool, int, int]:
             # A node with a stalled disk answers pings at once, but not a new term's messages.
-            is_stalled = node not in self.fitness.own.writers
+            is_stalled = node not in self.ranking.own.writers
             round_trip, write = latencies[node]
             return is_stalled, round_trip + write, round_trip
 

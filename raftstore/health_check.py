@@ -7,7 +7,7 @@ from ..messages.local import Propose
 from ..messages.payload import Voters, without_requests
 from ..raft import core, timeouts
 from ..raft.state.record import LEADER, Raft, Refusal
-from .member_tracker import SenderFilter
+from .member_tracker import MemberTracker
 
 
 class HealthCheck:
@@ -23,10 +23,10 @@ class HealthCheck:
             for `discount_full_disks`.
     """
 
-    def __init__(self, raft: Raft, senders: SenderFilter, payload: bytes) -> None:
+    def __init__(self, raft: Raft, member_tracker: MemberTracker, payload: bytes) -> None:
         self.proposals: list[tuple[Propose, Container[int]]] = []
         self._raft = raft
-        self._senders = senders
+        self._member_tracker = member_tracker
         self._started_at = raft.clock
         self._probe = core.propose(raft, (without_requests(payload),))
 
@@ -47,7 +47,7 @@ class HealthCheck:
         if raft.last_applied < probe.first_index and not is_over:
             return None  # or the probe could make the proposals exceed `unapplied_bytes_max`
         for server in raft.membership.voters:
-            silent = 0 if server == raft.server_id else self._senders.silent_ticks(server)
+            silent = 0 if server == raft.server_id else self._member_tracker.silent_ticks(server)
             is_healthy = raft.progress[server].match_index >= probe.first_index
             if not (is_healthy or is_over or silent >= timeouts.quorum_timeout(raft)):
                 return None

@@ -1,4 +1,4 @@
-"""Suspends the timers of idle regions (Raft groups), so that a node can host hundreds.
+"""Suspends the timers of idle regions (Raft groups), so that a node can hold hundreds.
 
 An idle leader whose followers are up to date stops sending Raft heartbeats. Instead, its node sends
 each neighboring node one `StoreHeartbeat` that lists all such regions, and the followers in those
@@ -204,7 +204,7 @@ class IdleRegions:
         voters, outgoing, *_ = raft.membership
         store_is_up = {server: node_of(server) in self._heard_at for server in raft.progress}
         store_is_up[raft.server_id] = True
-        peer_responds = store_is_up | dict.fromkeys(peer.senders.recently_silent(), False)
+        peer_responds = store_is_up | dict.fromkeys(peer.member_tracker.recently_silent(), False)
         if joint_vote_result(voters, outgoing, peer_responds) is not VoteResult.WON:
             return False  # it needs ticks to notice that it has lost its quorum, and step down
         # `recent_active` cannot change during a suspension, so it must be accurate beforehand.
@@ -235,7 +235,7 @@ def _slowdown(peer: Peer) -> int:
     """Return how many times slower the timers of a peer without a leader run."""
     raft = peer.raft
     step = BACKOFF_TIMEOUTS * raft.config.election_ticks_max
-    backoff = min(1 + peer.senders.leaderless_ticks // step, SLOWDOWN_MAX)
+    backoff = min(1 + peer.member_tracker.leaderless_ticks // step, SLOWDOWN_MAX)
     # If slowness has already lengthened the election timeout, that counts towards the backoff.
     return max(1, backoff * raft.election_timeout // timeouts.election_timeout(raft))
 
@@ -245,7 +245,9 @@ def _nodes_of(peer: Peer) -> set[int]:
 
     A follower that missed a move then still sends heartbeats to the node of its new leader.
     """
-    return set(map(node_of, peer.raft.membership.servers().union(peer.senders.desired_voters)))
+    return set(
+        map(node_of, peer.raft.membership.servers().union(peer.member_tracker.desired_voters))
+    )
 
 
 def _has_no_work(raft: Raft) -> bool:

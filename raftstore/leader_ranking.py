@@ -16,7 +16,7 @@ from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 
 PATIENCE_PERIODS = 6
-"""For how many periods another voter must be fitter. It outlasts the interval between pings."""
+"""For how many periods another voter must rank higher. It outlasts the interval between pings."""
 
 REASONS = {
     "can_commit": "this node reaches too few working disks",
@@ -52,7 +52,7 @@ class Successor(NamedTuple):
     node: int
 
 
-class Fitness:
+class LeaderRanking:
     """Compares one node's condition with that of the nodes that answer its pings."""
 
     def __init__(self, system: Raft) -> None:
@@ -61,7 +61,9 @@ class Fitness:
         self.own = Condition(with_space=(self._node,), reaches_system=True, writers=(self._node,))
         self._heard: dict[int, Condition] = {}  # by node
         self._differing: dict[int, Condition] = {}  # the responsive nodes that may rank differently
-        self._periods: dict[int, int] = {}  # by region: for how long another voter has been fitter
+        self._periods: dict[
+            int, int
+        ] = {}  # by region: for how long another voter has ranked higher
 
     def on_ping(self, ping: Ping) -> None:
         """Record a member's condition."""
@@ -97,7 +99,7 @@ class Fitness:
         """Return the other nodes that respond, and whose disks are full."""
         return {node for node, each in self._differing.items() if node not in each.with_space}
 
-    def less_fit(self, raft: Raft) -> set[int]:
+    def worse_leaders(self, raft: Raft) -> set[int]:
         """Return the nodes that would be worse leaders of a group than this one."""
         own = self._own_rank(raft)
         return {node for node, each in self._differing.items() if _rank(raft, node, each) < own}
@@ -142,8 +144,8 @@ class Fitness:
                 rank = _rank(raft, node, self._differing[node])
                 candidates.append(Successor(rank, raft.progress[voter].match_index, node))
         own = self._own_rank(raft)
-        fitter = [each for each in candidates if each.rank > own]
-        return max(fitter, default=None)
+        better = [each for each in candidates if each.rank > own]
+        return max(better, default=None)
 
 
 def _reason(own: Rank, successor: Rank) -> str:

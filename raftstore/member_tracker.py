@@ -13,7 +13,7 @@ A server that has had no leader for this long also starts to accept messages fro
 """
 
 
-class SenderFilter:
+class MemberTracker:
     """Drops Raft messages from non-members, and tracks which followers have stopped responding.
 
     The Raft core trusts every message, so it needs this filter. But an unknown server may be a new

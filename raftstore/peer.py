@@ -78,7 +78,7 @@ from .catalog_steering import CatalogSteering
 from .catch_up import UPDATE_TICKS, CatchUps
 from .delayed_sends import DelayedSends
 from .health_check import HealthCheck, discount_full_disks
-from .member_tracker import SenderFilter
+from .member_tracker import MemberTracker
 from .open_snapshots import OpenSnapshots
 from .reconcile import admit_server, remove_servers
 
@@ -129,17 +129,17 @@ class Peer:
         self.raft = raft
         self.region = raft.group
         self.log_id = SYSTEM_REGION if raft.group == SYSTEM_REGION else raft.server_id
-        self.senders = SenderFilter(raft)
+        self.member_tracker = MemberTracker(raft)
         self._tick_ms = tick_ms
         self._transfer_reason = ""
         self._full_until: dict[int, int] = {}  # by follower, on the store's clock
         self._has_ticked = False
         self._missed_ticks = 0  # those beyond the election timeout, which delay the election
         self._desired = DesiredMembers(raft.group, (), ())
-        self._steering = CatalogSteering(raft, self.senders, self._transfer_to)
+        self._steering = CatalogSteering(raft, self.member_tracker, self._transfer_to)
         self._delayed_sends = DelayedSends()
         self._snapshots = OpenSnapshots(raft)
-        self._catch_ups = CatchUps(raft, self.senders, tick_ms)
+        self._catch_ups = CatchUps(raft, self.member_tracker, tick_ms)
         self._catch_ups_due = 0  # in ticks
         self._is_disk_tight = False
         self._handover: TimeoutNow | None = None  # see `_is_early_handover`
@@ -180,7 +180,7 @@ class Peer:
     def tick(self) -> None:
         """Advance time by one tick."""
         core.tick(self.raft)
-        self.senders.tick()
+        self.member_tracker.tick()
         self._has_ticked = True
         removed = self._desired.removed
         if removed and self.raft.clock % REMOVE_TICKS == 0 and self._may_change_members():
@@ -194,15 +194,15 @@ class Peer:
         messages = self._catch_ups.update(is_disk_tight=self._is_disk_tight)
         self._output.to_server.extend(messages)
 
-    def set_pace(self, delays: Delays, slower_nodes: Container[int]) -> None:
-        """Adapt the timeouts, and keep leadership away from much slower or less fit nodes."""
+    def set_delays(self, delays: Delays, slower_nodes: Container[int]) -> None:
+        """Adapt the timeouts, and keep leadership away from much slower or lower-ranking nodes."""
         core.set_delays(self.raft, delays)
         self._steering.avoid(slower_nodes)
 
     def suspend(self) -> None:
         """Prepare for a pause in `tick` calls, during which a follower could fail unnoticed."""
         core.suspend(self.raft)
-        self.senders.assume_silent()
+        self.member_tracker.assume_silent()
 
     def campaign_early(self) -> None:
         """Try to become a new region's first leader, without waiting for an election timeout."""
@@ -218,7 +218,7 @@ class Peer:
 
     def on_remote(self, message: PeerMessage) -> None:
         """Handle a message from another replica, unless its sender is not a member."""
-        if not self.senders.admit(message.source):
+        if not self.member_tracker.admit(message.source):
             return
         if isinstance(message, ServerMessage):
             self._output.to_server.append(message)
@@ -241,7 +241,7 @@ class Peer:
         if message.source in membership.servers():
             self._full_until = {key: end for key, end in self._full_until.items() if end > now_ms}
             self._full_until[message.source] = now_ms + FULL_DISK_REPORT_MS
-            unable = self._full_until.keys() | self.senders.silent()
+            unable = self._full_until.keys() | self.member_tracker.silent()
             votes = dict.fromkeys(unable, False)
             if joint_vote_result(membership.voters, membership.outgoing, votes) is VoteResult.LOST:
                 self._output.to_server.append(message)
@@ -266,7 +266,7 @@ class Peer:
             self._output.to_server.append(ProposalRefused(region, number, ErrorCode.DISK_FULL))
         elif self._health_check is not None or changes_members:
             if self._health_check is None:
-                self._health_check = HealthCheck(self.raft, self.senders, message.payload)
+                self._health_check = HealthCheck(self.raft, self.member_tracker, message.payload)
             self._health_check.proposals.append((message, full_nodes))
         else:
             self._report(number, core.propose(self.raft, (message.payload,)))
@@ -316,7 +316,7 @@ class Peer:
         latest_change = max(raft.memberships[-1][0], self._last_member_command)
         if server not in raft.progress or raft.progress[server].match_index >= latest_change:
             is_added, votes = node in dict(desired.endpoints), node not in desired.learners
-            admit_server(raft, server, self.senders.silent(), is_added=is_added, votes=votes)
+            admit_server(raft, server, self.member_tracker.silent(), is_added=is_added, votes=votes)
 
     def turn(self) -> PeerTurn:
         """Return the messages to send. Call this after handling all pending ticks and messages."""
@@ -395,7 +395,7 @@ class Peer:
         for chunk in ready.chunks_received:
             to_server.append(StageChunk(region, chunk))
         if self._snapshots.transfers:
-            to_server += self._snapshots.update(self.senders.silent())
+            to_server += self._snapshots.update(self.member_tracker.silent())
         for chunk in ready.chunks_to_send:
             self._snapshots.on_chunk_requested(chunk.target)
             to_server.append(ReadChunk(region, chunk))

@@ -11,7 +11,7 @@ from ..messages.client import CounterList, RaftView, RaftViewRequest
 from ..messages.local import LogWritten, RoleChanged, StageChunk, ToServer, WriteLog
 from ..messages.peer import SYSTEM_REGION, PeerMessage
 from ..raft.state.record import LEADER
-from .delay_monitor import Pace
+from .delay_monitor import DelayMonitor
 from .peer import Peer
 from .trace import MessageTrace, RaftCounters
 
@@ -46,9 +46,9 @@ class Reporter:
     def on_stopped(self, region: int) -> None:
         self._traces.pop(region, None)
 
-    def counters(self, pace: Pace, tick_ms: int) -> CounterList:
+    def counters(self, delay_monitor: DelayMonitor, tick_ms: int) -> CounterList:
         try:
-            return (*self._counters.counters(), *pace.counters(tick_ms))
+            return (*self._counters.counters(), *delay_monitor.counters(tick_ms))
         except Exception as error:  # noqa: BLE001
             self._contain(error)
             return ()
@@ -85,7 +85,7 @@ class Reporter:
         try:
             for region, trace in self._traces.items():
                 peer = self._peers[region]
-                trace.members.on_tick(peer.raft, peer.senders.silent_ticks)
+                trace.members.on_tick(peer.raft, peer.member_tracker.silent_ticks)
         except Exception as error:  # noqa: BLE001
             self._contain(error)
 

@@ -1,4 +1,4 @@
-"""Hosts all Raft groups of one node, without any I/O.
+"""Runs all Raft groups of one node, without any I/O.
 
 The `Store` owns everything that exists once per node, and routes each message to the `Peer` of its
 region. The Raft actor and the simulator drive it in the same way on every turn:
@@ -50,7 +50,7 @@ from ..messages.peer import (
 from ..raft import core, timeouts
 from ..raft.membership import membership_at
 from ..raft.state.record import LEADER, Raft, Role
-from .delay_monitor import PERIOD_TICKS, Pace
+from .delay_monitor import PERIOD_TICKS, DelayMonitor
 from .idle import IdleRegions
 from .outdated import check_notice, commit_notices, is_superseded
 from .peer import Peer
@@ -99,7 +99,7 @@ class Store:
     """The Raft replicas (peers) on one node, and the state that they share.
 
     Args:
-        rafts: The Raft core of each region that the node hosts, including the system region.
+        rafts: The Raft core of each region that the node holds, including the system region.
         tick_ms: The length of a tick.
         clock_ns: Returns monotonic nanoseconds. It is used only for metrics and the trace.
         report_bug: Is told about the bugs in those, which otherwise raise.
@@ -118,7 +118,7 @@ class Store:
         self.system = self.peers[SYSTEM_REGION]
         self._config = self.system.raft.config
         self._idle = IdleRegions(self.peers)
-        self._pace = Pace(self.system.raft)
+        self._delay_monitor = DelayMonitor(self.system.raft)
         self._by_log = {peer.log_id: peer for peer in self.peers.values()}
         self._logs = PeerLogs()
         self._addresses = AddressBook(self.system.raft, lambda: self._ticks)
@@ -163,7 +163,7 @@ class Store:
     def dropped(self) -> dict[str, int]:
         """A dict from the reason for dropping a message to the number of messages dropped."""
         return {
-            "non_member": sum(peer.senders.refused for peer in self.peers.values()),
+            "non_member": sum(peer.member_tracker.refused for peer in self.peers.values()),
             "unknown_region": self._unknown_region_messages,
         }
 
@@ -175,8 +175,8 @@ class Store:
         election waits up to one heartbeat interval longer, so that ZeroMQ has time to deliver the
         messages that arrived during the pause.
         """
-        if self._pace.is_outdated:
-            self._adapt_to_pace()
+        if self._delay_monitor.is_outdated:
+            self._adapt_to_delays()
         due = self._idle.due(self._ticks)
         is_heartbeat = len(self.peers) > 1 and not self._idle.ticks_until_heartbeat(self._ticks)
         is_behind = len(self.peers) > 1 and self._turn_ticks > self._late_ticks_max()
@@ -305,33 +305,35 @@ class Store:
 
     def _next_period(self) -> None:
         rafts = map(_RAFT, self._idle.awake.values())
-        pace = self._pace
+        delay_monitor = self._delay_monitor
         is_stalled = any(
             raft.writing and raft.write_elapsed >= timeouts.disk_stall(raft) for raft in rafts
         )
-        pings = pace.tick(
+        pings = delay_monitor.tick(
             self._ticks, self.servers(), has_space=self._space.has_space, is_stalled=is_stalled
         )
         self._pings = pings or self._pings
-        self.on_local(pace.fitness.transfers(map(_RAFT, self.peers.values())))
+        self.on_local(delay_monitor.ranking.transfers(map(_RAFT, self.peers.values())))
         for peer in self._idle.awake.values():
-            if pace.fitness.must_step_down(peer.raft):
+            if delay_monitor.ranking.must_step_down(peer.raft):
                 core.step_down(peer.raft)
 
-    def _adapt_to_pace(self) -> None:
+    def _adapt_to_delays(self) -> None:
         peers = self.peers.values()
-        pace = self._pace
-        all_delays = pace.update([peer.raft for peer in peers])
+        delay_monitor = self._delay_monitor
+        all_delays = delay_monitor.update([peer.raft for peer in peers])
         for peer, delays in zip(peers, all_delays, strict=True):
-            worse_leaders = pace.slower_nodes(delays) | pace.fitness.less_fit(peer.raft)
-            peer.set_pace(delays, worse_leaders)
+            worse_leaders = delay_monitor.slower_nodes(
+                delays
+            ) | delay_monitor.ranking.worse_leaders(peer.raft)
+            peer.set_delays(delays, worse_leaders)
         system = self.system.raft.delays
         commit_ticks = system.round_trip + max(system.own_write, system.quorum_write)
         ticks = min(commit_ticks, self._config.delay_ticks_max)
         self._to_server.append(Slowness(ticks * self._tick_ms))
 
     def _after_ticks(self) -> None:
-        self._pace.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
+        self._delay_monitor.on_pause(self._turn_ticks - 1 - self._sleep_ticks)
         self._turn_ticks = 0
         self.reporter.after_ticks()
         for region, peer in self._active.items():
@@ -345,14 +347,14 @@ class Store:
         return server in committed.removed and server not in committed.outgoing
 
     def _on_announcement(self, message: PeerAddress) -> None:
-        if self.system.senders.admit(message.source):
+        if self.system.member_tracker.admit(message.source):
             self._addresses.on_announcement(message)
         elif self._is_removed(message.source):
             self._addresses.on_removed_announcement(message)
 
     def _on_ping(self, message: Ping) -> None:
         if self.is_member(message.source):
-            self._to_peers += self._pace.on_ping(message, self._ticks)
+            self._to_peers += self._delay_monitor.on_ping(message, self._ticks)
 
     def _on_store_heartbeat(self, message: StoreHeartbeat) -> None:
         if self._is_removed(message.source):
@@ -400,7 +402,7 @@ class Store:
         self._by_log[server] = peer
         self._idle.wake(peer)
         self._limit_logs()
-        peer.set_pace(self.system.raft.delays, ())  # until the next update
+        peer.set_delays(self.system.raft.delays, ())  # until the next update
         if campaigns:
             peer.campaign_early()
 
@@ -427,7 +429,7 @@ class Store:
     def _full_nodes(self) -> set[int]:
         # Followers report at once, but only to the leader. A new leader has only their pings.
         reported = self.system.full_followers(self._ticks * self._tick_ms)
-        full_nodes = set(map(node_of, reported)) | self._pace.fitness.full_nodes()
+        full_nodes = set(map(node_of, reported)) | self._delay_monitor.ranking.full_nodes()
         if not self._space.has_space:
             full_nodes.add(node_of(self.system.raft.server_id))
         return full_nodes
@@ -440,7 +442,7 @@ class Store:
             peer.propose(message, self._space, full_nodes)
             return
         if kind is LogStatusRequest:
-            counters = self.reporter.counters(self._pace, self._tick_ms)
+            counters = self.reporter.counters(self._delay_monitor, self._tick_ms)
             if self._is_superseded and not self.system.raft.leader_id:
                 counters = (*counters, ("superseded", 1))
             peer.report_status(counters, self.reporter.bugs)
@@ -449,7 +451,7 @@ class Store:
             # Raft's count of ticks includes the wait for earlier writes, but only the writer's
             # measurement includes the ticks that were skipped.
             measured_ticks = message.duration_ns // (self._tick_ms * 1_000_000)
-            self._pace.on_write(max(peer.raft.write_elapsed, measured_ticks))
+            self._delay_monitor.on_write(max(peer.raft.write_elapsed, measured_ticks))
             self.reporter.on_written(message)
         peer.on_local(message)
         if kind is DesiredMembers and peer is self.system:

@@ -76,7 +76,7 @@ def system_region(
 class StorageNode:
     """The cores of a node's KVServer and StateWriter, with its keys in LMDB.
 
-    The directory may be new. If it was used before, the node hosts all regions that it contains.
+    The directory may be new. If it was used before, the node holds all regions that it contains.
     """
 
     def __init__(

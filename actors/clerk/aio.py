@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from ...concurrency.forks import Process, abandon, after_fork, current_process
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok
 from ...kv.clerk.reads import ReadCall
@@ -58,9 +58,9 @@ class AsyncTransport:
         _transports.add(self)
 
     @property
-    def router(self) -> Router | None:
+    def core(self) -> ClerkCore | None:
         """The object that routes and retries requests, or None if no request has been made yet."""
-        return self._latest.router if self._latest else None
+        return self._latest.core if self._latest else None
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         """Queue a request for sending, and return a future for its result.
@@ -142,7 +142,7 @@ class AsyncRunner:
     ) -> None:
         self.process = current_process()
         self.connections = Connections(target, self._watch, self._unwatch)
-        self.router = self.connections.router
+        self.core = self.connections.core
         self.loop = loop
         self._batcher = _batcher_for(loop)
         self._timeout = timeout
@@ -151,14 +151,14 @@ class AsyncRunner:
 
     def submit(self, request: Request[T] | NodeRequest[T]) -> Future[T]:
         future: Future[T] = self.loop.create_future()
-        self.router.submit((future, request), request, monotonic(), self._timeout)
+        self.core.submit((future, request), request, monotonic(), self._timeout)
         if self not in self._batcher.scheduled:
             self._batcher.schedule(self)
         return future
 
     def open(self, request: Request[T], stream: Stream) -> tuple[Future[T], Callable[[], None]]:
         future: Future[T] = self.loop.create_future()
-        read = self.router.submit((future, request), request, monotonic(), self._timeout, stream)
+        read = self.core.submit((future, request), request, monotonic(), self._timeout, stream)
         assert read is not None
         future.add_done_callback(partial(self._cancel_if_cancelled, read))
         self._batcher.schedule(self)
@@ -183,7 +183,7 @@ class AsyncRunner:
 
     def move_to(self, loop: AbstractEventLoop) -> None:
         """Move the connections from a closed event loop to `loop`. Pending calls are dropped."""
-        self.router.close()
+        self.core.close()
         self.loop, self._batcher = loop, _batcher_for(loop)
         for descriptor in self.connections.descriptors:
             self._watch(descriptor)
@@ -202,12 +202,12 @@ class AsyncRunner:
             self.deliver(completed)
 
     def _resume(self, read: ReadCall) -> None:
-        self.router.resume(read)
+        self.core.resume(read)
         self._batcher.schedule(self)
 
     def _cancel_if_cancelled(self, read: ReadCall, future: Future[Any]) -> None:
         if future.cancelled() and not self._is_closed:
-            self.router.cancel(read)
+            self.core.cancel(read)
             self._batcher.schedule(self)
 
     def _watch(self, descriptor: int) -> None:

@@ -35,7 +35,7 @@ class BulkActor(ClerkActor):
         self._restart_wait()
 
     def _turn(self) -> None:
-        if self._connections.router.has_work:
+        if self._connections.core.has_work:
             self._check_progress()
         else:  # the caller may have waited for its input or output
             self._restart_wait()
@@ -56,7 +56,7 @@ class BulkActor(ClerkActor):
         if self._connections.has_connected:
             limit_s = max(limit_s, STALL_S)
         if waited_s >= limit_s:
-            self._connections.router.time_out_all()
+            self._connections.core.time_out_all()
         elif waited_s >= self._notice_s:
             self._notice_s = 2 * waited_s
             self._on_wait(waited_s)

@@ -1,4 +1,4 @@
-"""A client's sockets to the servers. `Router`, which does no I/O, decides what to send.
+"""A client's sockets to the servers. `ClerkCore`, which does no I/O, decides what to send.
 
 The blocking client and the asyncio client run the same I/O loop. Each iteration reads responses
 (`receive`), handles timeouts and retries (`step`), sends requests (`flush`), and checks for input
@@ -19,7 +19,7 @@ from ...concurrency.forks import PerProcess
 from ...concurrency.relay import logger
 from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.decisions import Reason
 from ...kv.clerk.login import Credentials, Forwarding
 from ...kv.clerk.op import Request
@@ -101,7 +101,7 @@ _WITH_SECRET = frozenset({Login, Forward, BootstrapRequest})
 """These messages are encoded last, because the operator's secret depends on the server's key."""
 
 _IDENTITY_REQUEST = encode(StatusRequest(0))
-"""Asks which node is at an address. The router's requests never have the ID 0."""
+"""Asks which node is at an address. The core's requests never have the ID 0."""
 
 _IDENTIFYING_REPLIES = frozenset({Welcome, Status, MemberList})
 
@@ -268,7 +268,7 @@ class Connections:
         diagnose: bool = True,
         tracks_acceptance: bool = False,
     ) -> None:
-        self.router = Router(
+        self.core = ClerkCore(
             target.endpoints,
             SystemRandom(),
             monotonic(),
@@ -317,7 +317,7 @@ class Connections:
             self._receive_one(connection, now)  # usually there is just one; recheck finds others
         if descriptors is None or now >= self._maintain_at:  # a busy client may never time out
             self._maintain(now)
-        return self.router.take_completed()
+        return self.core.take_completed()
 
     def step(self) -> list[Completion]:
         """Handle due timeouts and retries, and return the requests that have finished.
@@ -329,13 +329,13 @@ class Connections:
         now = monotonic()
         if self.follows_rotation and now >= self._check_keys_at:
             self._check_keys(now)
-        messages, completed = self.router.turn(now)
+        messages, completed = self.core.turn(now)
         for endpoint, message in messages:
             self._outgoing.append(
                 (endpoint, message if type(message) in _WITH_SECRET else encode(message))
             )
         if completed:
-            for endpoint in self.router.take_unresponsive():
+            for endpoint in self.core.take_unresponsive():
                 self._disconnect_if_silent(endpoint, now)
         return completed
 
@@ -355,14 +355,14 @@ class Connections:
         active = [connection for connection in unchecked if connection.needs_attention()]
         for connection in active:
             self._check(connection, monotonic())
-        return bool(active) or self.router.has_completed
+        return bool(active) or self.core.has_completed
 
     def due(self) -> float:
         """Return the time of the next timeout or retry, when `step` must be called again."""
         if self._is_closed:
             return NEVER
         now = monotonic()
-        due = now if self._backlogged else self.router.due(now)
+        due = now if self._backlogged else self.core.due(now)
         return due if self._wake_at == NEVER else min(due, self._wake_at)
 
     def error(
@@ -373,10 +373,10 @@ class Connections:
         If the cluster was unreachable, the message lists the servers that were tried.
         """
         faults = self._probe.faults if self._probe else {}
-        diagnosis = Diagnosis(self.router, self._encryption, self._by_endpoint, faults)
+        diagnosis = Diagnosis(self.core, self._encryption, self._by_endpoint, faults)
         outcome, details = diagnosis.explain(outcome, request)
         command = None if isinstance(request, NodeRequest) else request.command
-        return make_error(outcome, command, self.router.limits, details)
+        return make_error(outcome, command, self.core.limits, details)
 
     def incompatibility(self, endpoint: str) -> str:
         """Return `Connection.incompatibility` for a server, or "" without a connection."""
@@ -411,7 +411,7 @@ class Connections:
             self.disconnect(endpoint)
         self._outgoing.clear()
         self._shared_context.release()
-        return self.router.close()
+        return self.core.close()
 
     def _maintain(self, now: float) -> None:
         """Drop connections to outdated IP addresses, and diagnose connection failures."""
@@ -421,7 +421,7 @@ class Connections:
             is_rerouted = connection.local != self._encryption.socket_of(connection.endpoint)
             if is_rerouted or connection.has_moved(now) or (spare and spare.has_moved(now)):
                 self.disconnect(connection.endpoint)
-                self.router.on_unreachable(connection.endpoint, now)
+                self.core.on_unreachable(connection.endpoint, now)
             elif connection.is_up and not connection.local:
                 self._verify_address(connection, now)
         remote = [endpoint for endpoint, each in self._by_endpoint.items() if not each.local]
@@ -461,7 +461,7 @@ class Connections:
                 continue
             if connection.server_key not in trusted:
                 self.disconnect(endpoint)
-                self.router.on_unreachable(endpoint, now)
+                self.core.on_unreachable(endpoint, now)
             elif not connection.is_up:
                 self._open_spare(connection)
         self._unchecked.update(self._by_descriptor.values())
@@ -470,7 +470,7 @@ class Connections:
         connection = self._by_endpoint.get(endpoint)
         if connection and now - max(connection.created_at, connection.received_at) >= RECONNECT_S:
             self.disconnect(endpoint)
-            self.router.on_unreachable(endpoint, now)
+            self.core.on_unreachable(endpoint, now)
 
     def _check(self, connection: Connection, now: float) -> None:
         """Receive a server's responses, and handle any connect or disconnect event."""
@@ -494,10 +494,10 @@ class Connections:
                 self._send(connection.endpoint, frame)  # the connection may be lost again by now
             self._unchecked.add(connection)
         elif was_up and not is_up:
-            self.router.on_unreachable(connection.endpoint, now)
+            self.core.on_unreachable(connection.endpoint, now)
         elif connection.buffered is not None and now - connection.created_at >= CONNECT_S:
             connection.buffered = None
-            self.router.on_unreachable(connection.endpoint, now)
+            self.core.on_unreachable(connection.endpoint, now)
 
     def _receive_all(self, connection: Connection, now: float) -> int:
         """Receive a batch of frames from one server, and return the socket's ZMQ_EVENTS flags.
@@ -531,7 +531,7 @@ class Connections:
                 connection.refusal = None
                 if type(reply) in _IDENTIFYING_REPLIES:
                     self._identify(connection, reply)
-                self.router.on_reply(connection.endpoint, reply, now)
+                self.core.on_reply(connection.endpoint, reply, now)
         except zmq.Again:
             pass
         except CodecError:
@@ -547,9 +547,9 @@ class Connections:
         refusal = connection.refusal
         if connection.version and refusal:
             connection.refusal = None
-            self.router.on_reply(connection.endpoint, refusal, now)
+            self.core.on_reply(connection.endpoint, refusal, now)
         if connection.version not in ("", OWN_VERSION):
-            self.router.forget_node(connection.endpoint, ErrorCode.BAD_VERSION)
+            self.core.forget_node(connection.endpoint, ErrorCode.BAD_VERSION)
 
     def _send(self, endpoint: str, frame: _Frame) -> None:
         try:
@@ -563,11 +563,11 @@ class Connections:
                 connection.buffered.append(frame)
         except (zmq.ZMQError, OSError) as error:
             if error.errno in (EMFILE, ENFILE):
-                self.router.on_no_descriptor(endpoint, monotonic())
+                self.core.on_no_descriptor(endpoint, monotonic())
             else:
-                self.router.on_unreachable(endpoint, monotonic())
+                self.core.on_unreachable(endpoint, monotonic())
         except NoPublicKey:  # the other endpoints may not need the key
-            self.router.on_unreachable(endpoint, monotonic())
+            self.core.on_unreachable(endpoint, monotonic())
 
     def _encode_with_secret(self, message: _Frame, connection: Connection) -> bytes:
         assert isinstance(message, (Login, Forward, BootstrapRequest))

@@ -5,7 +5,7 @@ from typing import Any, Protocol
 
 from ...config import NO_ADDRESS
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.explain import cross_shard_advice, ranges_of, show_crossing
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
@@ -64,7 +64,7 @@ class Diagnosis:
     """Finds the details for an error message. It changes nothing, and sends nothing.
 
     Args:
-        router: The client's router.
+        core: The client's core.
         encryption: The client's keys and Unix sockets.
         connections: The client's connections, by endpoint.
         faults: Why connecting has failed, for the endpoints at which a probe has found out.
@@ -72,12 +72,12 @@ class Diagnosis:
 
     def __init__(
         self,
-        router: Router,
+        core: ClerkCore,
         encryption: Encryption,
         connections: Mapping[str, ConnectionState],
         faults: Mapping[str, ErrorCode],
     ) -> None:
-        self._router = router
+        self._core = core
         self._encryption = encryption
         self._connections = connections
         self._faults = faults
@@ -106,11 +106,11 @@ class Diagnosis:
         elif isinstance(request, NodeRequest):
             details = f"tried {request.endpoint}"
         elif outcome.code is ErrorCode.CROSS_SHARD:
-            crossing = show_crossing(ranges_of(request.command), self._router.shards.sharding_of)
+            crossing = show_crossing(ranges_of(request.command), self._core.shards.sharding_of)
             details = f"{crossing}; {cross_shard_advice(request.command)}"
         elif outcome.code in _LISTS_ADDRESSES:
             details = f"tried {', '.join(self._tried())}"
-            if outcome.code is ErrorCode.UNAUTHENTICATED and self._router.is_operator:
+            if outcome.code is ErrorCode.UNAUTHENTICATED and self._core.is_operator:
                 details += _OUTDATED_KEY
         return outcome, details
 
@@ -119,7 +119,7 @@ class Diagnosis:
         return connection.incompatibility() if connection else ""
 
     def _tried(self) -> list[str]:
-        endpoints = self._router.endpoints
+        endpoints = self._core.endpoints
         tried = [each for each in endpoints if each in self._connections or self._lacks_key(each)]
         return tried or list(endpoints)
 
@@ -151,7 +151,7 @@ class Diagnosis:
             elif incompatibility := connection.incompatibility():
                 code = ErrorCode.BAD_VERSION
                 state = incompatibility.removeprefix(f"{endpoint} ")
-            elif needs_leader and endpoint in self._router.lineage.outdated:
+            elif needs_leader and endpoint in self._core.lineage.outdated:
                 code = ErrorCode.UNAVAILABLE
                 state = "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:

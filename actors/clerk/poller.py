@@ -189,13 +189,13 @@ class StatusPoller:
             is_known = name in old and old[name].endpoint == endpoint
             self._nodes[name] = old.pop(name) if is_known else _PolledNode(endpoint)
         for endpoint in {node.endpoint for node in old.values()} - set(endpoints.values()):
-            self._connections.router.forget_node(endpoint)
+            self._connections.core.forget_node(endpoint)
             self._connections.disconnect(endpoint)
 
     def discard_responses(self) -> None:
         """Forget all statuses, including those on their way, but keep the connections."""
         for name, node in self._nodes.items():
-            self._connections.router.forget_node(node.endpoint)
+            self._connections.core.forget_node(node.endpoint)
             self._nodes[name] = _PolledNode(node.endpoint)
 
     def turn(self, wait_s: float = 0, only: Container[str] | None = None) -> None:
@@ -302,7 +302,7 @@ class StatusPoller:
         node.in_flight.add(kind)
         request: NodeRequest[Any] = NodeRequest(node.endpoint, build)
         timeout_s = STALE_S if kind in ("read", "bootstrap") else max(SLOW_S_MAX, self.timeout_s)
-        self._connections.router.request((node, kind), request, monotonic() + timeout_s)
+        self._connections.core.request((node, kind), request, monotonic() + timeout_s)
 
     def _exchange(self) -> bool:
         """Send queued status requests and read responses, without blocking.

@@ -1,7 +1,7 @@
 """The blocking client's actor, and the transport through which the application reaches it.
 
     application's threads            ClerkActor's thread                  KVServers
-    Transport.call  ──── inbox ────> Router, Connections <── DEALER ────> ROUTER
+    Transport.call  ──── inbox ────> ClerkCore, Connections <── DEALER ────> ROUTER
                     <─ PendingCall ─
 
 A signal handler can interrupt the application's thread anywhere, with an exception or with a call
@@ -25,7 +25,7 @@ from ...concurrency.forks import abandon
 from ...concurrency.relay import Relay, logger
 from ...concurrency.threads import Domain, current_domain, new_poll, park_if_forked, start_thread
 from ...kv.clerk.admin import NodeRequest
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.explain import CLERK_BUG
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
@@ -90,9 +90,9 @@ class Transport:
         self._new_actor = new_actor
 
     @property
-    def router(self) -> Router | None:
+    def core(self) -> ClerkCore | None:
         """The object that routes and retries requests, or None if none has been sent yet."""
-        return self._latest.router if self._latest else None
+        return self._latest.core if self._latest else None
 
     def call(self, request: Request[T] | NodeRequest[T]) -> T:
         """Send a request and wait for its result."""
@@ -163,15 +163,15 @@ class Transport:
 
 
 class ClerkActor:
-    """A thread that owns one client's router and sockets. Any thread may call its public methods.
+    """A thread that owns one client's core and sockets. Any thread may call its public methods.
 
     Attributes:
-        router: The actor's core, once its thread has started. Other threads may only read it.
+        core: The actor's core, once its thread has started. Other threads may only read it.
         futures: Completes the futures of `Clerk.submit`.
     """
 
     def __init__(self, target: Target, timeout: float, make_error: ErrorFactory) -> None:
-        self.router: Router | None = None
+        self.core: ClerkCore | None = None
         self.futures = Relay("kvorum-futures")
         self._target = target
         self._timeout = timeout
@@ -189,7 +189,7 @@ class ClerkActor:
         # Only the actor's thread changes these.
         self._get_ident = threading.get_ident  # gevent may replace it later
         self._thread_id: int | None = None
-        self._pending: dict[Call, ReadCall | None] = {}  # the calls that the router has
+        self._pending: dict[Call, ReadCall | None] = {}  # the calls that the core has
         self._stop_reason: ErrorCode | None = None
 
     # On the application's threads
@@ -288,10 +288,10 @@ class ClerkActor:
         self._wakeup = self._inbox.open()
         watch(self._wakeup)
         self._connections = Connections(self._target, watch, poll.unregister)
-        self.router = self._connections.router
+        self.core = self._connections.core
 
     def _turn(self) -> None:
-        """Pass the inbox to the router, send its requests, and deliver its results."""
+        """Pass the inbox to the core, send its requests, and deliver its results."""
         messages = self._inbox.messages
         connections = self._connections
         needs_turn = True
@@ -305,17 +305,17 @@ class ClerkActor:
             self._deliver(completed)
 
     def _on_submit(self, call: Call, submitted_at: float, stream: Stream | None) -> None:
-        self._pending[call] = None  # first, so that the call ends even if the router has a bug
-        router = self._connections.router
-        self._pending[call] = router.submit(call, call.request, submitted_at, self._timeout, stream)
+        self._pending[call] = None  # first, so that the call ends even if the core has a bug
+        core = self._connections.core
+        self._pending[call] = core.submit(call, call.request, submitted_at, self._timeout, stream)
 
     def _on_resume(self, call: Call) -> None:
         if read := self._pending.get(call):
-            self._connections.router.resume(read)
+            self._connections.core.resume(read)
 
     def _on_cancel(self, call: Call) -> None:
         if read := self._pending.pop(call, None):
-            self._connections.router.cancel(read)
+            self._connections.core.cancel(read)
 
     def _sleep(self) -> Iterable[int] | None:
         """Block until a response arrives, a message is posted or a timer expires.
@@ -348,7 +348,7 @@ class ClerkActor:
             self._pending.pop(call, None)
 
     def _fail_pending(self, reason: ErrorCode) -> None:
-        """End the calls of a router that has failed, and so cannot tell which ones it has sent."""
+        """End the calls of a core that has failed, and so cannot tell which ones it has sent."""
         for call in self._pending:
             is_read = isinstance(call.request, Request) and call.request.consistency is not None
             outcome = Failed(reason) if is_read else Unknown(reason)

@@ -13,7 +13,7 @@ from ...messages.errors import ErrorCode
 from ...version import __version__
 
 VERSION_REQUEST = encode(CountersRequest(0))
-"""Every version answers this. The router's requests never have the ID 0."""
+"""Every version answers this. The core's requests never have the ID 0."""
 
 
 def _describe(version: str, protocol: int) -> str:

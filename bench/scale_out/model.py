@@ -22,7 +22,7 @@ from ...actors.kvserver import TICK_MS as SERVER_TICK_MS
 from ...client import Request
 from ...config import Config
 from ...config.raft import raft_config
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.outcomes import NEVER, Ok
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
@@ -326,7 +326,7 @@ class Client:
         self._world = world
         self._number = number
         self._thread = Thread(self.core, self._turn)
-        self._router = Router(world.endpoints.values(), Random(number), 0)
+        self._clerk = ClerkCore(world.endpoints.values(), Random(number), 0)
 
     def start(self, task: Task) -> None:
         self.tasks += 1
@@ -337,7 +337,7 @@ class Client:
         self._world.send(self._thread, self._on_reply, endpoint, frame)
 
     def _on_reply(self, endpoint: str, frame: bytes) -> None:
-        self._router.on_reply(endpoint, client_codec.decode_reply(frame), self._world.now_s())
+        self._clerk.on_reply(endpoint, client_codec.decode_reply(frame), self._world.now_s())
 
     def _resume(self, task: Task, result: object) -> None:
         try:
@@ -345,12 +345,12 @@ class Client:
         except StopIteration:
             self.tasks -= 1
             return
-        self._router.submit((task, request), request, now=0, timeout_s=NEVER)
+        self._clerk.submit((task, request), request, now=0, timeout_s=NEVER)
 
     def _turn(self) -> None:
         world = self._world
         self._thread.handle_messages()
-        completed = self._router.take_completed()
+        completed = self._clerk.take_completed()
         while True:
             for (task, request), outcome in completed:
                 if isinstance(outcome, Ok):
@@ -359,12 +359,12 @@ class Client:
                     self._resume(task, None)
                 else:
                     raise SystemFailed(f"{request} ended with {outcome}")
-            messages, completed = self._router.turn(world.now_s())
+            messages, completed = self._clerk.turn(world.now_s())
             for endpoint, message in messages:
                 world.nodes[endpoint].send_request(self._number, client_codec.encode(message))
             if not completed:
                 break
-        due_s = self._router.due(world.now_s())
+        due_s = self._clerk.due(world.now_s())
         if due_s != NEVER:
             self._thread.sleep_until(int(due_s * 1e6) + 1)
 

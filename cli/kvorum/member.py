@@ -129,7 +129,7 @@ def add(changes: MemberChanges, name: str, *, learner: bool, zone: str | None) -
 def remove(changes: MemberChanges, name: str) -> ChangeResult:
     """Remove a node from the cluster.
 
-    NODE is a name or an ID. Its data directory is not deleted. If it hosts replicas of sharded
+    NODE is a name or an ID. Its data directory is not deleted. If it holds replicas of sharded
     spaces, they are first moved to other nodes.
     """
     return changes.remove(name)

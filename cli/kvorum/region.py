@@ -248,7 +248,7 @@ def move(cluster: Regions, region_id: int, source: str, target: str, timeout: fl
     if not nodes & {old, new}:
         raise ConfigError(f"{source} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(regions, info)
-    _check_can_host(regions, new)
+    _check_can_hold(regions, new)
     if new not in nodes:
         _check_has_room(cluster.clerk, regions, info, new)
     with cluster.spinner(f"Moving region {region_id} to {target}", region_id):
@@ -274,7 +274,7 @@ def transfer(cluster: Regions, region_id: int, name: str, timeout: float | None)
     if all(peer.node != node for peer in info.peers):
         raise ConfigError(f"{name} has no replica of region {region_id}: {_where(regions, info)}")
     _check_has_quorum(regions, info)
-    _check_can_host(regions, node)
+    _check_can_hold(regions, node)
     with spinner(f"Transferring region {region_id} to {name}"):
         cluster.clerk.admin.transfer_region(region_id, node, timeout=timeout)
     report(f"{name} leads region {region_id}", region=region_id)
@@ -347,7 +347,7 @@ def _check_has_quorum(regions: RegionMap, info: RegionInfo) -> None:
         raise OperationError(f"region {info.id} has no quorum: {LOST_QUORUM_ADVICE}")
 
 
-def _check_can_host(regions: RegionMap, node: int) -> None:
+def _check_can_hold(regions: RegionMap, node: int) -> None:
     if node in regions.members.draining:
         raise ConfigError(f"{regions.name(node)} is being removed: choose another node")
     if node in regions.silent:

@@ -36,7 +36,7 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
     """Yield the warnings about regions for `kvorum status`.
 
     There is one line for each kind of problem, such as a lost quorum, and one for each node that is
-    being removed but still hosts regions.
+    being removed but still holds regions.
     """
     if regions.error:
         yield Text(f"the regions are unknown: {regions.error}", "yellow")
@@ -58,23 +58,23 @@ def warnings(regions: RegionMap) -> Iterator[Text]:
             line = f"{name_regions(affected)}: {problem}" + (f"; {advice}" if advice else "")
             yield Text(line, "yellow" if affected[0].leader else "red")
     for node in sorted(regions.members.draining):
-        if hosted := regions.hosted_by(node):
-            line = f"{regions.name(node)} is being removed, and still has {name_regions(hosted)}"
+        if held := regions.held_by(node):
+            line = f"{regions.name(node)} is being removed, and still has {name_regions(held)}"
             yield Text(line, "yellow")
 
 
 def node_fields(regions: RegionMap, node: int) -> dict[str, int | None]:
-    """Return a node's JSON fields: how many regions it hosts and leads, and the bytes it hosts."""
-    hosted = [
+    """Return a node's JSON fields: how many regions it holds and leads, and the bytes it holds."""
+    held = [
         each
         for each in regions.regions
         if each.is_serving
         if any(peer.node == node and not regions.is_lost(peer) for peer in each.peers)
     ]
     fields = {
-        "regions": len(hosted),
-        "leaders": sum(region.leader == node for region in hosted),
-        "region_bytes": sum(region.size for region in hosted),
+        "regions": len(held),
+        "leaders": sum(region.leader == node for region in held),
+        "region_bytes": sum(region.size for region in held),
     }
     return {name: None if regions.error else value for name, value in fields.items()}
 

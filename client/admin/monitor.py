@@ -194,7 +194,7 @@ class ClusterStatus(NamedTuple):
 
     @property
     def draining(self) -> set[int]:
-        """The IDs of the nodes that are being removed, but still host regions."""
+        """The IDs of the nodes that are being removed, but still hold regions."""
         return draining_nodes(self.statuses.values())
 
     @property

@@ -29,7 +29,7 @@ def read_statuses(
 ) -> ClientSteps[dict[str, Status | None]]:
     transport = yield from current_transport()
     if endpoints is None:
-        endpoints = transport.router.endpoints if transport.router else transport.target.endpoints
+        endpoints = transport.core.endpoints if transport.core else transport.target.endpoints
     statuses: dict[str, Status | None] = {}
     results = yield from ask_all(endpoints, wire.StatusRequest, timeout)
     for endpoint, result in results.items():
@@ -111,7 +111,7 @@ def _log_in(endpoint: str, timeout: Duration) -> ClientSteps[None]:
     if credentials := transport.target.credentials:
         if not credentials.secret:
             yield from call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
-        secret = credentials.secret or (transport.router and transport.router.secret)
+        secret = credentials.secret or (transport.core and transport.core.secret)
         if secret:
             login = partial(wire.Login, user=credentials.user, secret=secret.hex())
             yield from ask(endpoint, login, timeout)
@@ -160,7 +160,7 @@ def read_peers(
 
 
 def peer_reports(nodes: set[int]) -> ClientSteps[dict[int, PeerReport]]:
-    """Fetch the status of every region replica (peer) hosted on `nodes`, keyed by peer ID."""
+    """Fetch the status of every region replica (peer) held on `nodes`, keyed by peer ID."""
     members = (yield from known_members()) if nodes else []
     endpoints = [each.client for each in members if each.node in nodes and each.client]
     responses = yield from ask_all(endpoints, wire.PeersRequest, None)
@@ -227,9 +227,9 @@ def _resolve(node: Node, timeout: Duration | None) -> ClientSteps[str]:
 
 
 def _current_server() -> ClientSteps[str]:
-    router = (yield from current_transport()).router
-    assert router is not None
-    return router.session().endpoint
+    core = (yield from current_transport()).core
+    assert core is not None
+    return core.session().endpoint
 
 
 def _peer_reports(response: wire.PeerList) -> list[PeerReport]:

@@ -31,7 +31,7 @@ class PeerInfo(NamedTuple):
     """One replica of a region.
 
     Attributes:
-        node: The ID of the node that hosts it.
+        node: The ID of the node that holds it.
         state: Its role or condition, such as "voter". It is "down" if the node did not respond, or
             is not running this replica.
         term: Its Raft term.

@@ -65,7 +65,7 @@ def status_fields(status: Status | None) -> dict[str, object]:
 
 
 def draining_nodes(statuses: Iterable[Status]) -> set[int]:
-    """Return the IDs of the nodes that are being removed but still host region replicas.
+    """Return the IDs of the nodes that are being removed but still hold region replicas.
 
     The answer is taken from the status with the highest applied index.
     """

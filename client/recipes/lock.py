@@ -186,8 +186,8 @@ class AsyncLock(BaseLock[AsyncLease]):
         """Join the queue of waiters with a new lease, and return the result of `_enqueue`."""
         link = self._clerk._link  # noqa: SLF001 - not for applications
         space = self._clerk.target.space
-        router = link.transport.router
-        if space and not (router and router.shards.tables.has_used(space)):
+        core = link.transport.core
+        if space and not (core and core.shards.tables.has_used(space)):
             # This reveals whether the space is sharded.
             await self._clerk.call(patience.limit(op.contains(place.key)))
         terms = Terms.starting_now(self._ttl, None)

@@ -188,7 +188,7 @@ class MemberChanges:
         node_id = self._node_id(name)
         node = self._snapshot.addresses.get(node_id)
         self._submit(remove_member(node_id, force=self._force), node_id, name, _REMOVAL_RISK)
-        if obstacle := self._wait_for_regions(name, lambda regions: regions.hosted_by(node_id)):
+        if obstacle := self._wait_for_regions(name, lambda regions: regions.held_by(node_id)):
             message = f"{name} will be removed once it has no regions, but {obstacle}"
             return ChangeResult(message, node, done=False)
         for snapshot in self._monitor.poll_for(REMOVAL_TIMEOUT_S):

@@ -37,7 +37,7 @@ def region_stop_risk(regions: RegionMap, node_id: int, name: str) -> str:
     """Return a warning if stopping this node would cost a region its quorum, or ""."""
     if regions.error:
         return _unknown_regions(regions.error)
-    if regions.hosted_by(node_id) and node_id in regions.members.active - regions.reporting:
+    if regions.held_by(node_id) and node_id in regions.members.active - regions.reporting:
         return _unknown_regions(f"{name} did not list its replicas")
     others = regions.members.active - {node_id}
     affected = [

@@ -32,7 +32,7 @@ class RegionPlan(NamedTuple):
     Attributes:
         kept: The regions that have an intact replica on that node.
         deferred: The regions in `kept` that must be recovered later. Each recovery temporarily
-            needs a second replica on the node, which already hosts as many as it may.
+            needs a second replica on the node, which already holds as many as it may.
         lost: The other regions. They stay in the cluster's list of regions, so that their keys are
             reported as unavailable instead of missing.
         peers: The `(region ID, peer ID)` of each replica to copy.

@@ -121,7 +121,7 @@ class RegionMap(NamedTuple):
             )
         return info
 
-    def hosted_by(self, node: int) -> list[RegionInfo]:
+    def held_by(self, node: int) -> list[RegionInfo]:
         """Return the regions, in any state, that have a peer on a node."""
         return [each for each in self.regions if any(peer.node == node for peer in each.peers)]
 

@@ -1,5 +1,5 @@
 """The sans-IO logic of the Clerk actor: request builders, routing, retries and watches.
 
-Read router.py first, and then session.py. The table in selector.py says where a request goes, and
+Read core.py first, and then session.py. The table in selector.py says where a request goes, and
 when it is retried. Skip sharded/ unless you work on sharded spaces.
 """

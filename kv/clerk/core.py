@@ -1,11 +1,11 @@
 """Validates a client's calls, and routes each to the region (Raft group) that serves it.
 
     submit ──> write, read ──────────────────────────> send_write, send_read ──> RegionSession
-       │            └── in a named space: ShardRouter ──┘
+       │            └── in a named space: ShardedCalls ──┘
        └─────> request, for one node ──────────────────────────────────────────> NodeCalls
 
 Each call has a *token*, which comes back with its outcome. A layer that has more to do with an
-outcome wraps the token on the way down: the `ShardRouter` in a `RoutedCall`, and this router in a
+outcome wraps the token on the way down: `ShardedCalls` in a `RoutedCall`, and this module in a
 `FollowedCall`. `take_completed` hands each outcome to the layer that owns its outermost token.
 """
 
@@ -45,7 +45,7 @@ from .op.values import to_seconds
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token
 from .reads import ReadCall
 from .session import Observer, Outgoing, RegionSession, SharedState
-from .sharded.calls import ROUTED_TOKENS, ShardRouter
+from .sharded.calls import ROUTED_TOKENS, ShardedCalls
 from .sharded.routes import RoutedCall
 from .sharded.shard_keys import named_space
 from .sharded.two_phase_commit import Send
@@ -85,7 +85,7 @@ _SYSTEM = SessionKey(SYSTEM_REGION)
 _cached_key = lru_cache(maxsize=4_096)(SessionKey)  # faster than calling the class for each call
 
 
-class Router:
+class ClerkCore:
     """Tracks a client's pending calls and decides which messages to send to which server.
 
     It does no I/O and reads no clock. The caller submits calls, passes in responses and the
@@ -117,7 +117,7 @@ class Router:
         self._random = random
         self._now = now
         self._completed: list[Completion] = []
-        self.shards = ShardRouter(self, random)
+        self.shards = ShardedCalls(self, random)
         self._members_listed_at = -NEVER
         self._shared = SharedState(
             Authenticator(credentials, forwarding),
@@ -466,7 +466,7 @@ class Router:
             return token, outcome
         self.shards.on_completed(token, outcome, self._now)
         is_final = type(token) is RoutedCall and isinstance(outcome, Ok)
-        if not is_final:  # the shard router may have sent another request
+        if not is_final:  # `ShardedCalls` may have sent another request
             self._has_unsent_follow_ups = True
         return None
 

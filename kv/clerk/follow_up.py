@@ -58,7 +58,7 @@ class PartialRequest(Request[Any]):
 
 
 class PartialCall(Struct):
-    """Wraps the token of a `PartialRequest`, so that the router does not follow it up."""
+    """Wraps the token of a `PartialRequest`, so that the core does not follow it up."""
 
     token: Token
 

@@ -20,8 +20,8 @@ class Reaction(Enum):
     FAIL_OR_SPLIT = auto()  # the same for a write, but send reads again in smaller batches
     FAIL_REQUEST = auto()  # fail all calls in the request
     FAIL_ALL = auto()  # fail all pending calls, because every server would respond alike
-    REROUTE_WRITES = auto()  # hand the writes that have no session back to the shard router
-    REROUTE_ALL = auto()  # hand all calls back to the shard router
+    REROUTE_WRITES = auto()  # hand the writes that have no session back to `ShardedCalls`
+    REROUTE_ALL = auto()  # hand all calls back to `ShardedCalls`
 
 
 class Rule(NamedTuple):

@@ -16,7 +16,7 @@ The server is silent, and another one
   knows no leader                         Switch to the other one     not responding
 The server's Welcome names a new leader   Switch to that leader       not the leader
 It redirects a request (reactions.py)     Switch to that leader       not the leader
-It does not host the region               Switch to the named server  the region is not on this node
+It does not hold the region               Switch to the named server  the region is not on this node
 A read's revision goes backwards          Switch to the next server   stale response
 It demands a login                        Start over at this server   login required
 It refuses to check the login             Switch to the next server   logins are rate limited
@@ -240,11 +240,11 @@ class ServerSelector:
     def on_redirect(self, leader: str, now: float) -> Switch:
         return self._follow(Reason.NOT_LEADER, leader, now)
 
-    def on_region_missing(self, host: str, now: float, *, is_current: bool) -> Switch | None:
-        """Handle a server that does not have the region, and may know a `host` that does."""
+    def on_region_missing(self, hint: str, now: float, *, is_current: bool) -> Switch | None:
+        """Handle a server that does not have the region, and may name one that does in `hint`."""
         if is_current:
-            return self._follow(Reason.NO_REGION, host, now)
-        self._ask_again(now, host)
+            return self._follow(Reason.NO_REGION, hint, now)
+        self._ask_again(now, hint)
         return None
 
     def on_stale_response(self, endpoint: str, now: float) -> Switch | None:

@@ -1,4 +1,4 @@
-"""Pure functions that choose which nodes host each region's replicas, and which one leads.
+"""Pure functions that choose which nodes hold each region's replicas, and which one leads.
 
 One rule places replicas: spread them over zones, then over hosts, and then even out the sizes.
 """
@@ -33,7 +33,7 @@ class Crowding(NamedTuple):
 
 
 class StoreLoad(NamedTuple):
-    """A node that could host another region replica, with its current load and free disk space."""
+    """A node that could hold another region replica, with its current load and free disk space."""
 
     node: int
     location: Location

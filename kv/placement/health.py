@@ -61,6 +61,6 @@ class RegionHealth:
 def replica_goal(replicas: int, nodes: int) -> int:
     """Return how many voters a region should have, given its space's setting.
 
-    `nodes` is the number of members that are not being removed. Each can host one of its peers.
+    `nodes` is the number of members that are not being removed. Each can hold one of its peers.
     """
     return min(replicas, nodes)

@@ -1,6 +1,6 @@
 """Creates, copies and deletes this node's region replicas (peers) to match the catalog.
 
-The catalog is the replicated list of regions and the nodes that host them. A peer is in one of
+The catalog is the replicated list of regions and the nodes that hold them. A peer is in one of
 these phases:
 
     CREATING   its data is being created: empty, or copied from the regions that it replaces
@@ -70,7 +70,7 @@ def _no_state(peer: int) -> DurableState:
 
 
 class StoreSetup(NamedTuple):
-    """What a server needs to host the regions of sharded spaces."""
+    """What a server needs to hold the regions of sharded spaces."""
 
     open_state: Callable[[int], DurableState] = _no_state  # by peer, after StateCreated
     free_bytes: Callable[[], int] = int

@@ -168,7 +168,7 @@ class Placement:
         """Return `(error code, address to try)` for a request to a region that this node lacks.
 
         The code is REGION_GONE if the region no longer exists. Otherwise it is REGION_NOT_FOUND,
-        and the address is that of a node that hosts the region, or "" if none is known.
+        and the address is that of a node that holds the region, or "" if none is known.
         """
         catalog, node = self.catalog, node_of(self._system.replica.server_id)
         record = catalog.regions.get(region)

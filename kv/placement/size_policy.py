@@ -207,7 +207,7 @@ def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> 
         return Wait.REPAIR_RUNNING
     if not capacity.can_copy(targets, copies_max):
         return Wait.OTHER_COPIES
-    if not all(_can_host_merged_peer(view, capacity, node) for node in targets):
+    if not all(_can_hold_merged_peer(view, capacity, node) for node in targets):
         return Wait.TOO_MANY_PEERS
     if sources == targets:
         capacity.add_copy(targets)
@@ -221,7 +221,7 @@ def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> 
     return MovePeer(moving.id, moving.record.generation, source, target)
 
 
-def _can_host_merged_peer(view: View, capacity: Capacity, node: int) -> bool:
+def _can_hold_merged_peer(view: View, capacity: Capacity, node: int) -> bool:
     # A merge adds a peer until its parents are dropped, but a crowded store needs it most.
     sealed = sum(peer.node == node for region in view.sealed() for peer in region.peers)
     peers_max = STORE_PEERS_MAX if sealed < SEALED_PEERS_MAX else SPLIT_PEERS_MAX

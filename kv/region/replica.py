@@ -112,7 +112,7 @@ def load_machine(factory: MachineFactory, state: DurableState, base: Snapshot) -
 
 
 class RegionSetup(NamedTuple):
-    """The stored state and the settings that a server needs to host a region (a Raft group)."""
+    """The stored state and the settings that a server needs to hold a region (a Raft group)."""
 
     id: int
     server_id: int  # this node's Raft ID in the region

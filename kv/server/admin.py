@@ -39,7 +39,7 @@ from ..region.region import Region
 from ..region.shared import Host
 from ..region.watches import RANGES_MAX
 from ..shares import is_within_share
-from .metrics import SAMPLE_MS, HostProbe, OperationTotals, SampleHistory, ServerMetrics
+from .metrics import SAMPLE_MS, OperationTotals, ProcessProbe, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
 JOINING_NO_LEADER = "the node does not vote yet, and has found no leader to catch up from"
@@ -124,7 +124,7 @@ class AdminService:
         endpoints: dict[int, str],
         regions: Mapping[int, Region],
         metrics: ServerMetrics,
-        probe: HostProbe,
+        probe: ProcessProbe,
         placement: Placement,
     ) -> None:
         self._info = info
@@ -151,7 +151,7 @@ class AdminService:
     def on_request(self, client: bytes, request: AdminRequest) -> None:
         """Answer an administrative request, or queue it to be answered later.
 
-        The caller must have checked that this node hosts the request's region.
+        The caller must have checked that this node holds the request's region.
         """
         if isinstance(request, Hello):
             self._welcome(client, request)

@@ -19,7 +19,7 @@ SAMPLES_MAX = 600
 """A node keeps ten minutes of samples, so that an operator can look back after an incident."""
 
 
-class HostProbe(NamedTuple):
+class ProcessProbe(NamedTuple):
     """Callbacks that report process metrics, such as memory and disk usage."""
 
     counters: Callable[[], CounterList] = tuple

@@ -95,7 +95,7 @@ from .admin import AdminRequest, AdminService, NodeInfo
 from .admission import Admission
 from .defragment import DefragmentService
 from .flush import FlushLimits, FlushPolicy
-from .metrics import HostProbe, ServerMetrics
+from .metrics import ProcessProbe, ServerMetrics
 
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
@@ -109,7 +109,7 @@ class Server:
         info: The node's identity.
         limits: The limits on client requests and history.
         flush_limits: When to flush the memtables.
-        regions: The regions to host. They must include the system region.
+        regions: The regions to run. They must include the system region.
         now_s: The current time on the clock that is passed to `tick`.
         probe: Reports process metrics, such as memory and disk usage.
         store: The storage for the regions of sharded spaces.
@@ -129,7 +129,7 @@ class Server:
         flush_limits: FlushLimits,
         regions: Iterable[RegionSetup],
         now_s: float,
-        probe: HostProbe | None = None,
+        probe: ProcessProbe | None = None,
         store: StoreSetup | None = None,
         wall_clock: Callable[[], float] = float,
     ) -> None:
@@ -190,7 +190,7 @@ class Server:
         for setup in others:
             self.placement.peers.run(setup)
         self._flush_policy.on_system_loaded(self.system)
-        probe, placement = probe or HostProbe(), self.placement
+        probe, placement = probe or ProcessProbe(), self.placement
         self._admin = AdminService(
             info, host, endpoints, self.regions, self.metrics, probe, placement
         )

@@ -99,13 +99,13 @@ class MemberEditor:
         """
         is_voter = node in self._servers
         records = (each for each in self.catalog.regions.regions.values() if each.state in SERVING)
-        hosted = [each for each in records if any(peer.node == node for peer in each.peers)]
-        if keeps_data and not (is_voter or hosted):
+        held = [each for each in records if any(peer.node == node for peer in each.peers)]
+        if keeps_data and not (is_voter or held):
             return
         if is_voter and not force:
             self._check_quorum(len(self._healthy - {node}), self._voter_count)
         if not (force or (keeps_data and self._is_down(node))):
-            for record in hosted:
+            for record in held:
                 for voters in self._voter_sets(record):
                     self._check_region(record.id, voters, node)
         reserved = dict.fromkeys(self._ids_of(node), self._now_ms + OUTAGE_MS)

@@ -1,4 +1,4 @@
-"""Simulated clerks, which make random calls through the production `Router`.
+"""Simulated clerks, which make random calls through the production `ClerkCore`.
 
 A restarted clerk has lost all its state, but its earlier calls may still take effect.
 """
@@ -292,7 +292,7 @@ class SimulatedClerk(ClientProcess):
     @property
     def session(self) -> int:
         """The client's session ID, or 0 if it has none."""
-        return self._router.session().id
+        return self._core.session().id
 
     def call_random(
         self, command_type: type[Command], key: bytes, consistency: int = LINEARIZABLE
@@ -310,9 +310,9 @@ class SimulatedClerk(ClientProcess):
         self._timeline.note(0, "calls:", call)
         deadline = self._deadline()
         if call.is_read:
-            self._router.read(consistency, ReadCall(call, call.operation, deadline))
+            self._core.read(consistency, ReadCall(call, call.operation, deadline))
         else:
-            self._router.write(call, call.operation, deadline)
+            self._core.write(call, call.operation, deadline)
         self._wake()
         return call
 
@@ -321,13 +321,13 @@ class SimulatedClerk(ClientProcess):
         deadline = self._deadline()
         operation = encode_operation(Renew((lease,)))
         call = ReadCall(self._calls.begin_renewal(lease), operation, deadline)
-        self._router.read(RENEW, call)
+        self._core.read(RENEW, call)
         self._wake()
 
     def watch(self, call: WatchCall, on_outcome: Callable[[Outcome], None]) -> ReadCall:
         """Submit a call of a watch, without a timeout."""
         read = ReadCall(on_outcome, encode_operation(call.request.command), NEVER, 0, call.stream)
-        self._router.read(call.request.consistency or LINEARIZABLE, read)
+        self._core.read(call.request.consistency or LINEARIZABLE, read)
         self._wake()
         return read
 

@@ -1,11 +1,11 @@
-"""A simulated client process, which connects the production `Router` to the simulated network."""
+"""A simulated client process, which connects the real `ClerkCore` to the simulated network."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from math import ceil
 from random import Random
 
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Outcome, Token
 from ...kv.clerk.reads import ReadCall
@@ -25,7 +25,7 @@ class ClientProcess(ABC):
     The client gets a new name on each restart, so that responses to the old process are ignored.
     """
 
-    router_type = Router
+    core_type = ClerkCore
     timeouts_s: tuple[float, ...] = ()  # overrides those of the run's plan
     extra_timeout_units = 0
 
@@ -47,7 +47,7 @@ class ClientProcess(ABC):
 
     def restart(self, *, gracefully: bool) -> None:
         """Restart the client process. If `gracefully` is set, it shuts down cleanly first."""
-        for completion in self._router.close() if gracefully else ():
+        for completion in self._core.close() if gracefully else ():
             self._complete(*completion)
         self._on_exit()
         self._start()
@@ -72,12 +72,12 @@ class ClientProcess(ABC):
 
     def cancel(self, call: ReadCall) -> None:
         """Cancel a watch."""
-        self._router.cancel(call)
+        self._core.cancel(call)
         self._wake()
 
     def resume_watch(self, call: ReadCall) -> None:
         """Give a watch more credit."""
-        self._router.resume(call)
+        self._core.resume(call)
         self._wake()
 
     def on_frame(self, name: str, node: int, frame: bytes) -> None:
@@ -86,14 +86,14 @@ class ClientProcess(ABC):
             reply = decode_reply(frame)
             self._timeline.note(0, f"{name} <- S{node}", reply)
             self._check_reply(reply)
-            self._router.on_reply(self._endpoints[node], reply, self._now())
+            self._core.on_reply(self._endpoints[node], reply, self._now())
             self._wake()
 
     def on_unreachable(self, name: str, node: int) -> None:
         """Handle a failed connection to a node."""
         if name == self.name:
             self._on_connection_lost()
-            self._router.on_unreachable(self._endpoints[node], self._now())
+            self._core.on_unreachable(self._endpoints[node], self._now())
             self._wake()
 
     @abstractmethod
@@ -118,7 +118,7 @@ class ClientProcess(ABC):
         self._runs += 1
         self.name = f"C{self.number}.{self._runs}"
         random, addresses = Random(self._timeline.random.getrandbits(32)), self._endpoints.values()
-        self._router = self.router_type(
+        self._core = self.core_type(
             addresses, random, self._now(), self._credentials, watch_check_s=WATCH_CHECK_S
         )
 
@@ -143,7 +143,7 @@ class ClientProcess(ABC):
         self._is_turn_due = False
         if self._is_paused:
             return
-        requests, completions = self._router.turn(self._now())
+        requests, completions = self._core.turn(self._now())
         for endpoint, request in requests:
             node = self._nodes[endpoint]
             self._timeline.note(0, f"{self.name} -> S{node}", request)
@@ -152,7 +152,7 @@ class ClientProcess(ABC):
         for completion in completions:
             self._complete(*completion)
         self._timer_number += 1
-        due = self._router.due(self._now())
+        due = self._core.due(self._now())
         if due != NEVER:
             units = max(1, ceil((due - self._now()) * UNITS_PER_S))
             self._timeline.after(units, self._on_timer, self._timer_number)

@@ -1,11 +1,11 @@
-"""Simulated clerks, which make random calls to the sharded space through the real `Router`."""
+"""Simulated clerks, which make random calls to the sharded space through the real `ClerkCore`."""
 
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple
 
 from ...kv.clerk import op
-from ...kv.clerk.core import Router
+from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.login import Credentials
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
@@ -54,8 +54,8 @@ class _Token(NamedTuple):
     on_outcome: Callable[[Outcome], None] | None
 
 
-class _TracingRouter(Router):
-    """A `Router` that tells the checker which client call each write to a region belongs to."""
+class _TracingCore(ClerkCore):
+    """A `ClerkCore` that tells the checker which client call each write to a region belongs to."""
 
     calls: ShardCalls
 
@@ -80,7 +80,7 @@ class _TracingRouter(Router):
 class ShardClerk(ClientProcess):
     """A simulated client of the sharded space. The outcome of each of its calls is checked."""
 
-    router_type = _TracingRouter
+    core_type = _TracingCore
     stall_chance = 0.0  # of stopping for a while, or crashing, between the phases of a transaction
 
     def __init__(
@@ -96,7 +96,7 @@ class ShardClerk(ClientProcess):
         token = self._begin(command, None)
         assert is_write(token.call.operation)
         token.call.is_write = True
-        self._router.write(token, token.call.operation, self._deadline())
+        self._core.write(token, token.call.operation, self._deadline())
         return token.call
 
     def write(self, request: op.Request[Any]) -> ShardCall:
@@ -163,7 +163,7 @@ class ShardClerk(ClientProcess):
         token = self._begin(op.in_space(SPACE, request).command, on_outcome)
         self._calls.pending.remove(token.call)  # it may wait forever
         read = ReadCall(token, token.call.operation, NEVER, 0, stream)
-        self._router.read(request.consistency or LINEARIZABLE, read)
+        self._core.read(request.consistency or LINEARIZABLE, read)
         return read
 
     def _read(self, request: op.Request[Any], on_result: Callable[[Any], None]) -> ShardCall:
@@ -173,7 +173,7 @@ class ShardClerk(ClientProcess):
 
         token = self._begin(op.in_space(SPACE, request).command, on_outcome)
         read = ReadCall(token, token.call.operation, self._deadline())
-        self._router.read(request.consistency or LINEARIZABLE, read)
+        self._core.read(request.consistency or LINEARIZABLE, read)
         return token.call
 
     def _begin(self, command: Command, on_outcome: Callable[[Outcome], None] | None) -> _Token:
@@ -184,8 +184,8 @@ class ShardClerk(ClientProcess):
 
     def _start(self) -> None:
         super()._start()
-        assert isinstance(self._router, _TracingRouter)
-        self._router.calls = self._calls
+        assert isinstance(self._core, _TracingCore)
+        self._core.calls = self._calls
 
     def _on_exit(self) -> None:
         self._calls.abandon(self.name)

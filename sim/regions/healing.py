@@ -201,7 +201,7 @@ class RegionHealing:
         for peer in peers:
             if peer and peer.raft.role is LEADER:
                 voters = peer.raft.membership.voters
-                silent_voters = peer.senders.silent() & set(voters)
+                silent_voters = peer.member_tracker.silent() & set(voters)
                 if 2 * len(silent_voters) < len(voters):
                     return True
         return False

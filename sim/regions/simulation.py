@@ -40,7 +40,7 @@ OPERATOR_CLERK, WATCH_CLERK = 8, 9
 
 
 class RegionSimulation:
-    """Simulates nodes that host a sharded space, with clients, an operator and fault injection.
+    """Simulates nodes that hold a sharded space, with clients, an operator and fault injection.
 
     With `liveness`, the run ends with lasting faults instead of healing.
     """

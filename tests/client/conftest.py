@@ -10,7 +10,7 @@ import pytest
 from kvorum import AsyncClerk, Clerk, Cluster, Credentials
 from kvorum.actors.clerk.aio import AsyncRunner
 from kvorum.actors.clerk.threaded import ClerkActor
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.messages.access import operator_secret
 from kvorum.messages.client import BatchResult, WriteRequest, WriteResponse
 from kvorum.net.keys import read_key
@@ -30,10 +30,10 @@ def clerk(cluster: Cluster):
         yield instance
 
 
-def results_kept(router: Router) -> tuple[BatchResult, ...]:
+def results_kept(core: ClerkCore) -> tuple[BatchResult, ...]:
     """Return the unacknowledged results that the node keeps for this client."""
-    session = router.session().id
-    with RawClerk(router.endpoints[0]) as raw:
+    session = core.session().id
+    with RawClerk(core.endpoints[0]) as raw:
         response = raw.call(
             WriteRequest(session, first_sequence=1, acknowledged_below=1, operations=())
         )

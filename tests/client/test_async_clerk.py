@@ -210,7 +210,7 @@ async def test_a_closed_clerk_opens_no_connection(cluster):
     clerk, other = (AsyncClerk(cluster.endpoints, timeout=30) for _ in range(2))
     await asyncio.gather(clerk.delete("k"), other.delete("k"))
     runner = async_runner_of(clerk)
-    runner.router.session()._writer.acknowledge_at = 0  # an acknowledgement is due
+    runner.core.session()._writer.acknowledge_at = 0  # an acknowledgement is due
     runner._batcher.schedule(runner)
     clerk.close()
     await other.get("k")
@@ -224,7 +224,7 @@ async def test_a_closed_clerk_opens_no_connection(cluster):
 async def test_an_idle_clerk_acknowledges_its_results(cluster):
     async with AsyncClerk(cluster.endpoints, timeout=30) as clerk:
         await clerk.put("idle", "v")
-        await asyncio.to_thread(until, lambda: results_kept(async_runner_of(clerk).router) == ())
+        await asyncio.to_thread(until, lambda: results_kept(async_runner_of(clerk).core) == ())
         assert async_runner_of(clerk).connections.due() == float("inf")
 
 
@@ -242,7 +242,7 @@ def test_one_clerk_and_its_session_serve_successive_event_loops(cluster):
     async def increment() -> tuple[int, int]:
         count = await clerk.increment("loops")
         clerk.submit(op.get("loops"))  # left pending at the end
-        return count, async_runner_of(clerk).router.session().id
+        return count, async_runner_of(clerk).core.session().id
 
     counts, sessions = zip(*(asyncio.run(increment()) for _ in range(3)), strict=True)
     clerk.close()
@@ -269,7 +269,7 @@ def test_a_forked_child_gets_its_own_session(cluster):
 
     async def write() -> int:
         await clerk.increment("async fork")
-        return async_runner_of(clerk).router.session().id
+        return async_runner_of(clerk).core.session().id
 
     session = asyncio.run(write())
 

@@ -247,7 +247,7 @@ def test_after_a_bug_in_its_thread_the_next_call_starts_a_new_one(clerk, monkeyp
     for call, error in (clerk.increment, OutcomeUnknown), (clerk.get, InternalError):
         connections = actor_of(clerk)._connections
         for method in "read", "write":
-            monkeypatch.setattr(connections.router, method, lambda *_: 1 / 0)
+            monkeypatch.setattr(connections.core, method, lambda *_: 1 / 0)
         with pytest.raises(error, match="the clerk's thread hit a bug"):
             call("bug")
         assert clerk.put("bug", "1") and not connections.descriptors
@@ -393,18 +393,18 @@ def test_a_forked_child_gets_its_own_session_and_leaves_the_parents_leases_alone
     clerk.put("forked/parent", "alive", lease=lease)
     next(watch)
     assert watch.poll(0) is None  # its waiting read is in flight during the fork
-    session = actor_of(clerk)._connections.router.session().id
+    session = actor_of(clerk)._connections.core.session().id
 
     def child() -> None:
         with clerk, lease, clerk.lease(30) as own:
             clerk.put("forked/child", "1", lease=own)
             assert next(watch).key == b"forked/child"
-            assert actor_of(clerk)._connections.router.session().id not in (0, session)
+            assert actor_of(clerk)._connections.core.session().id not in (0, session)
             assert lease.is_lost and not own.is_lost
 
     assert run_in_fork(child) == 0
     assert clerk.get("forked/parent") == b"alive" and not lease.is_lost
-    assert lease.revoke() and actor_of(clerk)._connections.router.session().id == session
+    assert lease.revoke() and actor_of(clerk)._connections.core.session().id == session
     watch.close()
 
 
@@ -432,7 +432,7 @@ def test_an_idle_clerk_acknowledges_its_results(clerk):
     clerk.put("idle", "v")
     connections = actor_of(clerk)._connections
 
-    until(lambda: results_kept(connections.router) == ())
+    until(lambda: results_kept(connections.core) == ())
 
     until(lambda: connections.due() == float("inf"))
 

@@ -43,7 +43,7 @@ def test_a_process_may_have_a_thousand_clerks():
     connected: list[int] = []
     clerks = [Connections(Target([NO_SERVER], None), connected.append, id) for _ in range(CLERKS)]
     for clerk in clerks:
-        clerk.router.read(LINEARIZABLE, ReadCall(None, get, float("inf")))
+        clerk.core.read(LINEARIZABLE, ReadCall(None, get, float("inf")))
         clerk.step()
         clerk.flush()
     for clerk in clerks:
@@ -100,7 +100,7 @@ def test_running_out_of_file_descriptors_is_reported_at_once():
 def test_a_connection_that_drops_right_after_connecting_counts_as_unreachable(monkeypatch):
     connections = Connections(Target([NO_SERVER]), lambda _: None, lambda _: None, diagnose=False)
     unreachable = []
-    monkeypatch.setattr(connections.router, "on_unreachable", lambda to, _: unreachable.append(to))
+    monkeypatch.setattr(connections.core, "on_unreachable", lambda to, _: unreachable.append(to))
     try:
         connections._send(NO_SERVER, b"buffered until the socket connects")
         (connection,) = connections._by_endpoint.values()

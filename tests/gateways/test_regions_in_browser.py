@@ -36,8 +36,8 @@ def cluster(tmp_path_factory):
             orders = clerk.space("orders")
             orders.put("ada/plan", "solo", timeout=TIMEOUT_S)
             (region,) = clerk.admin.regions()
-            if 1 not in hosts(region):  # it serves the page, so it cannot be the spare node
-                clerk.admin.move_region(region.id, hosts(region)[0], 1)
+            if 1 not in nodes_of(region):  # it serves the page, so it cannot be the spare node
+                clerk.admin.move_region(region.id, nodes_of(region)[0], 1)
             clerk.admin.split_region("orders", HOSTILE)
             orders.batch([op.put("ada/plan", "team"), *[op.put("zoe/plan", "solo")] * 20])
         yield cluster
@@ -82,7 +82,7 @@ def region_row(page, region):
     return page.locator(f'tr[data-region="{region}"]')
 
 
-def hosts(region):
+def nodes_of(region):
     return [peer.node for peer in region.peers]
 
 
@@ -96,9 +96,9 @@ def test_a_region_can_be_selected_and_left(clerk, page):
     row.click()
 
     expect(page.locator("#selected")).to_have_text(f"Region {region.id} of orders")
-    expect(page.locator(".row .name")).to_have_text([f"node{n}" for n in sorted(hosts(region))])
+    expect(page.locator(".row .name")).to_have_text([f"node{n}" for n in sorted(nodes_of(region))])
     expect(page.locator("#status")).to_contain_text("3 of 3 nodes are up")
-    clerk.admin.transfer_region(region.id, successor := min({*hosts(region)} - {region.leader}))
+    clerk.admin.transfer_region(region.id, successor := min({*nodes_of(region)} - {region.leader}))
     expect(page.locator(".events")).to_contain_text(f"node{successor} elected")
     # The election from before the region was selected must not be listed as a new one.
     first_term = max(peer.term for peer in region.peers)
@@ -143,8 +143,8 @@ def test_the_legend_has_the_colour_of_every_leader(page):
 def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
     """A paused node keeps the move from finishing at once."""
     region = clerk.admin.regions()[1]
-    (spare,) = {*NODES} - {*hosts(region)}
-    source = max(hosts(region))
+    (spare,) = {*NODES} - {*nodes_of(region)}
+    source = max(nodes_of(region))
     row = region_row(page, region.id)
     with paused(cluster, spare):
         clerk.call(op.Request(MovePeer(region.id, 0, source, spare), TIMEOUT_S))
@@ -164,8 +164,8 @@ def test_a_split_and_a_move_can_be_watched(cluster, clerk, page):
 @pytest.mark.exhaustive
 def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, clerk, page):
     regions = clerk.admin.regions()
-    first, second = [node for node in hosts(regions[0]) if node != 1][:2]
-    short = sum(first in hosts(region) for region in regions)
+    first, second = [node for node in nodes_of(regions[0]) if node != 1][:2]
+    short = sum(first in nodes_of(region) for region in regions)
 
     with paused(cluster, first):
         line = f"ok\nregions: {len(regions)}, without a leader: 0, short of replicas: {short}\n"

@@ -101,7 +101,7 @@ def values_of(store: Keyspace) -> dict[bytes, bytes]:
 def make_server(
     state, limits=LIMITS, committed=0, info=NODE_INFO, flush_limits=FLUSH_LIMITS, probe=None
 ) -> Server:
-    """Create a server that hosts the system region of a three-node cluster."""
+    """Create a server that holds the system region of a three-node cluster."""
     system = system_region(state, info.server_id)._replace(commit_index=committed)
     return Server(info, limits, flush_limits, [system], now_s=0, probe=probe)
 

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from kvorum.client.errors import make_error
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.clerk.outcomes import NEVER, Ok, Outcome
 from kvorum.kv.clerk.reads import ReadCall
@@ -41,7 +41,7 @@ class Call:
     """A submitted request, and its outcome once it has one."""
 
     request: Request[Any]
-    router: Router
+    core: ClerkCore
     outcome: Outcome | None = None
     read: ReadCall | None = None
     stream: Stream | None = None
@@ -51,7 +51,7 @@ class Call:
         """The call's result as a client would return it. A failed call raises its error."""
         assert self.outcome is not None
         if not isinstance(self.outcome, Ok):
-            raise make_error(self.outcome, self.request.command, self.router.limits)
+            raise make_error(self.outcome, self.request.command, self.core.limits)
         return self.request.returns(*self.outcome)
 
 
@@ -68,31 +68,31 @@ class DirectCluster:
 
     def __init__(self, limits: Limits = SLICED_LIMITS, layout: Layout = TINY_LAYOUT) -> None:
         self.node = Node(limits=limits, disk=StateDisk(layout))
-        self.routers: dict[str, Router] = {}
+        self.cores: dict[str, ClerkCore] = {}
         self.log: list[Entry] = []
         self.requests: list[ClientRequest] = []
         self.turn_ms = 1
 
-    def router_of(self, client: str) -> Router:
-        if client not in self.routers:
-            self.routers[client] = Router([SERVER], Random(client), self.node.now_ms / 1000)
-        return self.routers[client]
+    def core_of(self, client: str) -> ClerkCore:
+        if client not in self.cores:
+            self.cores[client] = ClerkCore([SERVER], Random(client), self.node.now_ms / 1000)
+        return self.cores[client]
 
     def submit(
         self, request: Request[Any], client: str = "main", idle_timeout_s: float = 0
     ) -> Call:
         """Submit a request. It times out only after `idle_timeout_s` without progress, if given."""
-        router = self.router_of(client)
-        call, operation = Call(request, router), encode_command(request.command)
+        core = self.core_of(client)
+        call, operation = Call(request, core), encode_command(request.command)
         deadline = self.node.now_ms / 1000 + idle_timeout_s if idle_timeout_s else NEVER
         if request.consistency is None:
-            router.write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
+            core.write(call, operation, deadline, idle_timeout_s=idle_timeout_s)
         else:
             if request.consistency == WAIT:
                 assert isinstance(request.command, Changes)
                 call.stream = Stream(request.command.after)
             call.read = ReadCall(call, operation, deadline, idle_timeout_s, call.stream)
-            router.read(request.consistency, call.read)
+            core.read(request.consistency, call.read)
         return call
 
     def watch(self, request: Request[Any], client: str = "main") -> Call:
@@ -140,8 +140,8 @@ class DirectCluster:
         node = self.node
         node.now_ms += self.turn_ms
         now = node.now_ms / 1000
-        for name, router in self.routers.items():
-            messages, completed = router.turn(now)
+        for name, core in self.cores.items():
+            messages, completed = core.turn(now)
             for call, outcome in completed:
                 call.outcome = outcome
             for _, request in messages:
@@ -153,4 +153,4 @@ class DirectCluster:
             node.server.on_raft(Proposed(SYSTEM_REGION, proposal.number, node.term, len(self.log)))
             node.server.on_raft(Committed(SYSTEM_REGION, len(self.log), (self.log[-1],)))
         for client, reply in node.confirm_reads(len(self.log)):
-            self.routers[client.decode()].on_reply(SERVER, decode_reply(encode(reply)), now)
+            self.cores[client.decode()].on_reply(SERVER, decode_reply(encode(reply)), now)

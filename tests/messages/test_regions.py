@@ -73,7 +73,7 @@ def test_a_peer_is_dropped_only_if_the_catalog_is_new_enough_to_have_known_it():
     assert [CATALOG.has_dropped(7, peer_id(2, serial)) for serial in (2, 3, 4)] == [0, 1, 0]
 
 
-def test_a_leaving_peer_is_still_hosted_but_no_longer_desired():
+def test_a_leaving_peer_is_still_held_but_no_longer_desired():
     assert CATALOG.nodes() == {1, 2}
     assert RECORD.desired_peers == [PEERS[0]] and RECORD.is_changing
 

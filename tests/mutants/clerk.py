@@ -7,7 +7,7 @@ WRITE_QUEUE = "kv/clerk/write_queue.py"
 
 LIVENESS = "tests/kv/clerk/test_liveness.py::"
 RETRIES = "tests/kv/clerk/test_retries.py::"
-ROUTER = "tests/kv/clerk/test_core.py::"
+CORE = "tests/kv/clerk/test_core.py::"
 QUEUE = "tests/kv/clerk/test_write_queue.py::"
 
 MUTANTS = (
@@ -63,7 +63,7 @@ MUTANTS = (
         "if needs_leader and leader == self.endpoint:",
         "if False:",
         "A slow leader gets every request again, by way of a follower.",
-        f"{ROUTER}test_a_silent_leader_is_neither_left_nor_sent_the_request_again",
+        f"{CORE}test_a_silent_leader_is_neither_left_nor_sent_the_request_again",
     ),
     Mutant(
         "stale-reads-follow-leader",

@@ -44,7 +44,7 @@ def test_only_members_are_admitted():
     follower = new_peer(MEMBERS)
 
     assert [server for server in (UNKNOWN, 2, REMOVED, UNKNOWN) if follows(follower, server)] == [2]
-    assert follower.senders.refused == 3
+    assert follower.member_tracker.refused == 3
     assert follows(follower, LEARNER)  # it may have been promoted
 
 
@@ -73,10 +73,10 @@ def test_a_server_is_admitted_until_its_removal_commits():
     follower = new_peer(Membership((1, 2, 3)))
     removal = Entry(1, MEMBERSHIP, encode_membership(Membership((1, 2), removed=(3,))))
     follower.on_remote(AppendEntries(0, 2, 1, 1, 0, 0, 0, (removal,)))
-    assert follower.senders.admit(3)
+    assert follower.member_tracker.admit(3)
 
     follower.on_remote(Heartbeat(0, 2, 1, 1, 1, 0))
-    assert not follower.senders.admit(3)
+    assert not follower.member_tracker.admit(3)
 
 
 def elected() -> Peer:
@@ -95,11 +95,11 @@ def test_a_responding_follower_is_never_silent():
     leader = elected()
     for tick in range(2 * LONG_TICKS):
         leader.tick()
-        assert 2 not in leader.senders.silent()
+        assert 2 not in leader.member_tracker.silent()
         if tick % CONFIG.election_ticks_max == 0:
             leader.on_remote(HeartbeatReply(0, 2, 1, leader.raft.current_term, 0))
 
-    assert leader.senders.silent() == {3, LEARNER}
+    assert leader.member_tracker.silent() == {3, LEARNER}
     assert not follows(leader, UNKNOWN)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, op
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import decode
 from kvorum.kv.commands.backups import ReissueLeases
@@ -34,13 +34,13 @@ def _spaces(cluster):
 @pytest.fixture
 def writes(monkeypatch):
     """The names of the commands that any clerk writes to any region, without retries."""
-    names, send = list[str](), Router.send_write
+    names, send = list[str](), ClerkCore.send_write
 
-    def record(router, token, operation, *others: Any):  # noqa: ANN401
+    def record(core, token, operation, *others: Any):  # noqa: ANN401
         names.append(type(decode(operation)).__name__)
-        send(router, token, operation, *others)
+        send(core, token, operation, *others)
 
-    monkeypatch.setattr(Router, "send_write", record)
+    monkeypatch.setattr(ClerkCore, "send_write", record)
     return names
 
 

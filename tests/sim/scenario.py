@@ -112,7 +112,7 @@ class TwoRegions(Scenario):
         self.split(b"b/")
         self.succeed(self.user.count((b"", b"")), self.other.count((b"", b"")))
         self._monkeypatch = monkeypatch
-        self._coordinator = self.user._router.shards.coordinator
+        self._coordinator = self.user._core.shards.coordinator
         self._withheld: list[Callable[[], None]] = []
 
     def stop_before(self, kind, request=TRANSFER, *, start=None):

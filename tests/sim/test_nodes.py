@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.subscriptions import Subscriptions
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.members import SetMember
@@ -98,16 +98,16 @@ def test_detects_a_retry_that_returns_the_current_revision(monkeypatch):
             )
         return response
 
-    def lose_first_response(router, endpoint, reply, now):
+    def lose_first_response(core, endpoint, reply, now):
         if isinstance(reply, WriteResponse) and (reply.session, reply.through) not in lost:
             lost.add((reply.session, reply.through))
         else:
-            on_reply(router, endpoint, reply, now)
+            on_reply(core, endpoint, reply, now)
 
     lost: set[tuple[int, int]] = set()
-    write, on_reply = WriteExecutor.write, Router.on_reply
+    write, on_reply = WriteExecutor.write, ClerkCore.on_reply
     monkeypatch.setattr(WriteExecutor, "write", write_as_of_now)
-    monkeypatch.setattr(Router, "on_reply", lose_first_response)
+    monkeypatch.setattr(ClerkCore, "on_reply", lose_first_response)
     override(monkeypatch, clerks=4, reads=0.0, readers=0.0, appends=1.0, timeouts_s=(5.0,))
 
     assert_detected("result:")

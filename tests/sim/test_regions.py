@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kvorum.kv.clerk import op
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.outcomes import Failed, Ok, Unknown
 from kvorum.kv.clerk.sharded.routes import Routes
 from kvorum.kv.clerk.watch import WatchLoop
@@ -439,16 +439,16 @@ def test_a_range_deletion_that_is_partly_denied_deletes_nothing(monkeypatch, kno
 
 
 def test_a_clerk_repeats_a_login_whose_response_was_lost(monkeypatch):
-    def lose_first_login(router, endpoint, reply, now):
+    def lose_first_login(core, endpoint, reply, now):
         if type(reply) is LoginResponse and not lost:
             lost.append(reply)
         else:
-            on_reply(router, endpoint, reply, now)
+            on_reply(core, endpoint, reply, now)
 
     scenario = Scenario(monkeypatch, has_auth=True)
     lost: list[LoginResponse] = []
-    on_reply = Router.on_reply
-    monkeypatch.setattr(Router, "on_reply", lose_first_login)
+    on_reply = ClerkCore.on_reply
+    monkeypatch.setattr(ClerkCore, "on_reply", lose_first_login)
     scenario.user.restart(gracefully=True)
 
     assert isinstance(scenario.outcome(scenario.user.get(b"a/log")), Ok)

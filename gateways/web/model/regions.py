@@ -97,7 +97,7 @@ class RegionMap:
 
         Args:
             up: The IDs of the nodes that respond. The reports of other nodes are out of date.
-            stores: The number of nodes that may host replicas.
+            stores: The number of nodes that may hold replicas.
             now: The current time.
         """
         inputs = self._catalog, dict(self._reports), set(up), stores

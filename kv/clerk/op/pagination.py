@@ -3,10 +3,10 @@
 In a sharded space, each region counts its own revisions, so a scan reads one region after another:
 
 1. The paginator asks for the whole unread range, without a revision.
-2. The `ShardRouter` sends that to the first region of the range, or in reverse to the last one. The
+2. `ShardedCalls` sends that to the first region of the range, or in reverse to the last one. The
    page comes back with its *scope*: the part of the range that this region holds.
 3. The following requests are *pinned*: they ask only for the rest of that scope, at the revision of
-   its first page. After a split or a merge, the `ShardRouter` finds the region that has that
+   its first page. After a split or a merge, `ShardedCalls` finds the region that has that
    revision: a new one, or its parent. If none has it any more, the scan fails with `Compacted`.
 4. Once the scope has been read, the paginator forgets it and its revision, and returns to step 1.
 """

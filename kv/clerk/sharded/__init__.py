@@ -1,4 +1,4 @@
 """What a clerk needs only because a named space may be sharded (docs/internals/regions.md).
 
-Read shard_router.py first. two_phase_commit.py commits a transaction across regions.
+Read calls.py first. two_phase_commit.py commits a transaction across regions.
 """

@@ -70,7 +70,7 @@ _ROUTING_ERRORS = _REROUTED | _MISROUTED
 ROUTED_TOKENS = RoutedCall, Pinning, FanOut, Listing, StepToken
 
 
-class ShardRouter:
+class ShardedCalls:
     """Routes a client's calls to the regions that hold their keys.
 
     Args:
@@ -119,7 +119,7 @@ class ShardRouter:
             self._sessions.cancel(call.read, call.region)
 
     def on_completed(self, token: Token, outcome: Outcome, now: float) -> None:
-        """Handle the outcome of a request that this router sent, identified by `token`."""
+        """Handle the outcome of a request that this object sent, identified by `token`."""
         if type(token) is RoutedCall:
             self._on_result(token, outcome)
         elif type(token) is StepToken:

@@ -1,4 +1,4 @@
-"""What the code for sharded spaces needs from the `Router`."""
+"""What the code for sharded spaces needs from the `ClerkCore`."""
 
 from typing import Protocol
 
@@ -9,7 +9,7 @@ from .two_phase_commit import Send
 
 
 class Sessions(Protocol):
-    """The interface through which `ShardRouter` sends reads and writes to a chosen region."""
+    """The interface through which `ShardedCalls` sends reads and writes to a chosen region."""
 
     def send_write(
         self, token: Token, operation: Operation, deadline: float, region: int, idle_s: float, /

@@ -153,7 +153,7 @@ class CatalogEditor:
 
     Args:
         catalog: The catalog before the command.
-        membership: The cluster's members, which can host replicas of the regions.
+        membership: The cluster's members, which can hold replicas of the regions.
         reserved: The server IDs of the members that are about to be restarted or wiped.
         leaving: The IDs of the nodes that are being removed from the cluster.
         unsharded: The names of the unsharded spaces.
@@ -512,14 +512,12 @@ class CatalogEditor:
         return stores[0]
 
     def _new_peers(self, stores: Iterable[int]) -> tuple[RegionPeer, ...]:
-        hosted = Counter(
-            peer.store for each in self.catalog.regions.values() for peer in each.peers
-        )
+        held = Counter(peer.store for each in self.catalog.regions.values() for peer in each.peers)
         peers = tuple(
             RegionPeer(peer_id(node_of(store), serial), store)
             for serial, store in enumerate(stores, self.catalog.last_serial + 1)
         )
-        if any(hosted[peer.store] >= STORE_PEERS_MAX for peer in peers):
+        if any(held[peer.store] >= STORE_PEERS_MAX for peer in peers):
             raise Rejected(ErrorCode.TOO_MANY_PEERS, STORE_PEERS_MAX)
         self._change(last_serial=self.catalog.last_serial + len(peers))
         return peers

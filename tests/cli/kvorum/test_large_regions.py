@@ -33,7 +33,7 @@ def test_a_member_command_waits_as_long_as_a_copy_advances(monkeypatch):
     maps = map(cluster_with, copy_that_keeps_starting_over(clock))
     on_progress = Mock()
 
-    obstacle = wait_for_regions(maps, "node1", lambda each: each.hosted_by(1), on_progress)
+    obstacle = wait_for_regions(maps, "node1", lambda each: each.held_by(1), on_progress)
 
     assert "no progress" in obstacle
     assert clock() == 5_880 + 600

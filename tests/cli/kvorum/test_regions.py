@@ -105,7 +105,7 @@ def test_waiting_ends_once_no_region_makes_progress(monkeypatch):
     seen = set()
 
     obstacle = wait_for_regions(
-        maps, "node1", lambda each: each.hosted_by(1), lambda *update: seen.add(update)
+        maps, "node1", lambda each: each.held_by(1), lambda *update: seen.add(update)
     )
 
     assert obstacle.startswith("region 7 made no progress")

@@ -43,7 +43,7 @@ def test_members_are_not_taken_from_a_leader_that_has_since_restarted_without_it
         if isinstance(step, NodeRequest):
             return lists[step.endpoint]
         if not isinstance(step, list):  # a read, which finds the leader
-            transport.router.session().endpoint = next(leaders)
+            transport.core.session().endpoint = next(leaders)
         return []
 
     def run() -> None:

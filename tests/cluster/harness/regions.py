@@ -171,7 +171,7 @@ class ShardedSpace:
 
 
 def nodes_of(region: RegionInfo) -> set[int]:
-    """Return the nodes that host a region's peers."""
+    """Return the nodes that hold a region's peers."""
     return {peer.node for peer in region.peers}
 
 

@@ -98,7 +98,7 @@ def test_the_cluster_rejects_an_outage_that_a_region_would_not_survive(sharded):
             with pytest.raises(MembershipRejected) as error:
                 clerk.call(request)
             assert (error.value.code, error.value.limit) == (ErrorCode.REGION_AT_RISK, region)
-        clerk.call(set_outage(3, active=True))  # it hosts no peer
+        clerk.call(set_outage(3, active=True))  # it holds no peer
     until(lambda: "repair waits: a node is down" in sharded.run("region", "list"), COMMAND_S)
 
 

@@ -1,4 +1,4 @@
-"""Fixtures for tests that drive a router message by message."""
+"""Fixtures for tests that drive a core message by message."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.kv.clerk.harness import Harness
 
 @pytest.fixture
 def client():
-    """A router that knows three servers and has sent nothing."""
+    """A core that knows three servers and has sent nothing."""
     return Harness()
 
 

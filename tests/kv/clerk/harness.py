@@ -1,8 +1,8 @@
-"""A router that a test drives message by message."""
+"""A core that a test drives message by message."""
 
 from random import Random
 
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Completion
 from kvorum.kv.clerk.reads import ReadCall
@@ -35,18 +35,18 @@ def welcome(number: int, leader: str, before_ms: int = BEFORE_MS) -> Welcome:
 
 
 class Harness:
-    """A router with a manual clock. The test plays the servers."""
+    """A core with a manual clock. The test plays the servers."""
 
     def __init__(self, endpoints: tuple[str, ...] = ("a", "b", "c"), seed: int = 1) -> None:
         self.now = 0.0
-        self.router = Router(endpoints, Random(seed), self.now)
+        self.core = ClerkCore(endpoints, Random(seed), self.now)
         self.completed: list[Completion] = []
         self.session = 0
 
     def turn(self, after_s: float = 0.0) -> list[tuple[str, ClientRequest]]:
         """Advance the clock, run a turn and return the outgoing messages."""
         self.now += after_s
-        requests, completed = self.router.turn(self.now)
+        requests, completed = self.core.turn(self.now)
         self.completed += completed
         return requests
 
@@ -55,15 +55,15 @@ class Harness:
         return [(endpoint, type(request)) for endpoint, request in self.turn(after_s)]
 
     def receive(self, endpoint: str, reply: ClientReply) -> None:
-        self.router.on_reply(endpoint, reply, self.now)
+        self.core.on_reply(endpoint, reply, self.now)
 
     def get(self, name: str, consistency: int = LINEARIZABLE, timeout_s: float = 5.0) -> None:
         operation = encode(Get(Key(name.encode())))
-        self.router.read(consistency, ReadCall(name, operation, self.now + timeout_s))
+        self.core.read(consistency, ReadCall(name, operation, self.now + timeout_s))
 
     def put(self, name: str, timeout_s: float = 5.0, value: bytes = b"v") -> None:
         operation = encode(Put(Key(name.encode()), Value(value)))
-        self.router.write(name, operation, self.now + timeout_s)
+        self.core.write(name, operation, self.now + timeout_s)
 
     def send_read(self) -> tuple[str, ReadRequest]:
         """Submit a read, and return the endpoint that it is sent to and the request."""
@@ -118,7 +118,7 @@ class Harness:
 def unauthenticated_client(credentials: Credentials | None) -> tuple[Harness, str, ReadRequest]:
     """Return a client whose first read was refused for lack of a login."""
     client = Harness()
-    client.router = Router(("a", "b"), Random(1), client.now, credentials)
+    client.core = ClerkCore(("a", "b"), Random(1), client.now, credentials)
     endpoint, read = client.send_read()
     client.receive(endpoint, ErrorResponse(0, read.request_id, ErrorCode.UNAUTHENTICATED, ""))
     return client, endpoint, read

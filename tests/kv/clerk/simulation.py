@@ -1,4 +1,4 @@
-"""A small simulation for the router: real servers and state machines, with a list in place of Raft.
+"""A small simulation for the core: real servers and state machines, with a list in place of Raft.
 
 Messages are lost, delayed and reordered but, as with TCP, never duplicated. Leaders change and
 leave their proposals in doubt, and servers refuse requests.
@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, NamedTuple, cast
 
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.outcomes import Completion, Failed, Ok, Outcome
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.commands import FEATURE_LEVEL
@@ -196,7 +196,7 @@ class Simulation:
         self.now = 1_000.0
         self.group = Group(self.random)
         endpoints = [endpoint_of(node) for node in NODES]
-        self.clerks = [Router(endpoints, self.random, self.now) for _ in range(clerks)]
+        self.clerks = [ClerkCore(endpoints, self.random, self.now) for _ in range(clerks)]
         self.outcomes: dict[Token, Outcome] = {}
         self.tokens: list[Token] = []
         self.loss = self.random.choice((0.0, 0.02, 0.2))
@@ -243,8 +243,8 @@ class Simulation:
             for client, reply in self.group.turn(node, int(self.now * 1000)):
                 if not self.is_lost(node, reply):
                     self._reply(node, int(client), encode(reply))
-        for clerk, router in enumerate(self.clerks):
-            requests, completed = router.turn(self.now)
+        for clerk, core in enumerate(self.clerks):
+            requests, completed = core.turn(self.now)
             self.record(completed)
             for endpoint, request in requests:
                 node = node_of(endpoint)
@@ -298,9 +298,9 @@ class Simulation:
         self._send(lambda: server.on_frame(b"%d" % clerk, frame))
 
     def _reply(self, node: int, clerk: int, frame: bytes) -> None:
-        router = self.clerks[clerk]
+        core = self.clerks[clerk]
         reply = decode_reply(frame)
-        self._send(lambda: router.on_reply(endpoint_of(node), reply, self.now))
+        self._send(lambda: core.on_reply(endpoint_of(node), reply, self.now))
 
     def _send(self, arrive: Callable[[], object]) -> None:
         if self.random.random() >= self.loss:

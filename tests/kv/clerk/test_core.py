@@ -1,4 +1,4 @@
-"""The router and its sessions: in a seeded simulation, and driven message by message."""
+"""The core and its sessions: in a seeded simulation, and driven message by message."""
 
 import pytest
 
@@ -66,8 +66,8 @@ def test_no_outcome_is_wrong_under_random_faults(seed):
         simulation.step()
     heal_and_settle(simulation)
 
-    for router in simulation.clerks:
-        simulation.record(router.close())
+    for core in simulation.clerks:
+        simulation.record(core.close())
     assert set(simulation.outcomes) == set(simulation.tokens)
     check(simulation)
 
@@ -95,7 +95,7 @@ def test_a_redirect_is_followed_at_once_and_its_address_is_remembered(client):
     client.receive(server, ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, "leader"))
 
     assert client.turn_types() == [("leader", Hello), ("leader", ReadRequest)]
-    assert "leader" in client.router.endpoints
+    assert "leader" in client.core.endpoints
 
 
 def test_a_busy_client_learns_the_current_members():
@@ -106,7 +106,7 @@ def test_a_busy_client_learns_the_current_members():
     members = ListedMember(1, "removed", "", "a", ""), ListedMember(4, "voter", "node4", "d", "")
     client.receive("a", MemberList(server[0].request_id, members))
 
-    client.router.on_unreachable("a", client.now)
+    client.core.on_unreachable("a", client.now)
 
     assert {endpoint for endpoint, _ in client.turn(1.0)} == {"d"}
     later = [request for _ in range(60) for _, request in client.turn(MEMBERS_S / 50)]
@@ -116,26 +116,26 @@ def test_a_busy_client_learns_the_current_members():
 def test_the_members_that_one_region_reports_are_used_for_all_regions():
     """The sessions of idle regions, including the system region, do not ask for themselves."""
     client = Harness(("a",))
-    idle = client.router.session(8)
-    client.router.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
+    idle = client.core.session(8)
+    client.core.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
     (request,) = (each for _, each in client.turn() if isinstance(each, MembersRequest))
 
     client.receive("a", MemberList(request.request_id, (ListedMember(4, "voter", "", "d", ""),)))
 
-    assert idle.endpoints == client.router.endpoints == ("a", "d")
+    assert idle.endpoints == client.core.endpoints == ("a", "d")
 
 
 @pytest.mark.parametrize("is_answered", [True, False])
 def test_a_region_asks_for_the_members_unless_another_has_just_received_them(is_answered):
     client = Harness(("a",))
-    client.router.session(8)
-    client.router.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
+    client.core.session(8)
+    client.core.read(LINEARIZABLE, ReadCall("k", encode(Get(Key(b"k"))), 60.0), region=7)
     (request,) = (each for _, each in client.turn() if isinstance(each, MembersRequest))
     if is_answered:
         members = (ListedMember(1, "voter", "", "a", ""),)
         client.receive("a", MemberList(request.request_id, members))
 
-    client.router.read(LINEARIZABLE, ReadCall("l", encode(Get(Key(b"l"))), 60.0), region=8)
+    client.core.read(LINEARIZABLE, ReadCall("l", encode(Get(Key(b"l"))), 60.0), region=8)
 
     has_asked = ("a", MembersRequest) in client.turn_types()
     assert has_asked != is_answered
@@ -191,7 +191,7 @@ def test_errors_for_writes_that_were_already_resent_are_ignored(client, leader):
 
 def test_open_session_is_retried_with_the_same_session_id(client):
     server, opening = client.opening("k")
-    client.router.on_unreachable(server, client.now)
+    client.core.on_unreachable(server, client.now)
     other_server, second = client.turn(0.02)[-1]
     assert isinstance(second, OpenSession) and other_server != server
     assert (second.session, second.before_ms) == (opening.session, BEFORE_MS)
@@ -229,7 +229,7 @@ def test_a_late_open_session_is_retried_with_a_new_deadline(client):
 def test_a_resent_write_gets_the_result_of_its_only_execution(client, leader):
     client.put("k")
     client.turn()
-    client.router.on_unreachable(leader, client.now)
+    client.core.on_unreachable(leader, client.now)
     other_server, resent = client.turn(0.02)[-1]
     assert isinstance(resent, WriteRequest) and resent.first_sequence == 2
 
@@ -238,7 +238,7 @@ def test_a_resent_write_gets_the_result_of_its_only_execution(client, leader):
     client.turn()
 
     assert client.completed == [("first", Ok(1, 1)), ("k", Ok(17, 17))]
-    assert client.router.revision == 99
+    assert client.core.revision == 99
 
 
 def test_a_welcome_from_before_the_last_switch_is_ignored(client):
@@ -269,7 +269,7 @@ def test_a_silent_server_is_abandoned_and_avoided_once_another_knows_no_leader(c
     other = other_than(server, client.turn(0.25))
     client.receive(other, welcome(1, ""))
     assert client.turn_types() == [(other, Hello), (other, ReadRequest)]
-    client.router.on_unreachable(other, client.now)
+    client.core.on_unreachable(other, client.now)
     third = client.turn_types(0.02)
     assert {server, other, third[0][0]} == {"a", "b", "c"}
 
@@ -304,7 +304,7 @@ def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server
     client.receive(leader, ReadResponse(request.request_id, 49, 0, (b"old",)))
 
     assert client.turn_types() == [(leader, ReadRequest)]
-    assert client.router.session().stale_responses == 0
+    assert client.core.session().stale_responses == 0
 
 
 def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one(client):
@@ -315,7 +315,7 @@ def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one(client):
     assert client.turn_types()[0][1] is Hello
     client.turn(1.25)  # that server is silent too
     client.receive(slow, welcome(1, ""))
-    current = client.router.session().endpoint
+    current = client.core.session().endpoint
     client.executed(slow, 2)
     client.turn(60)
 
@@ -328,11 +328,11 @@ def test_running_out_of_descriptors_is_fatal_only_for_the_current_server(client)
     server, _ = client.send_read()
     (other, *_) = [endpoint for endpoint, _ in client.turn_types(0.3) if endpoint != server]
 
-    client.router.on_no_descriptor(other, client.now)
+    client.core.on_no_descriptor(other, client.now)
     client.turn()
     assert client.completed == []
 
-    client.router.on_no_descriptor(server, client.now)
+    client.core.on_no_descriptor(server, client.now)
     client.turn()
     assert [outcome for _, outcome in client.completed] == [Failed(ErrorCode.NO_DESCRIPTOR)]
 
@@ -351,7 +351,7 @@ def test_an_overloaded_server_gets_exponential_backoff(client, leader):
     for _ in range(8):
         refused_at = client.now
         while not (requests := client.turn()):
-            client.now = client.router.due(client.now)
+            client.now = client.core.due(client.now)
         waits.append(client.now - refused_at)
         assert [type(request) for _, request in requests] == [WriteRequest]
         client.refuse(leader, 2, ErrorCode.OVERLOADED)
@@ -465,7 +465,7 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere(client, lea
     server, request = client.send_read()
     client.receive(server, ReadResponse(request.request_id, 49, 0, (b"old",)))
 
-    assert client.router.session().stale_responses == 1
+    assert client.core.session().stale_responses == 1
     other_server, resent = client.turn(0.02)[-1]
     assert isinstance(resent, ReadRequest)
     assert other_server != server and resent.request_id != request.request_id
@@ -474,8 +474,8 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere(client, lea
 def wait_until_left(client: Harness) -> float:
     """Return how long the client stays with a silent server, while another knows no leader."""
     no_leader = welcome(1, "")._replace(value_bytes_max=VALUE_BYTES_LIMIT)
-    server, began_at = client.router.session().endpoint, client.now
-    while client.router.session().endpoint == server:
+    server, began_at = client.core.session().endpoint, client.now
+    while client.core.session().endpoint == server:
         assert client.now < began_at + 30
         client.turn(0.125)
         client.receive("a" if server != "a" else "b", no_leader)
@@ -498,7 +498,7 @@ def test_each_silent_server_gives_the_next_one_more_time_until_a_result_arrives(
     client.turn()
     assert [wait_until_left(client) for _ in range(3)] == [0.625, 1.25, 2.5]
 
-    client.executed(client.router.session().endpoint, 2)
+    client.executed(client.core.session().endpoint, 2)
     client.put("second")
     client.turn()
     assert wait_until_left(client) == 0.625
@@ -520,7 +520,7 @@ def test_a_write_in_doubt_is_unknown_after_its_session_expires(client, leader):
     client.put("old", timeout_s=9_000)
     client.turn()
     client.now += 1_900
-    client.router.on_unreachable(leader, client.now)
+    client.core.on_unreachable(leader, client.now)
 
     assert OpenSession not in {kind for _, kind in client.turn_types(1.0)}
     client.turn()
@@ -551,8 +551,8 @@ def test_size_limits_are_enforced_before_sending(client):
 
 
 def test_an_invalid_operation_fails_at_once_and_alone(client, leader):
-    client.router.write("no amount", (4, b"k", "5", 0, None), 5.0)
-    client.router.read(LINEARIZABLE, ReadCall("no revision", (20, b"k", -1, None), 5.0))
+    client.core.write("no amount", (4, b"k", "5", 0, None), 5.0)
+    client.core.read(LINEARIZABLE, ReadCall("no revision", (20, b"k", -1, None), 5.0))
     client.put("k")
 
     assert client.turn_types() == [(leader, WriteRequest)]
@@ -562,14 +562,14 @@ def test_an_invalid_operation_fails_at_once_and_alone(client, leader):
 
 def test_an_idle_client_acknowledges_results_within_a_second(client):
     leader = client.open_with_result()
-    assert client.router.due(client.now) == client.now + ACKNOWLEDGE_S <= client.now + 1
+    assert client.core.due(client.now) == client.now + ACKNOWLEDGE_S <= client.now + 1
 
     assert client.turn(ACKNOWLEDGE_S - 0.01) == []
     assert client.turn(0.01) == [(leader, WriteRequest(client.session, 2, 3, ()))]
     client.receive(leader, WriteResponse(client.session, 2, 2, ()))
 
     assert client.turn(1_000) == []
-    assert client.router.due(client.now) == NEVER
+    assert client.core.due(client.now) == NEVER
 
 
 def test_a_client_that_only_reads_still_acknowledges_results(client):
@@ -592,7 +592,7 @@ def test_a_refused_acknowledgement_is_resent(client, code):
     client.turn(ACKNOWLEDGE_S)
     client.refuse(leader, 2, code, "b")
 
-    assert client.router.due(client.now) <= client.now + 2 * ACKNOWLEDGE_S
+    assert client.core.due(client.now) <= client.now + 2 * ACKNOWLEDGE_S
     assert WriteRequest(client.session, 2, 3, ()) in [
         request for _ in range(20) for _, request in client.turn(ACKNOWLEDGE_S / 10)
     ]
@@ -609,7 +609,7 @@ def test_a_busy_client_acknowledges_with_its_next_write(client, leader):
 
 def test_a_client_without_calls_sends_nothing(client):
     assert client.turn() == []
-    assert client.router.due(0.0) == NEVER
+    assert client.core.due(0.0) == NEVER
 
 
 def test_stale_reads_stay_at_a_follower():
@@ -629,8 +629,8 @@ def test_stale_reads_stay_at_a_follower():
 def test_each_region_has_its_own_leader_session_and_revision():
     client = Harness(("a",))
     get = encode(Get(Key(b"k")))
-    client.router.read(LINEARIZABLE, ReadCall("system", get, 5.0))
-    client.router.read(LINEARIZABLE, ReadCall("other", get, 5.0), region=7)
+    client.core.read(LINEARIZABLE, ReadCall("system", get, 5.0))
+    client.core.read(LINEARIZABLE, ReadCall("other", get, 5.0), region=7)
     reads = {read.region: read for _, read in client.turn() if isinstance(read, ReadRequest)}
 
     client.receive("a", ErrorResponse(0, reads[7].request_id, ErrorCode.NOT_LEADER, "b"))
@@ -640,7 +640,7 @@ def test_each_region_has_its_own_leader_session_and_revision():
     assert (server, hello.region, resent.region) == ("b", 7, 7)
     client.receive("b", ReadResponse(resent.request_id, 3, 0, (b"7",)))
     client.receive("b", welcome(hello.request_id, "b"))
-    client.router.write("write", encode(Put(Key(b"k"), Value(b"v"))), 5.0, region=7)
+    client.core.write("write", encode(Put(Key(b"k"), Value(b"v"))), 5.0, region=7)
     ((_, opening),) = client.turn()
     assert isinstance(opening, OpenSession) and opening.region == 7
     client.receive("b", SessionOpened(opening.request_id, opening.session))
@@ -654,26 +654,26 @@ def test_each_region_has_its_own_leader_session_and_revision():
         ("other", Ok(b"7", 3)),
         ("write", Ok(4, 4)),
     ]
-    assert (client.router.revision, client.router.session().endpoint) == (50, "a")
+    assert (client.core.revision, client.core.session().endpoint) == (50, "a")
 
 
 def test_a_request_for_one_node_is_retried_there_until_its_deadline(client):
-    client.router.request("status", NodeRequest("z", StatusRequest), 1.0)
+    client.core.request("status", NodeRequest("z", StatusRequest), 1.0)
     assert client.turn_types() == [("z", StatusRequest)]
-    client.router.on_unreachable("z", client.now)
+    client.core.on_unreachable("z", client.now)
     assert client.turn() == []
     assert client.turn_types(0.1) == [("z", StatusRequest)]
     client.turn(1.0)
 
     assert client.completed == [("status", Failed(ErrorCode.UNAVAILABLE))]
-    assert client.router.take_unresponsive() == {"z"}
+    assert client.core.take_unresponsive() == {"z"}
 
 
 def test_a_busy_server_restarts_only_the_timeouts_that_allow_it(client):
     leader, put, get = client.open(), Put(Key(b"k"), Value(b"v")), Get(Key(b"k"))
     client.completed.clear()
-    client.router.write("patient write", encode(put), 1.0, idle_timeout_s=1.0)
-    client.router.read(LINEARIZABLE, ReadCall("patient read", encode(get), 1.0, idle_timeout_s=1.0))
+    client.core.write("patient write", encode(put), 1.0, idle_timeout_s=1.0)
+    client.core.read(LINEARIZABLE, ReadCall("patient read", encode(get), 1.0, idle_timeout_s=1.0))
     client.put("write", timeout_s=1.0)
     client.get("read", timeout_s=1.0)
     client.turn()
@@ -692,7 +692,7 @@ def test_an_idle_session_learns_the_result_of_a_write_that_timed_out():
 
     def write(name):
         operation = encode(Put(Key(name.encode()), Value(b"v")))
-        client.router.write(name, operation, client.now + 0.1, region)
+        client.core.write(name, operation, client.now + 0.1, region)
         return client.turn()
 
     ((endpoint, hello),) = write("late")

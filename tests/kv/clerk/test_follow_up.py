@@ -113,7 +113,7 @@ def test_closing_the_client_between_follow_up_reads_does_not_report_a_write_as_f
     call = cluster.submit(op.txn(then=[op.sort(), op.delete_prefix("k")]))
     cluster.run_until(lambda: reads_sent(cluster))
 
-    assert cluster.routers["main"].close() == [(call, Unknown(ErrorCode.CLOSED))]
+    assert cluster.cores["main"].close() == [(call, Unknown(ErrorCode.CLOSED))]
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
@@ -202,7 +202,7 @@ def test_the_longest_keys_can_be_paged_leased_and_watched(cluster):
 def test_a_second_response_for_one_part_is_not_taken_for_the_next_part(cluster):
     keys = cluster.fill(10)
     call = cluster.submit(op.sort())
-    reads = cluster.routers["main"].session().reads
+    reads = cluster.cores["main"].session().reads
 
     def resend_until_complete():
         reads.resend_all()

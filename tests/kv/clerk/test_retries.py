@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.kv.clerk.core import Router
+from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.decisions import Reason
 from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Failed, Ok
@@ -53,12 +53,12 @@ def times_of(kind, sent):
 
 def test_a_retry_is_logged_with_both_servers_and_the_reason():
     client, observer = Harness(), Mock()
-    client.router = Router(("a", "b"), Random(1), client.now, observer=observer)
+    client.core = ClerkCore(("a", "b"), Random(1), client.now, observer=observer)
     old = client.open()
     client.put("k")
     client.turn()
 
-    client.router.on_unreachable(old, client.now)
+    client.core.on_unreachable(old, client.now)
     new, _ = client.turn(0.02)[-1]
     client.executed(new, 2)
 
@@ -68,7 +68,7 @@ def test_a_retry_is_logged_with_both_servers_and_the_reason():
 
 @pytest.mark.parametrize("kind", [ReadRequest, WriteRequest, Login])
 def test_the_resend_interval_doubles_up_to_a_limit(client, kind):
-    client.router = Router(("a", "b"), Random(1), client.now, Credentials("ann", "password"))
+    client.core = ClerkCore(("a", "b"), Random(1), client.now, Credentials("ann", "password"))
     leader = client.open()
     if kind is WriteRequest:
         client.put("k", timeout_s=99)
@@ -106,7 +106,7 @@ def test_a_long_pipeline_is_not_resent_while_it_drains(client, leader, kinds):
 @pytest.mark.parametrize("delay", ["long write", "long read", "pipeline"])
 def test_a_lost_renewal_is_resent_while_other_requests_are_delayed(client, leader, delay):
     reads = deque(client.send_read()[1] for _ in range(1 if delay == "long read" else 30))
-    client.router.read(RENEW, ReadCall("renewal", encode(Renew((1,))), 99))
+    client.core.read(RENEW, ReadCall("renewal", encode(Renew((1,))), 99))
     client.turn()
 
     def report_progress():
@@ -140,7 +140,7 @@ def write_beside_broken_servers(client, broken, leader):
 
 
 def test_a_follower_whose_handshake_hits_a_bug_is_left(client):
-    first = client.router.session().endpoint
+    first = client.core.session().endpoint
 
     assert write_beside_broken_servers(client, {first}, leader="leader") == Ok(1, 1)
 
@@ -153,7 +153,7 @@ def test_calls_fail_only_while_the_leaders_handshake_hits_a_bug(client, broken):
 
 def test_the_session_for_two_phase_commands_also_waits_for_a_busy_server():
     client, region = Harness(("a",)), 7
-    client.router.write("finish", encode(Finish(1, 0)), 99, region)
+    client.core.write("finish", encode(Finish(1, 0)), 99, region)
     *_, (_, opening) = run(client, 2 * STEP_S, "a")
     client.receive("a", SessionOpened(opening.request_id, opening.session))
 
@@ -172,22 +172,22 @@ def test_only_the_refusal_of_its_login_drives_a_clerk_off_a_server():
     assert client.turn(0.02) == []
 
     client.receive(leader, ErrorResponse(0, login.request_id, ErrorCode.OVERLOADED, ""))
-    assert client.router.session().endpoint != leader
+    assert client.core.session().endpoint != leader
 
 
 def test_stale_reads_stay_at_a_slow_follower_unless_it_returns_nothing_at_all():
     client = Harness(("follower", "other"))
-    follower = client.router.session().endpoint
+    follower = client.core.session().endpoint
     client.get("slow", STALE, timeout_s=99)
     (_, request), *_ = run(client, 9, "leader")
     client.receive(follower, ReadResponse(request.request_id, 1, 0, (b"v",)))
     client.now += 1
     client.receive(follower, welcome(request.request_id, "leader"))  # answers a probe
-    assert client.router.session().endpoint == follower
+    assert client.core.session().endpoint == follower
 
     client.get("stuck", STALE, timeout_s=99)
     run(client, 11, "leader")
-    assert client.router.session().endpoint == "leader"
+    assert client.core.session().endpoint == "leader"
 
 
 @pytest.mark.parametrize(
@@ -204,7 +204,7 @@ def test_overlapping_writes_that_are_refused_certainly_fail(client, leader, code
     client.completed.clear()
     unsent, executed = deque(enumerate(pattern)), 1
     in_flight = deque[list[Any]]([[], [], []])
-    while client.router.has_work or unsent:
+    while client.core.has_work or unsent:
         if unsent:
             number, kind = unsent.popleft()
             client.put(f"{number:02}", value=kind.encode())
@@ -235,4 +235,4 @@ def test_a_redirect_is_followed_although_its_read_has_timed_out(client):
 
     client.receive(server, ErrorResponse(0, request.request_id, ErrorCode.NOT_LEADER, ""))
 
-    assert client.router.session().endpoint != server
+    assert client.core.session().endpoint != server

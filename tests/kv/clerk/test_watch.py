@@ -26,14 +26,14 @@ from tests.kv.clerk.harness import Harness, welcome
 
 
 class Watching(Harness):
-    """A router with one open watch, which starts after revision 1."""
+    """A core with one open watch, which starts after revision 1."""
 
     def __init__(self) -> None:
         super().__init__(("a", "b"))
         self.loop = WatchLoop(after=1)
         ((_, request, stream),) = self.loop.calls(bool)
         self.call = ReadCall("watch", encode(request.command), NEVER, 0, stream)
-        self.router.read(WAIT, self.call)
+        self.core.read(WAIT, self.call)
         self.server, opening = self.turn()[-1]
         assert isinstance(opening, OpenWatch)
         self.id = opening.request_id
@@ -46,7 +46,7 @@ class Watching(Harness):
 
     def consume(self) -> list[Event]:
         if self.loop.receive(self.now):
-            self.router.resume(self.call)
+            self.core.resume(self.call)
         return [self.loop.events.popleft() for _ in range(len(self.loop.events))]
 
     def sent(self, after_s: float = 0) -> list[Any]:
@@ -85,14 +85,14 @@ def test_a_watch_reopens_inside_a_revision_and_delivers_it_whole(fault):
     assert (closing, opening.credit) == (CloseWatch(client.id), CREDIT_BYTES - 100)
     command: Any = decode(opening.operations[0])
     assert (command.after, command.offset, client.consume()) == (1, 5, [])
-    client.id, client.server = opening.request_id, client.router.session().endpoint
+    client.id, client.server = opening.request_id, client.core.session().endpoint
     client.update((1, 5), (2, 0), 2)
     assert [event.revision for event in client.consume()] == [2, 2]
 
 
 def test_each_watch_of_a_shared_update_checks_its_own_position():
     client, ahead = Watching(), Stream(2)
-    client.router.read(WAIT, ReadCall("ahead", client.call.operation, NEVER, 0, ahead))
+    client.core.read(WAIT, ReadCall("ahead", client.call.operation, NEVER, 0, ahead))
     (opening,) = client.sent()
     update = WatchUpdate((opening.request_id, 99, client.id), 1, 0, 3, 0, 0, 0, 0)
 
@@ -106,10 +106,10 @@ def test_a_watch_leaves_a_server_that_does_not_answer_its_check():
     client = Watching()
     client.update((1, 0), (2, 0), 2)
 
-    while OpenWatch not in map(type, client.sent(client.router.due(client.now) - client.now)):
+    while OpenWatch not in map(type, client.sent(client.core.due(client.now) - client.now)):
         assert client.now < 2 * CHECK_INTERVAL_S
 
-    assert client.router.session().endpoint != client.server
+    assert client.core.session().endpoint != client.server
 
 
 def test_a_progress_notification_follows_the_events_up_to_the_current_revision():
@@ -129,10 +129,10 @@ def test_a_progress_notification_follows_the_events_up_to_the_current_revision()
 def test_a_cancelled_watch_is_closed_and_leaves_no_timer():
     client = Watching()
 
-    client.router.cancel(client.call)
+    client.core.cancel(client.call)
 
     assert client.sent() == [CloseWatch(client.id)]
-    assert client.router.due(client.now) == NEVER and client.completed == []
+    assert client.core.due(client.now) == NEVER and client.completed == []
 
 
 def test_earlier_failovers_do_not_slow_down_the_next_one():
@@ -144,4 +144,4 @@ def test_earlier_failovers_do_not_slow_down_the_next_one():
         while OpenWatch not in map(type, sent := client.sent(0.1)):
             assert client.now < deadline
 
-        client.id, client.server = sent[-1].request_id, client.router.session().endpoint
+        client.id, client.server = sent[-1].request_id, client.core.session().endpoint

@@ -12,8 +12,7 @@ from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.watch import Changes
-from kvorum.kv.region import shared as host
-from kvorum.kv.region import watch_pages, watches
+from kvorum.kv.region import shared, watch_pages, watches
 from kvorum.kv.region.range_index import RangeIndex
 from kvorum.kv.region.scheduler import Job
 from kvorum.kv.shares import watch_bytes
@@ -317,8 +316,8 @@ def test_watches_are_limited_and_a_closed_one_frees_its_slot(node, writer, monke
 
 
 def test_unlimited_credit_does_not_lift_the_limit_on_unsent_responses(node, writer, monkeypatch):
-    monkeypatch.setattr(host, "LARGE_BYTES", 500)
-    monkeypatch.setattr(host, "UNSENT_BYTES_MAX", 1_000)
+    monkeypatch.setattr(shared, "LARGE_BYTES", 500)
+    monkeypatch.setattr(shared, "UNSENT_BYTES_MAX", 1_000)
     node.send(b"stuck", watch(1, credit=2**60))
     assert keys_of(writer.do(put("a", bytes(600))))
 

@@ -71,11 +71,11 @@ def test_a_batch_of_writes_fails_together_and_leaves_no_gap(cluster):
 
 
 def test_the_outcome_is_unknown_if_only_a_retry_hits_the_bug(cluster):
-    router = cluster.routers["main"]
+    core = cluster.cores["main"]
     call = cluster.submit(op.increment("n"))
-    with patch.object(router, "on_reply") as lost:
+    with patch.object(core, "on_reply") as lost:
         cluster.run_until(lambda: lost.called)
-    router.on_unreachable(SERVER, cluster.node.now_ms / 1000)
+    core.on_unreachable(SERVER, cluster.node.now_ms / 1000)
 
     with planted("server.admission.Admission._check_write"), pytest.raises(OutcomeUnknown):
         cluster.wait(call)

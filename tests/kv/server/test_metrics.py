@@ -4,7 +4,7 @@ from types import SimpleNamespace as Fake
 
 import pytest
 
-from kvorum.kv.server.metrics import SAMPLES_MAX, HostProbe, OperationTotals, ServerMetrics
+from kvorum.kv.server.metrics import SAMPLES_MAX, OperationTotals, ProcessProbe, ServerMetrics
 from kvorum.messages.client import SamplesRequest
 from tests.kv.conftest import Node, put
 
@@ -133,7 +133,7 @@ def test_an_idle_turn_is_not_counted(metrics):
 
 
 def test_a_node_takes_one_sample_per_second():
-    node = Node(probe=HostProbe(memory_and_disk_bytes=lambda: (50, 60)))
+    node = Node(probe=ProcessProbe(memory_and_disk_bytes=lambda: (50, 60)))
     session = node.session()
     for now_ms in (999, 1_010, 1_050, 2_030):
         node.now_ms = now_ms

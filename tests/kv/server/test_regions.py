@@ -122,7 +122,7 @@ def test_a_write_changes_only_its_own_region(server):
         (8, ErrorCode.REGION_NOT_FOUND, ""),  # this node's catalog may be outdated
     ],
 )
-def test_requests_for_a_region_that_is_not_hosted_are_refused(server, region, code, hint):
+def test_requests_for_a_region_that_is_not_held_are_refused(server, region, code, hint):
     for request in (put(5, 2), get(3, b"k", consistency=STALE), Hello(4, VERSION), CloseWatch(6)):
         server.on_frame(b"clerk", encode(request._replace(region=region)))
 

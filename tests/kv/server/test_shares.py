@@ -319,7 +319,7 @@ def test_a_watch_that_has_been_served_waits_for_its_share_when_it_is_reopened(mo
     cluster.run_until(lambda: cluster.node.now_ms > 2_000 * CHECK_INTERVAL_S)
     with monkeypatch.context() as patch:
         patch.setattr(watches, "WATCHES_PER_CLIENT_MAX", 0)
-        cluster.routers["main"].on_unreachable(NODE_INFO.endpoints[1], cluster.node.now_ms / 1000)
+        cluster.cores["main"].on_unreachable(NODE_INFO.endpoints[1], cluster.node.now_ms / 1000)
         cluster.run_until(lambda: cluster.node.now_ms > 4_000 * CHECK_INTERVAL_S)
         assert not cluster.node.region.watches.count
 

@@ -10,8 +10,7 @@ from kvorum.kv.clerk.op.admin import remove_member
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.clerk.outcomes import rejected
 from kvorum.kv.commands.validate import SizeLimits
-from kvorum.kv.region import proposals
-from kvorum.kv.region import shared as host
+from kvorum.kv.region import proposals, shared
 from kvorum.kv.region.scheduler import JOB_STEPS
 from kvorum.kv.state.sessions import Sessions
 from kvorum.messages.access import ROLE_PREFIX, USERS
@@ -167,7 +166,7 @@ def test_more_connections_give_a_user_no_larger_share_of_the_reads():
 
 def test_one_user_cannot_take_the_whole_response_budget():
     node = Tenants()
-    budget, size = node.server.response_budget, host.UNSENT_BYTES_MAX
+    budget, size = node.server.response_budget, shared.UNSENT_BYTES_MAX
     for client in crowd(node)[:-1]:
         if budget.has_capacity(client, size):
             budget.reserve(client, SessionOpened(1, 1), size)

@@ -22,8 +22,8 @@ LIMITS = BASE_LIMITS._replace(
 
 class DirectTransport(DirectCluster):
     @property
-    def router(self):
-        return self.router_of("main")
+    def core(self):
+        return self.core_of("main")
 
 
 @pytest.fixture

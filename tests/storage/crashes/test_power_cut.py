@@ -83,7 +83,7 @@ class RecordedEnvironment:
         return getattr(self.real, name)
 
 
-class Host:
+class Node:
     """A log on a simulated disk, where a power failure may lose anything that was not synced."""
 
     def __init__(self, directory: Path) -> None:
@@ -123,63 +123,63 @@ def summary(log: LogStore | MemoryLog) -> list[object]:
 def test_a_power_failure_loses_nothing_that_was_acknowledged(seed, directory):
     """The power fails at each step of a write, after it, and at each step of the recovery."""
     random = Random(seed)
-    host, model = Host(directory), MemoryLog()
+    node, model = Node(directory), MemoryLog()
     for _ in range(30):
         old = summary(model)
         regions = random.choice([(0,), (0,), (7,), REGIONS])
         writes = [next_write(model, random, region) for region in regions]
-        syncs = host.syncs_of(host.log.write_all, writes)
+        syncs = node.syncs_of(node.log.write_all, writes)
         model.write_all(writes)
         new = summary(model)
         if random.random() < 0.6:
             continue
-        assert recover(host, host.disk.durable, random) == new
+        assert recover(node, node.disk.durable, random) == new
         for sync in reversed(syncs):
-            assert recover(host, sync.interrupt(random), random) in (old, new)
-        model.regions = host.log.load_all()
+            assert recover(node, sync.interrupt(random), random) in (old, new)
+        model.regions = node.log.load_all()
 
 
-def recover(host: Host, image: bytes, random: Random) -> list[object]:
+def recover(node: Node, image: bytes, random: Random) -> list[object]:
     """Return the recovered log, which must be the same if the recovery is interrupted."""
-    syncs = host.restart(image)
-    recovered = summary(host.log)
+    syncs = node.restart(image)
+    recovered = summary(node.log)
     for sync in syncs:
-        host.restart(sync.interrupt(random))
-        assert summary(host.log) == recovered
+        node.restart(sync.interrupt(random))
+        assert summary(node.log) == recovered
     return recovered
 
 
 def test_the_power_may_fail_while_the_log_is_created(directory):
     random = Random(0)
-    host = Host(directory)
+    node = Node(directory)
 
-    for sync in 5 * host.disk.syncs:
-        host.restart(sync.interrupt(random))
-        host.append(1, b"a")
-        host.restart(host.disk.durable)
-        assert host.payloads() == [b"a"]
+    for sync in 5 * node.disk.syncs:
+        node.restart(sync.interrupt(random))
+        node.append(1, b"a")
+        node.restart(node.disk.durable)
+        assert node.payloads() == [b"a"]
 
 
 @pytest.mark.parametrize(
     ("size", "syncs"), [(1, 1), (DATA_BYTES_MAX - 20, 1), (DATA_BYTES_MAX, 2), (1_000_000, 2)]
 )
 def test_only_a_large_append_syncs_twice(size, syncs, directory):
-    host = Host(directory)
+    node = Node(directory)
 
     for index in 1, 2:
-        assert len(host.append(index, b"v" * size)) == syncs
+        assert len(node.append(index, b"v" * size)) == syncs
 
-    host.restart(host.disk.durable)
-    assert host.payloads() == [b"v" * size] * 2
+    node.restart(node.disk.durable)
+    assert node.payloads() == [b"v" * size] * 2
 
 
 @pytest.mark.slow
 def test_a_record_keeps_its_format(directory):
-    host = Host(directory)
-    host.append(1, b"a")
-    host.log.write(0, HardState(3, 2, 1), position(1), 2, commands(3, b"b"))
+    node = Node(directory)
+    node.append(1, b"a")
+    node.log.write(0, HardState(3, 2, 1), position(1), 2, commands(3, b"b"))
 
-    with host.disk.begin() as txn:
+    with node.disk.begin() as txn:
         area = txn.get(b"redo_area")
 
     assert area[4_080:69_616].rstrip(b"\0").hex() == (
@@ -188,67 +188,67 @@ def test_a_record_keeps_its_format(directory):
 
 
 def test_a_record_is_not_repeated_after_a_snapshot_has_replaced_the_log(directory):
-    host = Host(directory)
-    host.append(1, b"a")
-    host.log.reset(0, HardState(2, 0, 9), position(9))
+    node = Node(directory)
+    node.append(1, b"a")
+    node.log.reset(0, HardState(2, 0, 9), position(9))
 
-    host.restart(host.disk.durable)
+    node.restart(node.disk.durable)
 
-    assert host.log.load(0) == (HardState(2, 0, 9), position(9), ())
+    assert node.log.load(0) == (HardState(2, 0, 9), position(9), ())
 
 
 @pytest.mark.slow
 def test_a_compact_copy_keeps_its_records(directory):
-    host = Host(directory)
-    host.append(1, b"a")
-    host.disk.close()
-    (directory / LOG / "data.mdb").write_bytes(host.disk.durable)
+    node = Node(directory)
+    node.append(1, b"a")
+    node.disk.close()
+    (directory / LOG / "data.mdb").write_bytes(node.disk.durable)
     (directory / "copy").mkdir()
     with closing(open_log(directory / LOG, IDENTITY)) as unrecovered:
         copy_environment(unrecovered, directory / "copy", IDENTITY)
 
-    host.restart((directory / "copy" / "data.mdb").read_bytes())
-    host.append(2, b"b")
-    host.restart(host.disk.durable)
+    node.restart((directory / "copy" / "data.mdb").read_bytes())
+    node.append(2, b"b")
+    node.restart(node.disk.durable)
 
-    assert host.payloads() == [b"a", b"b"]
+    assert node.payloads() == [b"a", b"b"]
 
 
 def test_the_power_may_fail_after_the_first_write_to_a_defragmented_log(directory):
-    host = Host(directory)
-    host.append(1, b"a")
-    host.log.disk.write_copy()
-    host.log.switch_to_copy()
-    host.disk = host.log.disk.environment = RecordedEnvironment(host.log.disk.environment)  # type: ignore[assignment]
+    node = Node(directory)
+    node.append(1, b"a")
+    node.log.disk.write_copy()
+    node.log.switch_to_copy()
+    node.disk = node.log.disk.environment = RecordedEnvironment(node.log.disk.environment)  # type: ignore[assignment]
 
-    (sync,) = host.append(2, b"b")
-    host.restart(sync.after)
+    (sync,) = node.append(2, b"b")
+    node.restart(sync.after)
 
-    assert host.payloads() == [b"a", b"b"]
+    assert node.payloads() == [b"a", b"b"]
 
 
 def test_a_record_whose_predecessor_is_damaged_is_refused(directory):
-    host = Host(directory)
-    host.append(1, b"first")
-    (sync,) = host.append(2, b"second")
+    node = Node(directory)
+    node.append(1, b"first")
+    (sync,) = node.append(2, b"second")
     image = sync.before[:META_PAGES_BYTES] + sync.after[META_PAGES_BYTES:]
 
     with pytest.raises(Damaged, match="has write 2, but 1 is missing"):
-        host.restart(image.replace(b"first", b"burst"))
+        node.restart(image.replace(b"first", b"burst"))
 
 
 def test_a_failed_write_of_a_record_stops_the_log(directory, monkeypatch):
     def fail(*_: object) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    host = Host(directory)
+    node = Node(directory)
     with monkeypatch.context() as patch:
         patch.setattr(os, "pwrite", fail)
         with pytest.raises(DiskFailed):
-            host.append(1, b"a")
+            node.append(1, b"a")
 
     with pytest.raises(DiskFailed, match="an earlier write"):
-        host.append(1, b"a")
+        node.append(1, b"a")
 
 
 @pytest.mark.parametrize("is_last_commit_undone", [False, True])
@@ -273,13 +273,13 @@ def test_a_log_recovers_on_a_full_disk(small_disk, is_last_commit_undone):
 
 def test_startup_rewrites_and_syncs_the_meta_pages(directory, monkeypatch):
     """After a failed fsync, the page cache can hold data that will never reach the disk."""
-    host = Host(directory)
-    host.append(1, b"a")
-    image = host.disk.cached()
+    node = Node(directory)
+    node.append(1, b"a")
+    image = node.disk.cached()
     calls: list[object] = []
     monkeypatch.setattr(os, "pwrite", lambda _, data, offset: calls.append((data, offset)))
     monkeypatch.setattr(os, "fsync", lambda _: calls.append("synced"))
 
-    host.restart(image)
+    node.restart(image)
 
     assert calls == [(image[:META_PAGES_BYTES], 0), "synced"]

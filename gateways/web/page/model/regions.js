@@ -88,11 +88,11 @@ export const peerOn = (region, name) => region.peers.findLast((peer) => peer.nod
 
 /** The number of peers and leaders on a node, and the size of the peers. */
 export function nodeTotals(regions, name) {
-  const hosted = regions.filter((region) => isServing(region) && peerOn(region, name));
+  const held = regions.filter((region) => isServing(region) && peerOn(region, name));
   return {
-    peers: hosted.length,
-    leaders: hosted.filter((region) => region.leader === name).length,
-    size: hosted.reduce((sum, region) => sum + region.size, 0),
+    peers: held.length,
+    leaders: held.filter((region) => region.leader === name).length,
+    size: held.reduce((sum, region) => sum + region.size, 0),
   };
 }
 

@@ -252,8 +252,8 @@ function headings(names, hasRanges) {
 
 function lane({ name, zone, state, peers, leaders, size }) {
   const hasFailed = isDown({ state });
-  const hosted = peers ? `leads ${leaders} of ${peers}, ${bytes(size)}` : "no replicas";
-  const totals = hasFailed ? state : hosted;
+  const held = peers ? `leads ${leaders} of ${peers}, ${bytes(size)}` : "no replicas";
+  const totals = hasFailed ? state : held;
   const label = zone ? el("small", { className: "zone", title: `Zone ${zone}` }, zone) : "";
   return el("div", { className: hasFailed ? "danger" : "" }, name, label, el("span", {}, totals));
 }

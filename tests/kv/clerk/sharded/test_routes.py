@@ -46,7 +46,7 @@ def test_a_late_list_of_regions_is_accepted_while_a_call_is_waiting_for_it():
         return read
 
     get = encode(Get(Key(b"key"), space=Name(SPACE.name)))
-    client.router.read(LINEARIZABLE, ReadCall("get", get, deadline=30))
+    client.core.read(LINEARIZABLE, ReadCall("get", get, deadline=30))
     client.receive("a", ReadResponse(next_read().request_id, 1, 0, ((ErrorCode.SHARDED, 0),)))
     listing = next_read()
     for _ in range(20):
