@@ -75,19 +75,6 @@ if TYPE_CHECKING:
     )
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
-    from .jobs.monitoring.metrics import JobCollector
-    from .jobs.queue._sync.job import Job
-    from .jobs.queue._sync.queue import Queue
-    from .jobs.queue._sync.worker import Worker
-    from .jobs.queue.job import AsyncJob
-    from .jobs.queue.keys import DeadLetter, QueueCounts
-    from .jobs.queue.queue import AsyncQueue
-    from .jobs.queue.worker import AsyncWorker
-    from .jobs.scheduler._sync.runs import Run
-    from .jobs.scheduler._sync.scheduler import Scheduler
-    from .jobs.scheduler.firings import Attempt, ScheduledJob
-    from .jobs.scheduler.runs import AsyncRun
-    from .jobs.scheduler.scheduler import AsyncScheduler
     from .kv.clerk import op
     from .kv.clerk.login import Credentials
     from .kv.clerk.op.results import Event, Item, TxnResult
@@ -100,18 +87,12 @@ __all__ = [
     "AsyncCache",
     "AsyncClerk",
     "AsyncElection",
-    "AsyncJob",
     "AsyncLease",
     "AsyncLock",
     "AsyncPipeline",
-    "AsyncQueue",
-    "AsyncRun",
-    "AsyncScheduler",
     "AsyncSemaphore",
     "AsyncTransaction",
     "AsyncWatch",
-    "AsyncWorker",
-    "Attempt",
     "BatchFailed",
     "Cache",
     "Clerk",
@@ -125,7 +106,6 @@ __all__ = [
     "Conflict",
     "Credentials",
     "CrossShard",
-    "DeadLetter",
     "DecodeError",
     "DirectoryLocked",
     "DirectoryUnwritable",
@@ -138,8 +118,6 @@ __all__ = [
     "InternalError",
     "InvalidRequest",
     "Item",
-    "Job",
-    "JobCollector",
     "KeyNotFound",
     "KvorumError",
     "Lease",
@@ -155,14 +133,9 @@ __all__ = [
     "PeerInfo",
     "PermissionDenied",
     "Pipeline",
-    "Queue",
-    "QueueCounts",
     "QuotaExceeded",
     "RegionBusy",
     "RegionInfo",
-    "Run",
-    "ScheduledJob",
-    "Scheduler",
     "Semaphore",
     "TooLarge",
     "Transaction",
@@ -172,7 +145,6 @@ __all__ = [
     "UnsupportedPlatform",
     "UsageError",
     "Watch",
-    "Worker",
     "WrongKey",
     "WrongVersion",
     "op",
@@ -182,34 +154,19 @@ __all__ = [
 _MODULES = {
     "AsyncCache": ".client.recipes.cache",
     "AsyncElection": ".client.recipes.election",
-    "AsyncJob": ".jobs.queue.job",
-    "AsyncWorker": ".jobs.queue.worker",
     "AsyncLock": ".client.recipes.lock",
-    "AsyncQueue": ".jobs.queue.queue",
-    "AsyncRun": ".jobs.scheduler.runs",
-    "AsyncScheduler": ".jobs.scheduler.scheduler",
     "AsyncSemaphore": ".client.recipes.lock",
-    "Attempt": ".jobs.scheduler.firings",
     "Cache": ".client.recipes._sync.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ClusterUnreachable": ".cluster.embedded.errors",
     "ConfigError": ".config",
-    "DeadLetter": ".jobs.queue.keys",
     "DirectoryLocked": ".cluster.embedded.errors",
     "DirectoryUnwritable": ".cluster.embedded.errors",
     "Election": ".client.recipes._sync.election",
     "ForeignDirectory": ".cluster.embedded.errors",
-    "Job": ".jobs.queue._sync.job",
-    "JobCollector": ".jobs.monitoring.metrics",
-    "Worker": ".jobs.queue._sync.worker",
     "Lock": ".client.recipes._sync.lock",
     "OpenError": ".cluster.embedded.errors",
-    "Queue": ".jobs.queue._sync.queue",
-    "QueueCounts": ".jobs.queue.keys",
-    "Run": ".jobs.scheduler._sync.runs",
-    "ScheduledJob": ".jobs.scheduler.firings",
-    "Scheduler": ".jobs.scheduler._sync.scheduler",
     "Semaphore": ".client.recipes._sync.lock",
     "UnsupportedPlatform": ".platforms",
     "WrongKey": ".cluster.embedded.errors",

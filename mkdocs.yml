@@ -122,6 +122,7 @@ nav:
           - reference/api/async-clerk.md
           - reference/api/op.md
           - reference/api/recipes.md
+          - reference/api/jobs.md
           - reference/api/admin.md
           - reference/api/errors.md
           - reference/api/testing.md

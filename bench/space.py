@@ -14,10 +14,11 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from .. import AsyncJob, AsyncQueue, open_async
+from .. import open_async
 from ..cluster.local.data_directory import has_supervisor
 from ..config import StorageSettings
 from ..host.resources import BLOCK_BYTES
+from ..jobs import AsyncJob, AsyncQueue
 
 JOB_BYTES = 170
 WAITING_MAX = 5_000
@@ -56,7 +57,7 @@ async def _measure(directory: Path, jobs: int, idle_s: float) -> None:
         print(f"| {jobs:,} jobs of {JOB_BYTES} bytes | Result |\n|---|---:|")
 
         started = time.perf_counter()
-        await _pass_jobs(db.queue("jobs"), jobs)
+        await _pass_jobs(AsyncQueue(db, "jobs"), jobs)
         _print_row("Jobs per second", f"{jobs / (time.perf_counter() - started):,.0f}")
         _print_footprint("after the last job", directory, pid)
 

@@ -6,7 +6,7 @@ stable ones.
 Read clerk.py first. It has the asyncio client, from which `make generate` writes the blocking twin
 in _sync/. The subpackages do the same. Code that never waits is in base.py, which both share.
 
-admin/ manages the cluster, and recipes/ has the lock, election, cache, queue and scheduler.
+admin/ manages the cluster, and recipes/ has the lock, semaphore, election and cache.
 
 Everything is imported here, and nothing on first use: a child that is forked while another thread
 imports a module would wait for that import forever.

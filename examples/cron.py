@@ -7,11 +7,12 @@ import subprocess
 import sys
 
 from kvorum import Clerk
+from kvorum.jobs import Scheduler
 
 
 def main(expression: str, *command: str) -> None:
     with Clerk() as db:
-        scheduler = db.scheduler(ttl=5)
+        scheduler = Scheduler(db, ttl=5)
 
         @scheduler.cron(expression, name=command[0], at_most_once=True)
         def run_command() -> None:

@@ -8,10 +8,11 @@ clerk queue dead tasks      # the tasks that have failed three times
 import sys
 from typing import Any
 
-from kvorum import Clerk, Job
+from kvorum import Clerk
+from kvorum.jobs import Job, Queue
 
 db = Clerk(codec="json")
-queue = db.queue("tasks", ttl=10, max_attempts=3)
+queue = Queue(db, "tasks", ttl=10, max_attempts=3)
 
 
 def resize(picture: str, width: str) -> None:

@@ -42,7 +42,7 @@ def test_clerk_get_loads_few_modules(endpoint):
     assert "kvorum.cli.clerk.reads" in modules
     assert len(ours(modules)) <= 240
     assert not modules & {"lmdb", "prometheus_client", "rich", "yaml"}
-    assert not modules & {"kvorum.cluster", "kvorum.raft"}
+    assert not modules & {"kvorum.cluster", "kvorum.jobs", "kvorum.raft"}
 
 
 def test_a_supervisor_loads_few_modules_and_none_after_its_start(tmp_path, monkeypatch):
@@ -95,14 +95,18 @@ db.submit(kvorum.op.get("missing")).result()
 for create in db.cache, db.lock, db.election, db.watch:
     with create("name"):
         pass
+assert set(sys.modules) == loaded, set(sys.modules) - loaded
 
-queue = db.queue("name")
+from kvorum.jobs import AsyncScheduler, Queue, Scheduler
+
+loaded = set(sys.modules)
+queue = Queue(db, "name")
 with queue.work(lambda job: called.set(), background=True):
     queue.put("job")
     assert called.wait(60)
 
 called.clear()
-with db.scheduler() as scheduler:
+with Scheduler(db) as scheduler:
     scheduler.cron("0 0 * * *", timezone="Europe/Oslo", name="daily")(called.set)
     scheduler.every(0.1)(called.set)
     assert called.wait(60)
@@ -110,7 +114,7 @@ with db.scheduler() as scheduler:
 async def use_asyncio():
     async with kvorum.AsyncClerk(sys.argv[1], timeout=60) as db:
         called.clear()
-        async with db.scheduler() as scheduler:
+        async with AsyncScheduler(db) as scheduler:
             scheduler.every(0.1)(called.set)
             while not called.is_set():
                 await asyncio.sleep(0.01)

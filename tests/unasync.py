@@ -26,6 +26,7 @@ SOURCES = [
     "jobs/queue/job.py",
     "jobs/queue/queue.py",
     "jobs/queue/worker.py",
+    "jobs/reads.py",
     "jobs/runners/process.py",
     "jobs/scheduler/runs.py",
     "jobs/scheduler/scheduler.py",

@@ -17,8 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from ..client import KvorumError, OutcomeUnknown, Request
-from ..jobs.queue._sync.job import Job
-from ..jobs.queue.job import AsyncJob
+from ..jobs import AsyncJob, Job
 
 
 def lease_of(job: "Job[str] | AsyncJob[str] | ChildJob") -> int:

@@ -8,12 +8,7 @@ from typing import Any, TypeVar
 
 from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, op
 from ..client.recipes.common import LeaseHolder
-from ..jobs.queue._sync.job import Job
-from ..jobs.queue._sync.queue import Queue
-from ..jobs.queue.job import AsyncJob
-from ..jobs.queue.queue import AsyncQueue
-from ..jobs.scheduler._sync.runs import Run
-from ..jobs.scheduler.runs import AsyncRun
+from ..jobs import AsyncJob, AsyncQueue, AsyncRun, AsyncScheduler, Job, Queue, Run, Scheduler
 from .child_jobs import ChildJob, child_handler, lease_of
 from .clients import Client, to_request
 from .history import RECIPES
@@ -58,15 +53,16 @@ async def semaphores(client: Client) -> None:
 async def queue(client: Client) -> None:
     """Add jobs and take them. Most are completed. Others are requeued, fail or take too long."""
     db = client.either_db()
-    jobs = db.queue(
-        QUEUE, ttl=TTL_S, max_attempts=ATTEMPTS, backoff=TTL_S / 10, time_limit=1.5 * TTL_S
+    queue_type: Any = AsyncQueue if db is client.db else Queue
+    jobs: AnyQueue = queue_type(
+        db, QUEUE, ttl=TTL_S, max_attempts=ATTEMPTS, backoff=TTL_S / 10, time_limit=1.5 * TTL_S
     )
     if client.rng.random() < 0.4:
         await _add_jobs(client, db, jobs)
     if client.rng.random() < 0.05:
         # `dead_letters` reads the jobs' errors in a batch, which can fail during an outage.
         with suppress(BatchFailed), client.record(client.begin("retry dead letters")):
-            async for letter in client.db.queue(QUEUE).dead_letters():
+            async for letter in AsyncQueue(client.db, QUEUE).dead_letters():
                 await client.invoke(jobs.retry, letter.id)
     if client.rng.random() < 0.005:
         with client.record(client.begin("purge")):
@@ -177,8 +173,13 @@ async def _finish(client: Client, jobs: AnyQueue, job: AnyJob) -> None:
 
 async def scheduler(client: Client) -> None:
     """Compete for the firings of one job, and write behind each run's fence. It never returns."""
-    db = client.db if client.number < 2 else client.blocking_db
-    jobs, loop = db.scheduler(f"{RECIPES}scheduler", ttl=TTL_S), asyncio.get_running_loop()
+    name = f"{RECIPES}scheduler"
+    jobs = (
+        AsyncScheduler(client.db, name, ttl=TTL_S)
+        if client.number < 2
+        else Scheduler(client.blocking_db, name, ttl=TTL_S)
+    )
+    loop = asyncio.get_running_loop()
     runs = asyncio.Queue[tuple[Run | AsyncRun, Future[None]]]()
 
     @jobs.every(INTERVAL_S, max_attempts=None)

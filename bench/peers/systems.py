@@ -23,6 +23,7 @@ from ...cluster.embedded import api
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.testing import reserve_ports
 from ...config import local_nodes
+from ...jobs import AsyncQueue, Queue
 from ..systems.base import END_WITH_PARENT, STOP_S, run_command, until
 from ..turns import supervisor_of
 from .job import handle_job, run_job
@@ -132,14 +133,14 @@ class Kvorum(Peer):
         return partial(self._db.lock, name)
 
     def producer(self, queue: str) -> Producer:
-        jobs = self._db.queue(queue)
+        jobs = Queue(self._db, queue)
         return Producer(jobs.put, jobs.put_many)
 
     def work(self, queue: str) -> None:
-        self._db.queue(queue).work(handle_job)
+        Queue(self._db, queue).work(handle_job)
 
     def work_in_child(self, queue: str) -> None:
-        self._db.queue(queue).work(handle_job, processes=True)
+        Queue(self._db, queue).work(handle_job, processes=True)
 
     def work_concurrently(self, queue: str) -> None:
         async def handle(job: Any) -> None:  # noqa: ANN401 - an AsyncJob
@@ -147,7 +148,7 @@ class Kvorum(Peer):
 
         async def main() -> None:
             async with api.open_async(self.directory, timeout=TIMEOUT_S) as db:
-                await db.queue(queue).work(handle, concurrency=TASKS)
+                await AsyncQueue(db, queue).work(handle, concurrency=TASKS)
 
         asyncio.run(main())
 

@@ -1,4 +1,4 @@
-"""`clerk queue`: inspect and repair the queues of `Clerk.queue`."""
+"""`clerk queue`: inspect and repair job queues."""
 
 import os
 from collections.abc import Callable, Iterator
@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
+from ...jobs import Queue
 from ...jobs.monitoring.discovery import Search
 from ...jobs.monitoring.queues import ListedJob, QueueReader
-from ...jobs.queue._sync.queue import Queue
 from ..commands import Group
 from ..output import ExitCode, format_table, warn
 from ..termination import if_interrupted
@@ -145,7 +145,7 @@ def purge(session: CliSession, name: bytes) -> None:
 
 
 def _queue(session: CliSession, name: bytes) -> Queue[bytes]:
-    jobs = session.clerk.queue(name)
+    jobs = Queue(session.clerk, name)
     _warn_if_missing(session, name)
     return jobs
 

@@ -1,4 +1,4 @@
-"""`clerk schedule`: inspect and trigger the jobs of `Clerk.scheduler`."""
+"""`clerk schedule`: inspect and trigger scheduled jobs."""
 
 from datetime import datetime
 from typing import Any
@@ -7,8 +7,8 @@ import click
 from msgspec import to_builtins
 
 from ...client import KeyNotFound
+from ...jobs import Attempt, Scheduler
 from ...jobs.monitoring.schedules import ScheduleStatus, read_schedules
-from ...jobs.scheduler.firings import Attempt
 from ..commands import Group
 from ..output import ExitCode, format_table
 from .output import Result, write_line
@@ -21,7 +21,7 @@ scheduler_option = click.option(
     default="scheduler",
     show_default=True,
     metavar="NAME",
-    help="The name that the application passes to db.scheduler().",
+    help="The name that the application passes to Scheduler.",
 )
 
 
@@ -50,7 +50,7 @@ def list_jobs(session: CliSession, scheduler: str) -> None:
 @pass_session
 def history(session: CliSession, name: str, scheduler: str) -> None:
     """Show a job's recent attempts with their errors, oldest first."""
-    jobs = session.clerk.scheduler(scheduler)
+    jobs = Scheduler(session.clerk, scheduler)
     attempts = jobs.history(name)
     if not attempts and all(job.name != name for job in jobs.jobs()):
         session.finish(_missing(name))
@@ -71,7 +71,7 @@ def history(session: CliSession, name: str, scheduler: str) -> None:
 def run(session: CliSession, name: str, scheduler: str) -> None:
     """Make one of the application's processes run a job now. This does not wait for the run."""
     try:
-        session.clerk.scheduler(scheduler).trigger(name)
+        Scheduler(session.clerk, scheduler).trigger(name)
     except KeyNotFound:
         session.finish(_missing(name))
     session.finish(Result({"name": name, "ok": True}, f"triggered {name}\n".encode()))
@@ -85,7 +85,7 @@ def run(session: CliSession, name: str, scheduler: str) -> None:
 @pass_session
 def remove(session: CliSession, name: str, scheduler: str) -> None:
     """Delete the state and history of a job that the application no longer defines."""
-    existed = session.clerk.scheduler(scheduler).remove(name)
+    existed = Scheduler(session.clerk, scheduler).remove(name)
     session.finish(Result({"name": name, "ok": True}) if existed else _missing(name))
 
 

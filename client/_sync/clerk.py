@@ -11,9 +11,6 @@ from contextlib import suppress
 from typing import Any, Literal, Self, SupportsIndex, TypeVar, Unpack, overload
 
 from ...actors.clerk.threaded import PendingCall, Transport
-from ...jobs.queue._sync.queue import Queue
-from ...jobs.queue.backoff import Backoff, default_backoff
-from ...jobs.scheduler._sync.scheduler import Scheduler
 from ...kv.clerk import op
 from ...kv.clerk.op import Consistency, Duration, Item, Request, Text
 from ...kv.clerk.op.pagination import Paginator
@@ -1032,58 +1029,6 @@ class Clerk(BaseClerk[Transport, V]):
             ValueError: The name contains `//` or ends with `/`.
         """
         return Election(self, name, value, ttl=ttl, timeout=timeout)
-
-    def queue(
-        self,
-        name: Text,
-        *,
-        ttl: Duration = 30.0,
-        max_attempts: int | None = 10,
-        backoff: Backoff = default_backoff,
-        time_limit: Duration | None = None,
-    ) -> Queue[V]:
-        """Return a durable job queue. The options matter only in the processes that take jobs.
-
-        Example:
-            >>> db.queue("mails").put("to Ann")
-            >>> db.queue("mails").work(send_mail, concurrency=8)
-
-        Args:
-            name: The queue's name. The queue stores its keys under the prefix `name//`.
-            ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
-            max_attempts: A job becomes a dead letter when it has failed this often. None retries
-                forever. The first time that a job loses its worker does not count.
-            backoff: The pause after the first failure, which then doubles up to an hour; or a
-                function from the number of failures to the pause. By default the pauses are 0, 1,
-                2, 4 and more seconds.
-            time_limit: An attempt fails when it has run this long. `work` then kills a child
-                process, and cancels a coroutine. A thread continues, but cannot complete the job.
-
-        Raises:
-            ValueError: An option is out of range, or the name contains `//` or ends with `/`.
-        """
-        return Queue(
-            self, name, ttl=ttl, max_attempts=max_attempts, backoff=backoff, time_limit=time_limit
-        )
-
-    def scheduler(self, name: Text = "scheduler", *, ttl: Duration = 10.0) -> Scheduler:
-        """Return a scheduler, which runs each firing of a job in one of the processes that have it.
-
-        Example:
-            >>> scheduler = db.scheduler()
-            >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
-            ... def nightly_report(run): ...
-            >>> with scheduler:
-            ...     serve()
-
-        Args:
-            name: Schedulers with the same name share their jobs, under the prefix `name//`.
-            ttl: How long a claim outlives a process that has died, in seconds or as a timedelta.
-
-        Raises:
-            ValueError: The name contains `//` or ends with `/`.
-        """
-        return Scheduler(self, name, ttl=ttl)
 
     def cache(self, prefix: Text = "") -> Cache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
 from ...actors.clerk.connections import Target
@@ -13,12 +12,12 @@ from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
 from ...platforms import continuous_time
-from ..errors import Compacted, KvorumError, LeaseExpired
-from ..lease import AsyncLease, BaseLease, state_of
+from ..base import BaseClerk
+from ..errors import Compacted, LeaseExpired
+from ..lease import BaseLease, state_of
 from ..link import AsyncLink
-from ..opening import Opening
 from ..watch import AsyncWatch
-from .common import deadline_after, together
+from .common import deadline_after
 from .patience import Patience
 
 T = TypeVar("T")
@@ -36,13 +35,9 @@ class AsyncClerkLike(Protocol[V]):
     def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> "AsyncClerkLike[bytes]": ...
     async def call(self, request: Request[T]) -> T: ...
-    async def batch(self, requests: Iterable[Request[Any]]) -> list[Any]: ...
     async def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...
-    def lease(
-        self, ttl: op.Duration, *, time_limit: op.Duration | None = None
-    ) -> Opening[AsyncLease]: ...
     def watch(
         self,
         prefix: Text | None = None,
@@ -55,31 +50,20 @@ class AsyncClerkLike(Protocol[V]):
     ) -> AsyncWatch[V]: ...
 
 
-def check_clerk(clerk: object, recipe: str) -> None:
-    """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
-    if not isinstance(getattr(clerk, "_link", None), AsyncLink):
-        raise TypeError(
-            f"this {recipe} needs an instance of AsyncClerk, not {type(clerk).__name__};"
-            f" use clerk.{recipe}(...) to get the matching class"
-        )
+def check_clerk(clerk: object, name: str) -> None:
+    """Raise TypeError unless the class with this name can use `clerk`."""
+    problem = f"{name} needs an instance of AsyncClerk, not {type(clerk).__name__}"
+    if not isinstance(clerk, BaseClerk):
+        raise TypeError(f"{problem}; pass one as its first argument")
+    if not isinstance(clerk._link, AsyncLink):  # noqa: SLF001 - not for applications
+        twin = name.removeprefix("Async") if name.startswith("Async") else f"Async{name}"
+        raise TypeError(f"{problem}; use {twin} with this clerk")
 
 
 def is_sharded(clerk: AsyncClerkLike[Any]) -> bool:
     """Return whether a clerk's space is sharded. It must have completed a call in that space."""
     sharding = clerk._sharding_of(clerk.target.space)  # noqa: SLF001 - not for applications
     return sharding is not None
-
-
-async def read_together(clerk: AsyncClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
-    """Return the current revision, and the results of several reads at that revision."""
-    revision, transaction = await clerk.call(together(*reads))
-    return revision, transaction.results
-
-
-async def read_clock(clerk: AsyncClerkLike[Any], key: bytes) -> tuple[int, int]:
-    """Return the revision and the wall clock of the region that holds a key."""
-    revision, (now_ms, _) = await read_together(clerk, op.wall_clock(), op.contains(key))
-    return revision, now_ms
 
 
 async def wait_for_change(
@@ -120,9 +104,3 @@ async def clean_up(function: Callable[[], Any], wait_s: float) -> None:
     group = AsyncGroup()
     group.spawn(function, "kvorum-cleanup")
     await group.join(deadline_after(wait_s))
-
-
-async def abandon(lease: AsyncLease) -> None:
-    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
-    with suppress(KvorumError):
-        await lease.revoke()

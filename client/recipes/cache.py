@@ -98,7 +98,7 @@ class AsyncCache(BaseCache[V]):
     _mirror: _Mirror | None
 
     def __init__(self, clerk: AsyncClerkLike[V], prefix: Text = "") -> None:
-        check_clerk(clerk, "cache")
+        check_clerk(clerk, "AsyncCache")
         super().__init__(clerk.codec, prefix)
         self._clerk = clerk.with_codec("bytes")
 

@@ -23,7 +23,7 @@ class AsyncElection(AsyncLock, Generic[V]):
         ttl: op.Duration = 10.0,
         timeout: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "election")
+        check_clerk(clerk, "AsyncElection")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout)
         self._codec = clerk.codec
         self._value = self._encode(value)

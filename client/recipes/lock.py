@@ -60,7 +60,7 @@ class AsyncLock(BaseLock[AsyncLease]):
         timeout: op.Duration | None = None,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "lock")
+        check_clerk(clerk, "AsyncLock")
         super().__init__(clerk.with_codec("bytes"), name, ttl, timeout, time_limit)
 
     async def acquire(self, *, blocking: bool = True, timeout: op.Duration | None = None) -> int:
@@ -331,7 +331,7 @@ class AsyncSemaphore(AsyncLock):
         timeout: op.Duration | None = None,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "semaphore")
+        check_clerk(clerk, "AsyncSemaphore")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 class Patience:
-    """How long one call of `acquire` or `take` waits for another holder, or for a job.
+    """How long one call, such as `acquire`, waits for other clients and for the cluster.
 
     With a positive timeout, a request may take until the deadline, and at least `REQUEST_S_MIN`.
     With None or 0, requests have the clerk's timeout, so that a wrong address is reported.
@@ -56,9 +56,3 @@ class Patience:
         if not self._outlasts_outages:
             return request
         return request._replace(timeout=max(self.seconds_left, REQUEST_S_MIN))
-
-    def for_cleanup(self, request: Request[T], clerk_timeout_s: float) -> Request[T]:
-        """Make a request outlast the write that it undoes, which may wait until the deadline."""
-        if not self.may_retry:
-            return request
-        return request._replace(timeout=self.seconds_left + clerk_timeout_s)

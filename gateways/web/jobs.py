@@ -6,12 +6,12 @@ from functools import lru_cache
 from typing import Any
 
 from ...client import Clerk, Target, op
+from ...jobs import Attempt
+from ...jobs.error_text import ERROR_BYTES_MAX
 from ...jobs.monitoring.discovery import Search, as_text
 from ...jobs.monitoring.overview import read_overview
 from ...jobs.monitoring.queues import ListedJob, QueueReader, QueueStatus
 from ...jobs.monitoring.schedules import ScheduleStatus
-from ...jobs.queue.keys import ERROR_BYTES_MAX
-from ...jobs.scheduler.firings import Attempt
 from .keys import TIMEOUT_S, Query
 from .live import from_base64, to_base64
 

@@ -45,7 +45,7 @@ class JobCollector(Collector):
         clerk: A blocking or an asyncio clerk, which selects the cluster, the login and the space.
         *others: The clerks of further spaces.
         queues: The names of the queues, which are reported even while they are empty.
-        schedulers: The names of the schedulers. That of `db.scheduler()` is "scheduler". If neither
+        schedulers: The names of the schedulers. That of `Scheduler(db)` is "scheduler". If neither
             queues nor schedulers are named, the collector searches the space for both.
         timeout: The timeout of each request. Keep it below that of the scrape.
 

@@ -8,11 +8,11 @@ from typing import Literal, NamedTuple
 from msgspec import DecodeError, json
 
 from ...client._sync.clerk import Clerk
-from ...client.recipes._sync.base import read_clock, read_together
 from ...client.recipes.common import key_prefix
 from ...kv.clerk import op
 from ...kv.clerk.op import Item
 from ...kv.clerk.op.values import key_range
+from .._sync.reads import read_clock, read_together
 from ..queue.claims import WorkerNote
 from ..queue.keys import QueueCounts, Tickets
 from ..scheduler.schedules import NEVER_MS, to_datetime

@@ -8,8 +8,8 @@ from msgspec import DecodeError
 
 from ...client._sync.clerk import Clerk
 from ...client._sync.link import drive
-from ...client.recipes._sync.base import read_together
 from ...kv.clerk import op
+from .._sync.reads import read_together
 from ..scheduler.firings import Attempt, Draft, ScheduledJob, latest_success
 from ..scheduler.keys import JobStore
 from ..scheduler.schedules import to_datetime

@@ -1,4 +1,4 @@
-"""The durable job queue of `clerk.queue`, and its workers.
+"""The durable job queue, and its workers.
 
 Read keys.py first. It lays out the keys that store a job.
 

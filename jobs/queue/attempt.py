@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import (
     KvorumError,
     LeaseExpired,
@@ -15,7 +16,6 @@ from ...client.errors import (
     UsageError,
 )
 from ...client.lease import state_of
-from ...client.recipes.base import AsyncClerkLike
 from ...concurrency.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
@@ -42,7 +42,7 @@ class AsyncJobAttempt:
 
     def __init__(
         self,
-        clerk: AsyncClerkLike[Any],
+        clerk: AsyncClerk[Any],
         claimer: AsyncClaimer,
         claim: ClaimedJob,
         time_limit: float,

@@ -6,9 +6,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ...client.lease import Terms
-from ...client.recipes.base import AsyncClerkLike, is_sharded, read_clock
+from ...client.recipes.base import is_sharded
 from ...client.recipes.common import random_lease_id, together
 from ...client.recipes.patience import Patience
 from ...client.watch import AsyncWatch
@@ -17,6 +18,7 @@ from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import key_range
 from ...kv.commands.sequences import MovedKey
 from ...platforms import monotonic
+from ..reads import read_clock
 from .claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from .idleness import Cause, State, Wakeup
 from .keys import TIMER_MS, Step, Tickets
@@ -40,7 +42,7 @@ class AsyncClaimer(BaseClaimer):
 
     def __init__(
         self,
-        clerk: AsyncClerkLike[bytes],
+        clerk: AsyncClerk[bytes],
         tickets: Tickets,
         ttl: float,
         patience: Patience | None = None,
@@ -116,9 +118,10 @@ class AsyncClaimer(BaseClaimer):
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
         if cleanup := self._cleanup():
             request = op.txn(then=cleanup)
-            if self._patience:
+            if self._patience and self._patience.may_retry:
+                # It must outlast the claim that it undoes, which may wait until the deadline.
                 timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
-                request = self._patience.for_cleanup(request, timeout_s)
+                request = request._replace(timeout=self._patience.seconds_left + timeout_s)
             with suppress(KvorumError):  # the lease and the idle key expire instead
                 await self._clerk.call(request)
                 self._idleness.on_key_gone()

@@ -22,7 +22,6 @@ from ...client.lease import (
     Terms,
     state_of,
 )
-from ...client.recipes.common import CLOCK_CHECK_S, process_name
 from ...concurrency.forks import current_process
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
@@ -31,6 +30,7 @@ from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
 from ...platforms import continuous_time, monotonic
+from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
 from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
 from .surveys import IDLE_SURVEY_S, Listing, Surveys

@@ -10,8 +10,9 @@ from ...kv.clerk.interruptions import is_interruption
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import Codec, V, decode_value
 from ...kv.commands.transaction import Compare
+from ..error_text import describe_failure
 from .claims import ClaimedJob
-from .keys import delay_ms, describe_failure
+from .keys import delay_ms
 
 
 class AsyncAttemptLike(Protocol):

@@ -26,11 +26,9 @@ import random
 import re
 from collections.abc import Iterable, Sequence
 from itertools import count
-from traceback import format_exception
 from typing import Any, Generic, NamedTuple, Self
 
 from ...client.functions import check_blocking
-from ...client.recipes.common import shorten
 from ...kv.clerk import op
 from ...kv.clerk.interruptions import is_interruption
 from ...kv.clerk.op import Duration, Item, Request
@@ -73,8 +71,6 @@ WORKER_LOST = "its worker was lost, and the claim has expired"
 
 ID_BYTES_MAX = 200
 
-ERROR_BYTES_MAX = 4_000
-"""How much of an error is stored."""
 
 SHORT_ERROR_BYTES = 48
 """How much of an error is stored on a full store. Each job reserves this much."""
@@ -197,13 +193,6 @@ def encode_id(job_id: str) -> bytes:
     if not 0 < len(encoded) <= ID_BYTES_MAX or b"\0" in encoded:
         raise ValueError(f"a job ID needs 1 to {ID_BYTES_MAX} bytes, and no NUL: {job_id!r}")
     return encoded
-
-
-def describe_failure(error: BaseException | str) -> str:
-    """Return the text of a failure, with an exception's traceback, in at most ERROR_BYTES_MAX."""
-    text = error if isinstance(error, str) else "".join(format_exception(error))
-    data = text.strip().encode(errors="replace")
-    return shorten(data, ERROR_BYTES_MAX).decode(errors="ignore")
 
 
 def together(requests: Sequence[Request[Any]]) -> Sequence[Request[Any]]:

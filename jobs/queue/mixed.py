@@ -16,9 +16,10 @@ from ...concurrency.forks import current_process
 from ...kv.clerk.op import Duration, Request
 from ...kv.clerk.op.values import V
 from ...kv.commands.transaction import Compare
+from ..error_text import describe_failure
 from ._sync.job import Job
 from .job import AsyncAttemptLike
-from .keys import delay_ms, describe_failure
+from .keys import delay_ms
 
 
 class _Finished:

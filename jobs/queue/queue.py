@@ -8,18 +8,12 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ...client.functions import check_not_generator
 from ...client.hints import AttributeHints
-from ...client.recipes.base import (
-    AsyncClerkLike,
-    check_clerk,
-    clean_up,
-    read_clock,
-    read_together,
-    renew_if_overdue,
-)
-from ...client.recipes.common import check_count, check_limits, key_prefix
+from ...client.recipes.base import check_clerk, clean_up, renew_if_overdue
+from ...client.recipes.common import check_count, key_prefix
 from ...client.recipes.patience import LEAVE_S, RETRY_S, Patience
 from ...client.txn import AsyncTransaction
 from ...kv.clerk import op
@@ -27,6 +21,8 @@ from ...kv.clerk.op import Item, Request, Text
 from ...kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
 from ...kv.commands.command import Bound
 from ...kv.commands.sequences import DeleteFirst
+from ..common import check_limits
+from ..reads import read_clock, read_together
 from ._sync.job import Job
 from .attempt import AsyncJobAttempt
 from .backoff import Backoff, default_backoff
@@ -61,16 +57,37 @@ QUEUE_METHODS = {
 
 
 class AsyncQueue(AttributeHints, Generic[V]):
-    """A first-in, first-out job queue; see `AsyncClerk.queue`.
+    """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.
+
+    Example:
+        >>> mails = AsyncQueue(db, "mails", max_attempts=3)
+        >>> await mails.put("to Ann")
+        >>> await mails.work(send_mail, concurrency=8)
+
+    Args:
+        clerk: The `AsyncClerk` whose connections, space and codec the queue uses.
+        name: The queue's name. The queue stores its keys under the prefix `name//`.
+        ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
+        max_attempts: A job becomes a dead letter when it has failed this often. None retries
+            forever. The first time that a job loses its worker does not count.
+        backoff: The pause after the first failure, which then doubles up to an hour; or a function
+            from the number of failures to the pause. By default the pauses are 0, 1, 2, 4 and more
+            seconds.
+        time_limit: An attempt fails when it has run this long. `work` then kills a child process,
+            and cancels a coroutine. A thread continues, but cannot complete the job.
+
+    Raises:
+        TypeError: `clerk` is not an instance of `AsyncClerk`.
+        ValueError: An option is out of range, or the name contains `//` or ends with `/`.
     """
 
     _hints = QUEUE_METHODS
 
     def __init__(
         self,
-        clerk: AsyncClerkLike[V],
+        clerk: AsyncClerk[V],
         name: Text,
         *,
         ttl: op.Duration = 30.0,
@@ -78,7 +95,7 @@ class AsyncQueue(AttributeHints, Generic[V]):
         backoff: Backoff = default_backoff,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "queue")
+        check_clerk(clerk, "AsyncQueue")
         check_limits(ttl, max_attempts, time_limit)
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")

@@ -19,13 +19,13 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, Self
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
 from ...client.functions import is_coroutine_function
 from ...client.hints import ProcessLocal
-from ...client.recipes.base import AsyncClerkLike
 from ...client.recipes.common import deadline_after
 from ...concurrency.forks import current_process
-from ...concurrency.groups import AsyncGroup, AsyncWakeups
+from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
 from ...platforms import monotonic
@@ -33,6 +33,7 @@ from ..runners.calls import Call, Failure, JobArgument, UnusableFunction, check_
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
 from ..runners.signals import can_handle_signals, stopping_on_signals
+from ..wakeups import AsyncWakeups
 from .attempt import AsyncJobAttempt
 from .claimer import AsyncClaimer
 from .claims import ClaimedJob, Demand, Ending
@@ -100,9 +101,7 @@ class _Running(NamedTuple):
 class AsyncWorkerLoops:
     """The loops of one worker."""
 
-    def __init__(
-        self, clerk: AsyncClerkLike[Any], claimer: AsyncClaimer, options: WorkOptions
-    ) -> None:
+    def __init__(self, clerk: AsyncClerk[Any], claimer: AsyncClaimer, options: WorkOptions) -> None:
         check_not_importing("work")
         self.options = options
         self._clerk = clerk

@@ -8,10 +8,10 @@ from traceback import format_list
 from typing import NamedTuple, Self
 
 from ...client.errors import UsageError
-from ...client.recipes.common import describe_error
 from ...kv.commands.transaction import Compare
+from ..error_text import describe_error, describe_failure
 from ..queue.claims import ClaimedJob, ClaimTime
-from ..queue.keys import Ticket, describe_failure
+from ..queue.keys import Ticket
 from .stacks import Frame
 
 logger = logging.getLogger("kvorum")

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ...concurrency.groups import AsyncMailbox, AsyncWakeups
 from ...kv.clerk.op.values import BYTES, Codec
 from ...platforms import monotonic
+from ..wakeups import AsyncMailbox, AsyncWakeups
 from .calls import Call, Failure, UnusableFunction
 from .channel import Answer, Question, Returned, Setup, Start
 from .child_process import EXIT_S, ChildProcess, Exited

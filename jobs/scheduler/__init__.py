@@ -1,4 +1,4 @@
-"""The scheduler of `clerk.scheduler`, which runs each firing of a job in one of many processes.
+"""The scheduler, which runs each firing of a job in one of many processes.
 
 Read scheduler.py first. The application calls it, and defines its jobs through definitions.py.
 

@@ -6,16 +6,17 @@ from datetime import tzinfo
 from typing import Generic, TypeVar
 
 from ...client.hints import ProcessLocal
-from ...client.recipes.common import L, LeaseHolder, check_limits, key_prefix, process_name
+from ...client.recipes.common import L, LeaseHolder, key_prefix
 from ...client.watch import BaseWatch
 from ...concurrency.forks import current_process
-from ...concurrency.groups import AsyncWakeups, Wakeups
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
 from ...kv.commands.transaction import Compare
 from ...platforms import monotonic
+from ..common import check_limits, process_name
 from ..runners.calls import RunArgument, UnusableFunction
+from ..wakeups import AsyncWakeups, Wakeups
 from .firings import Definition, Options, takes_run
 from .keys import JobStore
 from .schedules import Cron, Interval, Schedule

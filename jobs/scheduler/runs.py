@@ -6,23 +6,28 @@ import math
 import secrets
 from collections.abc import Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ...client.lease import AsyncLease
 from ...client.link import drive
-from ...client.recipes.base import AsyncClerkLike, abandon, is_sharded, read_clock
-from ...client.recipes.common import deadline_after, seconds_until
+from ...client.recipes.base import is_sharded
+from ...client.recipes.common import deadline_after
 from ...client.watch import AsyncWatch
-from ...concurrency.groups import AsyncGroup, AsyncWakeups
+from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
 from ...platforms import monotonic
+from ..common import seconds_until
+from ..reads import read_clock
 from ..runners.calls import Call, Failure, RunArgument, UnusableFunction
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
 from ..runners.stacks import STACK_WAIT_S
+from ..wakeups import AsyncWakeups
 from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
 from .keys import JobStore
@@ -58,7 +63,7 @@ class AsyncJobRunner(BaseRunner):
 
     def __init__(
         self,
-        clerk: AsyncClerkLike[bytes],
+        clerk: AsyncClerk[bytes],
         store: JobStore,
         jobs: Mapping[str, Definition],
         ttl: op.Duration,
@@ -173,7 +178,7 @@ class AsyncJobRunner(BaseRunner):
                 is_started = True
         finally:
             if not is_started:
-                await abandon(lease)
+                await _abandon(lease)
 
     async def _execute(
         self, job: Definition, argument: RunArgument, lease: AsyncLease, claim: str, deadline: float
@@ -202,7 +207,7 @@ class AsyncJobRunner(BaseRunner):
             else:
                 logger.error("%r has exceeded its grace period, so the attempt is lost", run)
                 runner.abort()
-                await abandon(lease)
+                await _abandon(lease)
             # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
             await self._wait_for(outcome, math.inf)
         finally:
@@ -257,7 +262,7 @@ class AsyncJobRunner(BaseRunner):
                 end = op.delete(key) if is_separate else op.revoke(run.lease)
                 if await drive(self._store.save(draft, [run.fence], [end]), self._clerk.call):
                     if is_separate:
-                        await abandon(run.lease)
+                        await _abandon(run.lease)
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
@@ -265,3 +270,9 @@ class AsyncJobRunner(BaseRunner):
                 if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 await asyncio.sleep(RETRY_S)
+
+
+async def _abandon(lease: AsyncLease) -> None:
+    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
+    with suppress(KvorumError):
+        await lease.revoke()

@@ -6,9 +6,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Self
 
+from ...client.clerk import AsyncClerk
 from ...client.errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
 from ...client.link import drive
-from ...client.recipes.base import AsyncClerkLike, check_clerk
+from ...client.recipes.base import check_clerk
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ..queue.dispatcher import GRACE_S
@@ -23,15 +24,31 @@ logger = logging.getLogger("kvorum")
 
 
 class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
-    """Runs functions on a schedule, each firing in one process; see `AsyncClerk.scheduler`.
+    """Runs functions on a schedule, each firing in one of the processes that define the job.
 
     An `async with` block calls `start` and `stop`. Jobs may be defined before or after the start.
+
+    Example:
+        >>> scheduler = AsyncScheduler(db)
+        >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
+        ... async def nightly_report(run): ...
+        >>> async with scheduler:
+        ...     await serve()
+
+    Args:
+        clerk: The `AsyncClerk` whose connections and space the scheduler uses.
+        name: Schedulers with the same name share their jobs, under the prefix `name//`.
+        ttl: How long a claim outlives a process that has died, in seconds or as a timedelta.
+
+    Raises:
+        TypeError: `clerk` is not an instance of `AsyncClerk`.
+        ValueError: `ttl` is out of range, or the name contains `//` or ends with `/`.
     """
 
     def __init__(
-        self, clerk: AsyncClerkLike[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
+        self, clerk: AsyncClerk[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
     ) -> None:
-        check_clerk(clerk, "scheduler")
+        check_clerk(clerk, "AsyncScheduler")
         super().__init__(name, ttl)
         self._clerk = clerk.with_codec("bytes")
 

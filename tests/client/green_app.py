@@ -17,6 +17,8 @@ import gevent
 import pytest
 from gevent import monkey
 
+from kvorum.jobs import Queue
+
 WAIT_S = 60
 
 
@@ -32,8 +34,8 @@ def check(db) -> None:
         gevent.spawn_later(0.01, db.put, f"{name}/key", "value")
         assert next(watch).value == b"value"
 
-    worker = gevent.spawn(db.queue(name).take)
-    gevent.spawn_later(0.01, db.queue(name).put, "job")
+    worker = gevent.spawn(Queue(db, name).take)
+    gevent.spawn_later(0.01, Queue(db, name).put, "job")
     worker.get().done()
 
     with db.lock(name, ttl=3) as lock:

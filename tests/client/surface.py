@@ -12,11 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import kvorum
-from kvorum import client, op
+from kvorum import client, jobs, op
 
 RECORD = Path(__file__).with_suffix(".txt")
 
 CONSTRUCTED = {"AsyncClerk", "Clerk", "Cluster", "Codec", "Credentials"}
+CONSTRUCTED |= {"jobs.AsyncQueue", "jobs.AsyncScheduler", "jobs.Queue", "jobs.Scheduler"}
+CONSTRUCTED |= {"jobs.JobCollector"}
 """The classes that applications call. They get all other objects from methods."""
 
 RETURNED = [client.Alarm, client.ListedMember, client.Permission, client.Status, client.UserInfo]
@@ -30,6 +32,7 @@ PROTOCOLS = {"enter", "aenter", "iter", "aiter", "await", "len", "getitem", "con
 def describe() -> str:
     names = {name: getattr(kvorum, name) for name in ["open", *kvorum.__all__] if name != "op"}
     names |= {f"op.{name}": getattr(op, name) for name in op.__all__}
+    names |= {f"jobs.{name}": getattr(jobs, name) for name in jobs.__all__}
     names |= {f"(returned) {cls.__name__}": cls for cls in RETURNED}
     return "".join(f"{line}\n" for name in sorted(names) for line in _lines(name, names[name]))
 
@@ -48,7 +51,7 @@ def _lines(name: str, value: Any) -> Iterator[str]:  # noqa: ANN401 - anything p
 
 def _is_defined(value: object) -> bool:
     """Return whether a value is a class or a function, rather than a type alias."""
-    return callable(value) and type(value).__module__ != "typing"
+    return inspect.isclass(value) or (callable(value) and type(value).__module__ != "typing")
 
 
 def _members(name: str, cls: type) -> list[str]:

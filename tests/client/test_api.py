@@ -17,8 +17,7 @@ from tests.client import surface
 TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 
 NOT_COROUTINES = {"as_user", "close", "lease", "pipeline", "scan", "space", "submit"}
-NOT_COROUTINES |= {"transaction", "watch", "with_codec", "cache", "election", "lock", "queue"}
-NOT_COROUTINES |= {"scheduler", "semaphore"}
+NOT_COROUTINES |= {"transaction", "watch", "with_codec", "cache", "election", "lock", "semaphore"}
 
 
 def public_methods(cls: type) -> dict[str, Callable[..., object]]:
@@ -117,7 +116,6 @@ def test_public_objects_have_useful_reprs(clerk):
     ("guess", "error", "hint"),
     [
         (lambda db: db.set("k", "v", ex=60), AttributeError, "use put(key, value, ttl=seconds)"),
-        (lambda db: db.queue("q").get(), AttributeError, "use take()"),
         (lambda db: type(db).from_url("kvorum://h"), AttributeError, "to the constructor"),
         (lambda db: type(db)(host="h", port=1), TypeError, 'pass "host:port"'),
         (lambda db: db.watch("k", callback=print), TypeError, "each(callback)"),

@@ -7,13 +7,14 @@ import pytest
 
 import kvorum
 from kvorum import op
+from kvorum.jobs import Queue, Scheduler
 
 SHORT = timedelta(milliseconds=10)
 LONG = timedelta(seconds=30)
 
 
 def test_parameters_that_take_seconds_also_take_a_timedelta():
-    owners = kvorum.Admin, kvorum.Cluster, kvorum.Queue, kvorum.Scheduler, kvorum.Watch, op
+    owners = kvorum.Admin, kvorum.Cluster, kvorum.Watch, op, Queue, Scheduler
     for owner in owners:
         for name, function in inspect.getmembers(owner, inspect.isfunction):
             for parameter in inspect.signature(function).parameters.values():
@@ -22,12 +23,12 @@ def test_parameters_that_take_seconds_also_take_a_timedelta():
 
 
 def test_waits_take_a_timedelta(cluster, clerk):
-    queue = clerk.queue("empty")
+    queue = Queue(clerk, "empty")
     with pytest.raises(TimeoutError, match=r"within 0\.01 s"):
         queue.take(timeout=SHORT)
     with queue.work(print, background=True) as worker:
         assert not worker.wait(timeout=SHORT)
-    with clerk.scheduler() as scheduler:
+    with Scheduler(clerk) as scheduler:
         assert not scheduler.wait(timeout=SHORT)
         assert scheduler.stop(timeout=LONG)
     with clerk.watch("quiet", progress=SHORT) as watch:

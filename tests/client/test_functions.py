@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from kvorum import Codec, NoSuchSpace, op
+from kvorum.jobs import AsyncQueue, Queue
 from tests.waiting import until
 
 JOBS = ["done", "fail", "requeue"]
@@ -52,15 +53,15 @@ in_both_places = pytest.mark.parametrize(
 async def test_async_worker_runs_a_plain_function(cluster, clerk, caplog, handler, processes):
     name = f"{handler.__name__}-{processes}"
     async with cluster.async_clerk(30) as db:
-        queue = db.queue(name, max_attempts=1)
+        queue = AsyncQueue(db, name, max_attempts=1)
         async with await queue.work(handler, background=True, processes=processes):
-            await asyncio.to_thread(check_jobs_end, clerk.queue(name), clerk)
+            await asyncio.to_thread(check_jobs_end, Queue(clerk, name), clerk)
     assert "TypeError" not in caplog.text
 
 
 @in_both_places
 def test_blocking_worker_runs_a_coroutine_function(clerk, caplog, processes):
-    queue = clerk.queue(f"coroutine-{processes}", max_attempts=1)
+    queue = Queue(clerk, f"coroutine-{processes}", max_attempts=1)
     with queue.work(coroutine, background=True, processes=processes):
         check_jobs_end(queue, clerk)
     assert "TypeError" not in caplog.text
@@ -87,7 +88,7 @@ def test_function_that_would_not_run_is_refused(clerk, function):
             clerk.transact,
             watch.each,
             partial(watch.each, print),
-            lambda backoff: clerk.queue("refused", backoff=backoff),
+            lambda backoff: Queue(clerk, "refused", backoff=backoff),
             lambda decode: clerk.with_codec(Codec(bytes, decode)),
         ):
             with pytest.raises(TypeError, match=r"async|generator"):

@@ -18,8 +18,9 @@ pytestmark = pytest.mark.exhaustive
 
 APP = """
 import os, kvorum, green_app
+from kvorum.jobs import Scheduler
 db = kvorum.open("data", timeout=60)
-scheduler = db.scheduler()
+scheduler = Scheduler(db)
 
 @scheduler.every(0.2)
 def job(run):

@@ -9,6 +9,7 @@ import pytest
 import kvorum
 from kvorum import Codec
 from kvorum.cluster.local.data_directory import ATTACH_LOCK, is_attached
+from kvorum.jobs import Queue, Scheduler
 from kvorum.kv.clerk.op.values import BYTES
 
 
@@ -28,8 +29,8 @@ def test_pool_workers_use_the_clerks_node_space_and_codec(tmp_path, clerk, metho
                 each.put("key", value)
                 run(methodcaller("close"), each)
                 assert run(read, each) == value
-            run(methodcaller("put", {"job": 1}), db.queue("jobs"))
-            with db.queue("jobs").take(timeout=60) as job:
+            run(methodcaller("put", {"job": 1}), Queue(db, "jobs"))
+            with Queue(db, "jobs").take(timeout=60) as job:
                 assert job.value == {"job": 1}
         assert is_attached(data)  # the worker is
     (data / ATTACH_LOCK).unlink()  # its supervisor exits at once
@@ -54,7 +55,7 @@ async def test_async_clerk_can_be_pickled(cluster):
 def test_objects_of_one_process_say_what_to_pass_instead(clerk):
     with clerk.lock("lock") as lock, clerk.watch("key") as watch, clerk.cache() as cache:
         advice = [(lock, "fence"), (lock.lease, "id"), (watch, "cursor"), (cache, "the clerk")]
-        advice += [(each, "the clerk") for each in (clerk.scheduler(), clerk.pipeline())]
+        advice += [(each, "the clerk") for each in (Scheduler(clerk), clerk.pipeline())]
         for each, instead in advice:
             with pytest.raises(TypeError, match=f"cannot pickle this .*: pass .*{instead}"):
                 pickle.dumps(each)

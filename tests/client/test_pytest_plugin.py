@@ -44,12 +44,13 @@ MODULE_LEVEL_TESTS = """
 import asyncio, subprocess, sys
 import pytest
 from kvorum import AsyncClerk, Clerk
+from kvorum.jobs import Queue
 
 db, async_db, unused = Clerk(), AsyncClerk(), Clerk()
 db.put("home", "real")
 asyncio.run(async_db.get("home"))
 derived = [unused, db.space(""), db.with_codec("json"), db.as_user(None)]
-queue, lock, cache, admin = db.queue("q"), db.lock("l"), db.cache().open(), db.admin
+queue, lock, cache, admin = Queue(db, "q"), db.lock("l"), db.cache().open(), db.admin
 explicit, real_lease, late = Clerk(db.target), db.lease(60), []
 
 @pytest.mark.parametrize("repetition", range(2))

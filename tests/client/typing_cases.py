@@ -46,7 +46,6 @@ def mistakes_are_rejected(db: Clerk) -> None:
     db.set("k", "v")  # type: ignore[attr-defined]
     db["k"]  # type: ignore[index]
     db.watch(callback=print)  # type: ignore[call-arg]
-    db.queue("q").get()  # type: ignore[attr-defined]
     Clerk.from_url("kvorum://h")  # type: ignore[attr-defined]
     Clerk(host="h")  # type: ignore[call-overload]
     db.sort(by="size")  # type: ignore[arg-type]

@@ -12,6 +12,7 @@ from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.local.handle import ClusterHandle, Selector
 from kvorum.config import NodeAddress
 from kvorum.host.members_file import read_members_file, write_members_file
+from kvorum.jobs import Queue, Scheduler
 from tests.waiting import until
 
 SPACES = "", "sharded"
@@ -46,7 +47,7 @@ def write(db: Clerk[bytes]) -> object:
     for holder in *holders, election:
         holder.acquire()
 
-    queue = db.queue("jobs", ttl=DAY_S, max_attempts=2, backoff=0)
+    queue = Queue(db, "jobs", ttl=DAY_S, max_attempts=2, backoff=0)
     queue.put_many(["dead", "running", "retried", "ready"])
     queue.put("delayed", delay=CENTURY_S, id="own")
     for _ in range(2):
@@ -54,7 +55,7 @@ def write(db: Clerk[bytes]) -> object:
     running = queue.take()
     queue.take().fail("once")
 
-    scheduler = db.scheduler()
+    scheduler = Scheduler(db)
     scheduler.cron("0 3 * * *", name="nightly")(lambda: 1 / 0)
     with scheduler:
         scheduler.trigger("nightly")
@@ -73,7 +74,7 @@ def check(db: Clerk[bytes]) -> None:
         assert space.lock("lock").locked() and space.semaphore("permits", 1).locked()
         assert space.election("leader").leader() == b"ann"
 
-        queue = space.queue("jobs")
+        queue = Queue(space, "jobs")
         assert queue.counts() == (2, 1, 1, 1)
         assert [letter[1:] for letter in queue.dead_letters()] == [(b"dead", 2, "broken")]
         assert queue.put("again", id="own") == "own" and queue.cancel("own")
@@ -92,8 +93,8 @@ def check(db: Clerk[bytes]) -> None:
         for job in taken:
             job.done()
 
-        (scheduled,) = space.scheduler().jobs()
-        (attempt,) = space.scheduler().history("nightly")
+        (scheduled,) = Scheduler(space).jobs()
+        (attempt,) = Scheduler(space).history("nightly")
         assert scheduled.name == "nightly" and "ZeroDivisionError" in attempt.error
 
 

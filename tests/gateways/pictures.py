@@ -17,7 +17,8 @@ from unittest.mock import patch
 from PIL import Image
 from playwright.sync_api import Browser, Page, expect
 
-from kvorum import Clerk, Job, op
+from kvorum import Clerk, op
+from kvorum.jobs import Job, Queue, Scheduler
 from tests import ROOT
 from tests.cluster.harness.deployment import Deployment
 from tests.gateways.browser import chromium
@@ -176,13 +177,13 @@ def take_jobs(browser: Browser) -> None:
 @contextmanager
 def running_shop(clerk: Clerk) -> Iterator[None]:
     """Run the workers and the scheduled jobs of the screenshot."""
-    mails = clerk.queue("mails", max_attempts=3, backoff=0)
+    mails = Queue(clerk, "mails", max_attempts=3, backoff=0)
     mails.put("to eve@example.org", id="receipt-1042")
     mails.put("to eve@example.org", id="receipt-1077")
     mails.put_many(["reminder"] * 48, delay=3_600)
-    thumbnails = clerk.queue("thumbnails")
+    thumbnails = Queue(clerk, "thumbnails")
     thumbnails.put_many(["photo"] * 1_500)
-    clerk.queue("exports").put_many(["orders.csv"] * 3)
+    Queue(clerk, "exports").put_many(["orders.csv"] * 3)
 
     def send_mail(job: Job[bytes]) -> None:
         if job.id.startswith("receipt"):
@@ -190,7 +191,7 @@ def running_shop(clerk: Clerk) -> Iterator[None]:
         else:
             pause(random.uniform(0.5, 2))
 
-    scheduler = clerk.scheduler()
+    scheduler = Scheduler(clerk)
     digests = [f"to customer {number}" for number in range(30)]
     rates = [1.08] * 8  # the job fails when they run out
     scheduler.every(10, name="send_digests")(lambda: mails.put_many(digests))

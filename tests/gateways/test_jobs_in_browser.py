@@ -7,13 +7,15 @@ from contextlib import contextmanager
 
 import pytest
 
+from kvorum.jobs import Queue, Scheduler
+
 pytest.importorskip("playwright")
 
 from playwright.sync_api import expect
 
 import kvorum
-from kvorum.client.recipes.common import process_name
 from kvorum.gateways.web.jobs import DEAD_LETTERS_MAX
+from kvorum.jobs.common import process_name
 from tests import ROOT
 from tests.gateways.browser import chromium, needs_chromium
 
@@ -54,7 +56,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
         detail = page.locator("#jobs .chosen")
         expect(status).to_contain_text("No jobs.")
 
-        queue = db.queue(HOSTILE, max_attempts=1)
+        queue = Queue(db, HOSTILE, max_attempts=1)
         ids = queue.put_many([HOSTILE] * (DEAD_LETTERS_MAX + 1))
         for _ in ids:
             with pytest.raises(ValueError, match="img"), queue.take():
@@ -75,7 +77,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
         page.get_by_role("button", name="Next page").click()
         expect(detail.locator("summary code")).to_have_text(ids[-1:])
 
-        scheduler = db.scheduler()
+        scheduler = Scheduler(db)
         scheduler.cron("0 12 29 2 *", name="report")(fail)
         with scheduler:
             scheduler.trigger("report")
@@ -93,7 +95,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
 def test_a_user_sees_only_the_queues_that_they_may_read():
     with kvorum.Cluster(nodes=1) as cluster, cluster.clerk(30) as db:
         for name in "mails", "secret":
-            db.queue(name).put("job")
+            Queue(db, name).put("job")
         db.admin.grant_permission("root", "admin")
         db.admin.add_user("root", "sesame", roles=["root"])
         db.admin.grant_permission("mailer", "read", prefix="mails//")

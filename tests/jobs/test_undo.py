@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import Clerk, Item, op
+from kvorum.jobs import Queue, Scheduler
 from kvorum.jobs.queue import surveys
 from tests.waiting import DEADLINE_S, pause, stays, until
 
@@ -35,7 +36,7 @@ def test_no_job_is_stuck_after_random_deletions_and_restores(clerk, seed):
 
     rng = random.Random(seed)
     name = f"random{seed}"
-    queue = clerk.queue(name, ttl=TTL_S, backoff=0.05, max_attempts=None)
+    queue = Queue(clerk, name, ttl=TTL_S, backoff=0.05, max_attempts=None)
     done = set[tuple[str, bytes]]()
     durations_s: dict[str, float] = {}
     snapshots: list[list[Item]] = []
@@ -70,7 +71,7 @@ def test_a_busy_worker_releases_only_the_claim_that_it_has_finished(clerk, monke
 
     monkeypatch.setattr(surveys, "CROWD_WORKERS", crowd)
     name = f"busy{crowd}"
-    queue = clerk.queue(name, ttl=TTL_S)
+    queue = Queue(clerk, name, ttl=TTL_S)
     snapshots: list[list[Item]] = []
     may_finish = threading.Event()
     with queue.work(handle, background=True):
@@ -88,7 +89,7 @@ def test_a_busy_worker_releases_only_the_claim_that_it_has_finished(clerk, monke
 
 
 def test_a_waiting_take_finds_a_restored_claim_under_its_reused_lease(clerk):
-    queue = clerk.queue("taken", ttl=TTL_S)
+    queue = Queue(clerk, "taken", ttl=TTL_S)
     queue.put("job")
     with queue.take():
         snapshot = clerk.sort("taken")
@@ -102,7 +103,7 @@ def test_a_waiting_take_finds_a_restored_claim_under_its_reused_lease(clerk):
 
 def test_a_scheduler_repeats_an_attempt_that_is_restored_as_running(clerk):
     snapshots: list[list[Item]] = []
-    with clerk.scheduler("restored") as scheduler:
+    with Scheduler(clerk, "restored") as scheduler:
         scheduler.cron("0 0 29 2 *", name="job")(lambda: snapshots.append(clerk.sort("restored")))
         until(scheduler.jobs)
         scheduler.trigger("job")

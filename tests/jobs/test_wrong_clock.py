@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import Cluster, op
-from kvorum.client.recipes import common
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
+from kvorum.jobs import Queue, Scheduler, common
 from kvorum.jobs.queue import claims
 from tests.waiting import until
 
@@ -56,7 +56,7 @@ def problems(clerk):
 
 
 def test_delays_that_began_in_the_future_start_again(clerk, set_error):
-    queue = clerk.queue("ahead", backoff=0.2)
+    queue = Queue(clerk, "ahead", backoff=0.2)
     queue.put("in two years", delay=2 * YEAR_MS / 1000)
     queue.put("retried")
     set_error(YEAR_MS)
@@ -76,7 +76,7 @@ def test_delays_that_began_in_the_future_start_again(clerk, set_error):
 
 
 def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_error, monkeypatch):
-    scheduler = clerk.scheduler()
+    scheduler = Scheduler(clerk)
     scheduler.every(3_600, name="job")(print)
     set_error(YEAR_MS)
     with scheduler:
@@ -96,7 +96,7 @@ def test_the_default_scheduler_is_checked_first_in_a_large_store(clerk, set_erro
 
 
 def test_a_clock_that_was_behind_does_not_shorten_a_delay(clerk, set_error):
-    queue = clerk.queue("behind")
+    queue = Queue(clerk, "behind")
     queue.put("in a month", delay=30 * 86_400)
     for error_ms in -YEAR_MS, 0:
         set_error(error_ms)
@@ -110,7 +110,7 @@ def test_a_clock_that_was_behind_does_not_shorten_a_delay(clerk, set_error):
 
 @pytest.mark.parametrize("keeps_running", [True, False])
 def test_a_scheduled_job_resumes_after_the_clock_was_ahead(clerk, set_error, keeps_running):
-    scheduler, has_run = clerk.scheduler(f"ahead{keeps_running}"), threading.Event()
+    scheduler, has_run = Scheduler(clerk, f"ahead{keeps_running}"), threading.Event()
     scheduler.every(0.1, name="job")(has_run.set)
     set_error(YEAR_MS)
     with scheduler:
@@ -123,5 +123,5 @@ def test_a_scheduled_job_resumes_after_the_clock_was_ahead(clerk, set_error, kee
             (problem,) = problems(clerk)
             assert problem.startswith("job 'job' of 'aheadFalse' is scheduled impossibly far")
             scheduler.start()
-        until(lambda: scheduler.jobs()[0].last.scheduled_at < wrong.last.scheduled_at)
+        until(lambda: scheduler.jobs()[0].last.scheduled_at < wrong.last.scheduled_at)  # type: ignore[union-attr]
     assert not problems(clerk)

@@ -15,6 +15,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from kvorum import Cluster, op
+from kvorum.jobs import Queue
 from tests import ROOT
 from tests.waiting import until
 
@@ -139,8 +140,8 @@ def test_failed_task_is_recorded_and_does_not_stop_the_worker(start, clerk):
     start("job_queue.py", "add", "resize", "picture=cat.png", "width=200").wait()
     worker = start("job_queue.py", "work")
     assert worker.stdout.readline() == "cat.png is 200 pixels wide now\n"
-    until(lambda: clerk.queue("tasks").counts().dead)
-    assert "invalid literal for int" in next(clerk.queue("tasks").dead_letters()).error
+    until(lambda: Queue(clerk, "tasks").counts().dead)
+    assert "invalid literal for int" in next(Queue(clerk, "tasks").dead_letters()).error
 
 
 def test_a_space_is_sharded_beside_writes_deletions_ttls_and_leases(start, clerk):

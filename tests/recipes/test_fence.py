@@ -3,6 +3,7 @@
 import pytest
 
 from kvorum import op
+from kvorum.jobs import Queue
 
 SPACES = ["", "first", "second"]
 
@@ -18,10 +19,12 @@ def _spaces(cluster):
 @pytest.mark.parametrize("home", ["", "first"])
 @pytest.mark.parametrize("recipe", ["lock", "election", "queue"])
 def test_fence_guards_every_unsharded_space(clerk, home, recipe):
-    holder = getattr(clerk.space(home), recipe)("name")
     if recipe == "queue":
-        holder.put("job")
-        holder = holder.take()
+        queue = Queue(clerk.space(home), "name")
+        queue.put("job")
+        holder = queue.take()
+    else:
+        holder = getattr(clerk.space(home), recipe)("name")
 
     def outcomes() -> set[bool]:
         fenced = op.txn(when=[holder.fence], then=[op.put("key", "")])

@@ -24,6 +24,7 @@ from kvorum import (
     UsageError,
     op,
 )
+from kvorum.jobs import AsyncQueue, Queue
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.platforms import continuous_time
 from tests.client.faults.harness import Fault, Trial
@@ -155,14 +156,14 @@ async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
     with Cluster(nodes=1) as cluster:
         async with cluster.async_clerk(60) as patient, cluster.async_clerk(0.2) as hasty:
             for db in patient, hasty:
-                await db.call(db.queue("jobs").put_request("job")._replace(timeout=60))
+                await db.call(AsyncQueue(db, "jobs").put_request("job")._replace(timeout=60))
             cluster.pause("node1")
             started_at = time.monotonic()
             lock = hasty.lock("long", ttl=2)
             acquiring = asyncio.create_task(lock.acquire(timeout=600))
-            taking = asyncio.create_task(hasty.queue("jobs", ttl=2).take(timeout=600))
+            taking = asyncio.create_task(AsyncQueue(hasty, "jobs", ttl=2).take(timeout=600))
             with pytest.raises(TimeoutError):
-                await patient.queue("empty").take(timeout=0.5)
+                await AsyncQueue(patient, "empty").take(timeout=0.5)
             with pytest.raises(TimeoutError):
                 await patient.lock("short", ttl=600).acquire(timeout=1)
             with pytest.raises(TimeoutError):
@@ -181,12 +182,12 @@ async def test_an_explicit_deadline_holds_in_both_directions_during_an_outage():
 async def test_a_short_timeout_gets_a_free_lock_and_a_ready_job_from_a_slow_cluster():
     with Cluster(nodes=1) as cluster:
         async with cluster.async_clerk(30) as db:
-            await db.queue("jobs").put("job")
+            await AsyncQueue(db, "jobs").put("job")
             cluster.pause("node1")
             asyncio.get_running_loop().call_later(0.7, cluster.resume, "node1")
 
             token, job = await asyncio.gather(
-                db.lock("free").acquire(timeout=0.01), db.queue("jobs").take(timeout=0.01)
+                db.lock("free").acquire(timeout=0.01), AsyncQueue(db, "jobs").take(timeout=0.01)
             )
 
             assert token and job.value == b"job"
@@ -244,7 +245,7 @@ def test_only_a_lock_from_a_bare_acquire_stays_held_without_a_reference(clerk):
 
 
 def test_repr_does_not_give_up_a_lock_or_a_job_whose_renewal_is_overdue(clerk):
-    queue = clerk.queue("repr")
+    queue = Queue(clerk, "repr")
     queue.put("job")
     with clerk.lock("repr", ttl=600) as lock, queue.take() as job:
         for holder, lease in (lock, lock.lease), (job, job._claim.lease):
@@ -288,7 +289,7 @@ def test_names_never_share_keys(clerk):
 def test_mixing_blocking_and_async_code_never_enters_the_block(cluster, clerk):
     async_clerk = cluster.async_clerk()
     with clerk.lock("mixed"):
-        with pytest.raises(TypeError, match=r"use clerk\.lock"), Lock(async_clerk, "mixed"):
+        with pytest.raises(TypeError, match="use AsyncLock"), Lock(async_clerk, "mixed"):
             pytest.fail("entered a lock that another client holds")
         with pytest.raises(TypeError), async_clerk.lock("mixed"):
             pytest.fail("entered a lock that another client holds")

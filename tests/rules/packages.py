@@ -6,7 +6,7 @@ from tests import ROOT
 
 CORES = {"messages", "raft", "raftstore", "kv"}
 NODE = CORES | {"storage", "config", "net", "host", "actors", "platforms", "concurrency"}
-PUBLIC = {"client", "jobs", "config", "platforms"}
+PUBLIC = {"client", "config", "platforms"}
 
 MAY_IMPORT = {
     "messages": set(),
@@ -24,10 +24,10 @@ MAY_IMPORT = {
     "client": NODE - {"raft", "raftstore", "storage"},
     "jobs": {"client", "concurrency", "kv", "platforms"},
     "backup": PUBLIC | {"messages", "kv", "host"},
-    "gateways": PUBLIC | {"messages", "kv", "net", "host"},
-    "cluster": NODE | PUBLIC,
-    "torture": PUBLIC | {"backup", "cluster", "host"},
-    "cli": NODE | PUBLIC | {"backup", "gateways", "cluster", "torture"},
+    "gateways": PUBLIC | {"jobs", "messages", "kv", "net", "host"},
+    "cluster": NODE | PUBLIC | {"jobs"},
+    "torture": PUBLIC | {"jobs", "backup", "cluster", "host"},
+    "cli": NODE | PUBLIC | {"jobs", "backup", "gateways", "cluster", "torture"},
     "sim": CORES | {"storage"},
 }
 """The other packages of Kvorum that each package may import."""

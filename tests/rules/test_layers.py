@@ -2,6 +2,7 @@
 
 import ast
 import re
+import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
@@ -79,6 +80,8 @@ EXTRAS = {
 }
 """The code that may import the libraries of each extra."""
 
+INTEGRATIONS = "jobs/apscheduler", "jobs/celery", "jobs/integration"
+
 
 class Import(NamedTuple):
     """One imported name."""
@@ -104,20 +107,27 @@ def test_imports_point_down(package):
     assert upward == []
 
 
-def test_gateways_and_backups_do_not_import_the_server_side_of_kv():
+def test_gateways_backups_and_jobs_do_not_import_the_server_side_of_kv():
     shared = (
         "kvorum.kv.clerk.",
         "kvorum.kv.commands.",
         "kvorum.kv.fair_queue.",
         "kvorum.kv.shares.",
     )
-    used = [each for each in imports("gateways", "backup") if each.package == "kv"]
+    used = [each for each in imports("gateways", "backup", "jobs") if each.package == "kv"]
     assert [each for each in used if not each.name.startswith(shared)] == []
+
+
+def test_the_client_loads_nothing_from_jobs():
+    """`cluster/` may import `jobs/` for its doctor, so only a process shows what `open` loads."""
+    program = "import sys; from kvorum import *; from kvorum import open; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    assert "kvorum.cluster.embedded.api" in modules and "kvorum.jobs" not in modules
 
 
 def test_integrations_use_only_the_public_client():
     public = {f"kvorum.client.{name}" for name in kvorum.__all__}
-    used = imports("jobs/celery", "jobs/apscheduler", "jobs/integration")
+    used = imports(*INTEGRATIONS)
     assert {each.name for each in used if each.package not in (None, "jobs")} <= public
 
 
@@ -187,9 +197,8 @@ def test_only_the_platform_module_depends_on_the_operating_system():
     ],
 )
 def test_the_client_guards_against_each_habit_of_applications_in_one_place(pattern, owners):
-    packages = "actors/clerk", "client", "concurrency", "jobs"
-    sources = {file: file.read_text() for file in files(*packages)}
-    users = [file for file, text in sources.items() if re.search(pattern, text)]
+    sources = set(files("actors/clerk", "client", "concurrency", "jobs")) - {*files(*INTEGRATIONS)}
+    users = [file for file in sources if re.search(pattern, file.read_text())]
     assert users == [ROOT / owner for owner in owners]
 
 

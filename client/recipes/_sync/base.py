@@ -3,7 +3,6 @@
 
 import math
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import Any, Literal, Protocol, TypeVar
 
 from ....actors.clerk.connections import Target
@@ -15,10 +14,11 @@ from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
 from ....platforms import continuous_time
 from ..._sync.link import Link
-from ...errors import Compacted, KvorumError, LeaseExpired
-from ...lease import BaseLease, Lease, state_of
+from ...base import BaseClerk
+from ...errors import Compacted, LeaseExpired
+from ...lease import BaseLease, state_of
 from ...watch import Watch
-from ..common import deadline_after, together
+from ..common import deadline_after
 from ..patience import Patience
 
 T = TypeVar("T")
@@ -36,11 +36,9 @@ class ClerkLike(Protocol[V]):
     def _sharding_of(self, space: bytes) -> Sharding | None: ...
     def with_codec(self, codec: Literal["bytes"]) -> "ClerkLike[bytes]": ...
     def call(self, request: Request[T]) -> T: ...
-    def batch(self, requests: Iterable[Request[Any]]) -> list[Any]: ...
     def txn(
         self, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
     ) -> op.TxnResult: ...
-    def lease(self, ttl: op.Duration, *, time_limit: op.Duration | None = None) -> Lease: ...
     def watch(
         self,
         prefix: Text | None = None,
@@ -53,31 +51,20 @@ class ClerkLike(Protocol[V]):
     ) -> Watch[V]: ...
 
 
-def check_clerk(clerk: object, recipe: str) -> None:
-    """Raise TypeError if a blocking recipe is given an asyncio client, or the reverse."""
-    if not isinstance(getattr(clerk, "_link", None), Link):
-        raise TypeError(
-            f"this {recipe} needs an instance of Clerk, not {type(clerk).__name__};"
-            f" use clerk.{recipe}(...) to get the matching class"
-        )
+def check_clerk(clerk: object, name: str) -> None:
+    """Raise TypeError unless the class with this name can use `clerk`."""
+    problem = f"{name} needs an instance of Clerk, not {type(clerk).__name__}"
+    if not isinstance(clerk, BaseClerk):
+        raise TypeError(f"{problem}; pass one as its first argument")
+    if not isinstance(clerk._link, Link):  # noqa: SLF001 - not for applications
+        twin = name.removeprefix("Async") if name.startswith("Async") else f"Async{name}"
+        raise TypeError(f"{problem}; use {twin} with this clerk")
 
 
 def is_sharded(clerk: ClerkLike[Any]) -> bool:
     """Return whether a clerk's space is sharded. It must have completed a call in that space."""
     sharding = clerk._sharding_of(clerk.target.space)  # noqa: SLF001 - not for applications
     return sharding is not None
-
-
-def read_together(clerk: ClerkLike[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
-    """Return the current revision, and the results of several reads at that revision."""
-    revision, transaction = clerk.call(together(*reads))
-    return revision, transaction.results
-
-
-def read_clock(clerk: ClerkLike[Any], key: bytes) -> tuple[int, int]:
-    """Return the revision and the wall clock of the region that holds a key."""
-    revision, (now_ms, _) = read_together(clerk, op.wall_clock(), op.contains(key))
-    return revision, now_ms
 
 
 def wait_for_change(clerk: ClerkLike[Any], key_range: tuple[bytes, bytes], after: int) -> None:
@@ -114,9 +101,3 @@ def clean_up(function: Callable[[], Any], wait_s: float) -> None:
     group = Group()
     group.spawn(function, "kvorum-cleanup")
     group.join(deadline_after(wait_s))
-
-
-def abandon(lease: Lease) -> None:
-    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
-    with suppress(KvorumError):
-        lease.revoke()

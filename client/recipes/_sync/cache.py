@@ -99,7 +99,7 @@ class Cache(BaseCache[V]):
     _mirror: _Mirror | None
 
     def __init__(self, clerk: ClerkLike[V], prefix: Text = "") -> None:
-        check_clerk(clerk, "cache")
+        check_clerk(clerk, "Cache")
         super().__init__(clerk.codec, prefix)
         self._clerk = clerk.with_codec("bytes")
 

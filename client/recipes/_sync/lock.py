@@ -61,7 +61,7 @@ class Lock(BaseLock[Lease]):
         timeout: op.Duration | None = None,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "lock")
+        check_clerk(clerk, "Lock")
         super().__init__(clerk.with_codec("bytes"), name, ttl, timeout, time_limit)
 
     def acquire(self, *, blocking: bool = True, timeout: op.Duration | None = None) -> int:
@@ -328,7 +328,7 @@ class Semaphore(Lock):
         timeout: op.Duration | None = None,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "semaphore")
+        check_clerk(clerk, "Semaphore")
         super().__init__(clerk, name, ttl=ttl, timeout=timeout, time_limit=time_limit)
         self._prefix = key_prefix(name, b"semaphore")
         self._holders_max = check_count(limit, "limit")

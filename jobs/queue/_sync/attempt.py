@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from ....client._sync.clerk import Clerk
 from ....client.errors import (
     KvorumError,
     LeaseExpired,
@@ -16,7 +17,6 @@ from ....client.errors import (
     UsageError,
 )
 from ....client.lease import state_of
-from ....client.recipes._sync.base import ClerkLike
 from ....concurrency.forks import current_process
 from ....kv.clerk import op
 from ....kv.clerk.op import Request
@@ -43,7 +43,7 @@ class JobAttempt:
 
     def __init__(
         self,
-        clerk: ClerkLike[Any],
+        clerk: Clerk[Any],
         claimer: Claimer,
         claim: ClaimedJob,
         time_limit: float,

@@ -7,9 +7,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from ....client._sync.clerk import Clerk
 from ....client.errors import Compacted, DiskFull, KvorumError, NotApplied, TooLarge
 from ....client.lease import Terms
-from ....client.recipes._sync.base import ClerkLike, is_sharded, read_clock
+from ....client.recipes._sync.base import is_sharded
 from ....client.recipes.common import random_lease_id, together
 from ....client.recipes.patience import Patience
 from ....client.watch import Watch
@@ -18,6 +19,7 @@ from ....kv.clerk.op import Request
 from ....kv.clerk.op.values import key_range
 from ....kv.commands.sequences import MovedKey
 from ....platforms import monotonic
+from ..._sync.reads import read_clock
 from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from ..idleness import Cause, State, Wakeup
 from ..keys import TIMER_MS, Step, Tickets
@@ -41,7 +43,7 @@ class Claimer(BaseClaimer):
 
     def __init__(
         self,
-        clerk: ClerkLike[bytes],
+        clerk: Clerk[bytes],
         tickets: Tickets,
         ttl: float,
         patience: Patience | None = None,
@@ -117,9 +119,10 @@ class Claimer(BaseClaimer):
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
         if cleanup := self._cleanup():
             request = op.txn(then=cleanup)
-            if self._patience:
+            if self._patience and self._patience.may_retry:
+                # It must outlast the claim that it undoes, which may wait until the deadline.
                 timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
-                request = self._patience.for_cleanup(request, timeout_s)
+                request = request._replace(timeout=self._patience.seconds_left + timeout_s)
             with suppress(KvorumError):  # the lease and the idle key expire instead
                 self._clerk.call(request)
                 self._idleness.on_key_gone()

@@ -9,25 +9,21 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Literal, Self, overload
 
+from ....client._sync.clerk import Clerk
 from ....client._sync.txn import Transaction
 from ....client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ....client.functions import check_not_generator
 from ....client.hints import AttributeHints
-from ....client.recipes._sync.base import (
-    ClerkLike,
-    check_clerk,
-    clean_up,
-    read_clock,
-    read_together,
-    renew_if_overdue,
-)
-from ....client.recipes.common import check_count, check_limits, key_prefix
+from ....client.recipes._sync.base import check_clerk, clean_up, renew_if_overdue
+from ....client.recipes.common import check_count, key_prefix
 from ....client.recipes.patience import LEAVE_S, RETRY_S, Patience
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Request, Text
 from ....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
 from ....kv.commands.command import Bound
 from ....kv.commands.sequences import DeleteFirst
+from ..._sync.reads import read_clock, read_together
+from ...common import check_limits
 from ..backoff import Backoff, default_backoff
 from ..claims import Demand
 from ..dispatcher import GRACE_S, WorkOptions
@@ -61,16 +57,37 @@ QUEUE_METHODS = {
 
 
 class Queue(AttributeHints, Generic[V]):
-    """A first-in, first-out job queue; see `Clerk.queue`.
+    """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.
+
+    Example:
+        >>> mails = Queue(db, "mails", max_attempts=3)
+        >>> mails.put("to Ann")
+        >>> mails.work(send_mail, concurrency=8)
+
+    Args:
+        clerk: The `Clerk` whose connections, space and codec the queue uses.
+        name: The queue's name. The queue stores its keys under the prefix `name//`.
+        ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
+        max_attempts: A job becomes a dead letter when it has failed this often. None retries
+            forever. The first time that a job loses its worker does not count.
+        backoff: The pause after the first failure, which then doubles up to an hour; or a function
+            from the number of failures to the pause. By default the pauses are 0, 1, 2, 4 and more
+            seconds.
+        time_limit: An attempt fails when it has run this long. `work` then kills a child process,
+            and cancels a coroutine. A thread continues, but cannot complete the job.
+
+    Raises:
+        TypeError: `clerk` is not an instance of `Clerk`.
+        ValueError: An option is out of range, or the name contains `//` or ends with `/`.
     """
 
     _hints = QUEUE_METHODS
 
     def __init__(
         self,
-        clerk: ClerkLike[V],
+        clerk: Clerk[V],
         name: Text,
         *,
         ttl: op.Duration = 30.0,
@@ -78,7 +95,7 @@ class Queue(AttributeHints, Generic[V]):
         backoff: Backoff = default_backoff,
         time_limit: op.Duration | None = None,
     ) -> None:
-        check_clerk(clerk, "queue")
+        check_clerk(clerk, "Queue")
         check_limits(ttl, max_attempts, time_limit)
         self._clerk = clerk
         self._raw_clerk = clerk.with_codec("bytes")

@@ -20,13 +20,13 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, Self
 
+from ....client._sync.clerk import Clerk
 from ....client.errors import ClerkClosed, KvorumError, OutcomeUnknown, Overloaded, Unavailable
 from ....client.functions import is_coroutine_function
 from ....client.hints import ProcessLocal
-from ....client.recipes._sync.base import ClerkLike
 from ....client.recipes.common import deadline_after
 from ....concurrency.forks import current_process
-from ....concurrency.groups import Group, Wakeups
+from ....concurrency.groups import Group
 from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
 from ....platforms import monotonic
@@ -34,6 +34,7 @@ from ...runners._sync.process import ProcessRunner, Runner
 from ...runners.calls import Call, Failure, JobArgument, UnusableFunction, check_not_importing
 from ...runners.inline import InlineRunner
 from ...runners.signals import can_handle_signals, stopping_on_signals
+from ...wakeups import Wakeups
 from ..claims import ClaimedJob, Demand, Ending
 from ..dispatcher import RETRY_S, Dispatcher, WorkOptions
 from ..keys import Step
@@ -101,7 +102,7 @@ class _Running(NamedTuple):
 class WorkerLoops:
     """The loops of one worker."""
 
-    def __init__(self, clerk: ClerkLike[Any], claimer: Claimer, options: WorkOptions) -> None:
+    def __init__(self, clerk: Clerk[Any], claimer: Claimer, options: WorkOptions) -> None:
         check_not_importing("work")
         self.options = options
         self._clerk = clerk

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ....concurrency.groups import Mailbox, Wakeups
 from ....kv.clerk.op.values import BYTES, Codec
 from ....platforms import monotonic
+from ...wakeups import Mailbox, Wakeups
 from ..calls import Call, Failure, UnusableFunction
 from ..channel import Answer, Question, Returned, Setup, Start
 from ..child_process import EXIT_S, ChildProcess, Exited

@@ -7,23 +7,28 @@ import secrets
 import time
 from collections.abc import Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
 
+from ....client._sync.clerk import Clerk
 from ....client._sync.link import drive
 from ....client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDenied
 from ....client.lease import Lease
-from ....client.recipes._sync.base import ClerkLike, abandon, is_sharded, read_clock
-from ....client.recipes.common import deadline_after, seconds_until
+from ....client.recipes._sync.base import is_sharded
+from ....client.recipes.common import deadline_after
 from ....client.watch import Watch
-from ....concurrency.groups import Group, Wakeups
+from ....concurrency.groups import Group
 from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
 from ....platforms import monotonic
+from ..._sync.reads import read_clock
+from ...common import seconds_until
 from ...runners._sync.process import ProcessRunner, Runner
 from ...runners.calls import Call, Failure, RunArgument, UnusableFunction
 from ...runners.inline import InlineRunner
 from ...runners.stacks import STACK_WAIT_S
+from ...wakeups import Wakeups
 from ..definitions import BaseRun, BaseRunner
 from ..firings import Definition, Draft, Outcome
 from ..keys import JobStore
@@ -59,7 +64,7 @@ class JobRunner(BaseRunner):
 
     def __init__(
         self,
-        clerk: ClerkLike[bytes],
+        clerk: Clerk[bytes],
         store: JobStore,
         jobs: Mapping[str, Definition],
         ttl: op.Duration,
@@ -172,7 +177,7 @@ class JobRunner(BaseRunner):
                 is_started = True
         finally:
             if not is_started:
-                abandon(lease)
+                _abandon(lease)
 
     def _execute(
         self, job: Definition, argument: RunArgument, lease: Lease, claim: str, deadline: float
@@ -201,7 +206,7 @@ class JobRunner(BaseRunner):
             else:
                 logger.error("%r has exceeded its grace period, so the attempt is lost", run)
                 runner.abort()
-                abandon(lease)
+                _abandon(lease)
             # A thread cannot be aborted, so it keeps running, and `stop` waits for it.
             self._wait_for(outcome, math.inf)
         finally:
@@ -256,7 +261,7 @@ class JobRunner(BaseRunner):
                 end = op.delete(key) if is_separate else op.revoke(run.lease)
                 if drive(self._store.save(draft, [run.fence], [end]), self._clerk.call):
                     if is_separate:
-                        abandon(run.lease)
+                        _abandon(run.lease)
                     return
             except KvorumError as error:
                 logger.warning("could not record the outcome of %r: %s", run, error)
@@ -264,3 +269,9 @@ class JobRunner(BaseRunner):
                 if is_hopeless or (self.is_stopping and monotonic() >= give_up_at):
                     return
                 time.sleep(RETRY_S)
+
+
+def _abandon(lease: Lease) -> None:
+    """Revoke a lease, ignoring errors. If the request fails, the lease expires on its own."""
+    with suppress(KvorumError):
+        lease.revoke()

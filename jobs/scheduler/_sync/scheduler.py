@@ -5,9 +5,10 @@ import logging
 from collections.abc import Callable
 from typing import Any, Self
 
+from ....client._sync.clerk import Clerk
 from ....client._sync.link import drive
 from ....client.errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
-from ....client.recipes._sync.base import ClerkLike, check_clerk
+from ....client.recipes._sync.base import check_clerk
 from ....kv.clerk import op
 from ....kv.clerk.op import Text
 from ...queue.dispatcher import GRACE_S
@@ -22,15 +23,31 @@ logger = logging.getLogger("kvorum")
 
 
 class Scheduler(BaseScheduler[JobRunner]):
-    """Runs functions on a schedule, each firing in one process; see `Clerk.scheduler`.
+    """Runs functions on a schedule, each firing in one of the processes that define the job.
 
     A `with` block calls `start` and `stop`. Jobs may be defined before or after the start.
+
+    Example:
+        >>> scheduler = Scheduler(db)
+        >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
+        ... def nightly_report(run): ...
+        >>> with scheduler:
+        ...     serve()
+
+    Args:
+        clerk: The `Clerk` whose connections and space the scheduler uses.
+        name: Schedulers with the same name share their jobs, under the prefix `name//`.
+        ttl: How long a claim outlives a process that has died, in seconds or as a timedelta.
+
+    Raises:
+        TypeError: `clerk` is not an instance of `Clerk`.
+        ValueError: `ttl` is out of range, or the name contains `//` or ends with `/`.
     """
 
     def __init__(
-        self, clerk: ClerkLike[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
+        self, clerk: Clerk[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
     ) -> None:
-        check_clerk(clerk, "scheduler")
+        check_clerk(clerk, "Scheduler")
         super().__init__(name, ttl)
         self._clerk = clerk.with_codec("bytes")
 

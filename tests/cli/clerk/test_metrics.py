@@ -10,10 +10,11 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from kvorum.cli.output import ExitCode
+from kvorum.jobs import Queue
 
 
 def test_metrics_are_printed(clerk, run):
-    clerk.queue("printed").put("job")
+    Queue(clerk, "printed").put("job")
     assert b'kvorum_queue_jobs{queue="printed",space="",state="ready"} 1.0\n' in run("metrics")[1]
     last = run("metrics", "--queue", "empty", "--json")[1].splitlines()[-1]
     assert json.loads(last)["labels"] == {"space": "", "queue": "empty"}
@@ -30,7 +31,7 @@ def test_metrics_are_served_until_the_command_is_interrupted(cluster, clerk, run
         try:
             assert server.stdout
             url = json.loads(server.stdout.readline())["url"]
-            clerk.queue("served").put("job")
+            Queue(clerk, "served").put("job")
             with build_opener(ProxyHandler({})).open(url, timeout=30) as response:
                 assert b'{queue="served",space="",state="ready"} 1.0' in response.read()
             assert b"cannot listen" in run("metrics", "--port", str(urlsplit(url).port))[2]

@@ -3,17 +3,18 @@
 import json
 
 from kvorum.cli.output import ExitCode
-from kvorum.client.recipes.common import process_name
+from kvorum.jobs import Queue
+from kvorum.jobs.common import process_name
 
 
 def test_queues_are_listed_inspected_and_repaired(cluster, run):
     with cluster.clerk(30) as db:
-        queue = db.queue("app/mails", max_attempts=1)
+        queue = Queue(db, "app/mails", max_attempts=1)
         dead, _, ready = queue.put_many([b"\xff\x1b", "running", "ready"])
         queue.put("later", delay=3_600, id="reminder")
         queue.take().fail("first line\nlast line")
         job = queue.take()
-        db.queue("app/bulk").put_many(["job"] * 1_200)
+        Queue(db, "app/bulk").put_many(["job"] * 1_200)
 
         _, *rows = run("queue", "list", "app/")[1].decode().splitlines()
         assert [row.split() for row in rows] == [
@@ -39,7 +40,7 @@ def test_queues_are_listed_inspected_and_repaired(cluster, run):
 
 
 def test_dead_letters_are_discarded_without_the_waiting_jobs(clerk, run):
-    queue = clerk.queue("discarded", max_attempts=1)
+    queue = Queue(clerk, "discarded", max_attempts=1)
     first, _, _, waiting = queue.put_many(["job"] * 4)
     for _ in range(3):
         queue.take().fail()

@@ -4,12 +4,13 @@ import json
 import os
 
 from kvorum.cli.output import ExitCode
+from kvorum.jobs import Scheduler
 from tests.waiting import until
 
 
 def test_a_job_is_listed_triggered_and_removed(cluster, run):
     with cluster.clerk(30) as db:
-        scheduler = db.scheduler()
+        scheduler = Scheduler(db)
         scheduler.cron("0 0 29 2 *", name="report")(lambda: 1 / 0)
         with scheduler:
             assert b"never" in run("schedule", "list")[1]

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
+from kvorum.jobs import AsyncQueue, AsyncScheduler, Queue, Scheduler
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
 from tests.jobs.handlers import fail_once_and_count
@@ -160,29 +161,29 @@ async def observer_sees_each_value_once(db: AsyncClerk, trial: Trial):
 @scenario
 async def job_is_added_at_most_once(db: AsyncClerk, trial: Trial):
     with trial.attempt() as outcome:
-        await db.queue("queue").put("job")
-    assert outcome.allows(len(trial.other.queue("queue")))
+        await AsyncQueue(db, "queue").put("job")
+    assert outcome.allows(len(Queue(trial.other, "queue")))
 
 
 @scenario
 async def job_is_completed_with_its_writes_or_redelivered(db: AsyncClerk, trial: Trial):
-    trial.other.queue("queue").put("job")
+    Queue(trial.other, "queue").put("job")
     with trial.attempt():
-        async with await db.queue("queue").take(timeout=WAIT_S) as job:
+        async with await AsyncQueue(db, "queue").take(timeout=WAIT_S) as job:
             with trial.attempt() as outcome:
                 await job.done(op.increment("count"))
             assert outcome.allows(count(trial))
     trial.expire_leases()
     with suppress(TimeoutError):
-        trial.other.queue("queue").take(timeout=0).done(op.increment("count"))
+        Queue(trial.other, "queue").take(timeout=0).done(op.increment("count"))
     assert count(trial) == 1
 
 
 @scenario
 async def retried_completion_is_reported_truthfully(db: AsyncClerk, trial: Trial):
-    trial.other.queue("queue").put("job")
+    Queue(trial.other, "queue").put("job")
     with trial.attempt():
-        async with await db.queue("queue").take(timeout=WAIT_S) as job:
+        async with await AsyncQueue(db, "queue").take(timeout=WAIT_S) as job:
             with trial.attempt() as outcome:
                 await job.done(op.increment("count"))
             if outcome.error:
@@ -194,35 +195,35 @@ async def retried_completion_is_reported_truthfully(db: AsyncClerk, trial: Trial
 @scenario
 async def batch_is_added_whole_and_own_ids_once(db: AsyncClerk, trial: Trial):
     with trial.attempt() as outcome:
-        await db.queue("queue").put_many(["a", "b"])
-    assert len(trial.other.queue("queue")) in (0, 2)
-    assert outcome.allows(len(trial.other.queue("queue")) // 2)
+        await AsyncQueue(db, "queue").put_many(["a", "b"])
+    assert len(Queue(trial.other, "queue")) in (0, 2)
+    assert outcome.allows(len(Queue(trial.other, "queue")) // 2)
     for _ in range(5):
         with trial.attempt():
-            await db.queue("own").put("job", id="mine")
-    assert len(trial.other.queue("own")) == 1
+            await AsyncQueue(db, "own").put("job", id="mine")
+    assert len(Queue(trial.other, "own")) == 1
 
 
 @scenario
 async def job_is_added_exactly_if_its_transaction_commits(db: AsyncClerk, trial: Trial):
     async def order(txn):
         txn.put("count", str(int(await txn.get("count", b"0")) + 1))
-        await db.queue("queue").put("job", txn=txn)
+        await AsyncQueue(db, "queue").put("job", txn=txn)
 
     with trial.attempt() as outcome:
         await db.transact(order)
-    assert outcome.allows(count(trial)) and len(trial.other.queue("queue")) == count(trial)
+    assert outcome.allows(count(trial)) and len(Queue(trial.other, "queue")) == count(trial)
 
 
 @scenario
 async def cancel_and_purge_remove_jobs_whole(db: AsyncClerk, trial: Trial):
-    observer = trial.other.queue("queue")
+    observer = Queue(trial.other, "queue")
     first, _ = observer.put_many(["a", "b"], delay=3600)
     with trial.attempt() as outcome:
-        assert await db.queue("queue").cancel(first)
+        assert await AsyncQueue(db, "queue").cancel(first)
     assert outcome.allows(2 - len(observer))
     with trial.attempt() as outcome:
-        await db.queue("queue").purge()
+        await AsyncQueue(db, "queue").purge()
     assert outcome.error or not len(observer)
     observer.purge()
     assert all(b"/wake/" in item.key for item in trial.other.scan("queue//"))
@@ -230,10 +231,10 @@ async def cancel_and_purge_remove_jobs_whole(db: AsyncClerk, trial: Trial):
 
 @scenario
 async def awaited_job_can_be_requeued(db: AsyncClerk, trial: Trial):
-    queue = trial.other.queue("queue")
+    queue = Queue(trial.other, "queue")
     trial.before_request = lambda _: queue.put("job") if len(trial.requests) == 2 else None
     with trial.attempt() as outcome:
-        job = await db.queue("queue").take(timeout=WAIT_S)
+        job = await AsyncQueue(db, "queue").take(timeout=WAIT_S)
         await job.requeue()
         queue.take(timeout=0).done()
     assert outcome.error or not any(queue.counts())
@@ -247,20 +248,20 @@ async def take_times_out_while_it_loses_claims(db: AsyncClerk, trial: Trial):
         elif not len(queue):
             queue.put("another")
 
-    queue = trial.other.queue("queue")
+    queue = Queue(trial.other, "queue")
     trial.before_request = claim_first
     trial.expect_timeout(TIMEOUT_S)
     with trial.attempt(TimeoutError) as outcome:
-        await db.queue("queue").take(timeout=TIMEOUT_S)
+        await AsyncQueue(db, "queue").take(timeout=TIMEOUT_S)
     assert outcome.error
 
 
 @scenario
 async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
-    queue = trial.other.queue("queue", max_attempts=1)
+    queue = Queue(trial.other, "queue", max_attempts=1)
     queue.put("job")
     with trial.attempt(TimeoutError) as outcome:
-        (await db.queue("queue").take(timeout=0))._claim.lease.forget()
+        (await AsyncQueue(db, "queue").take(timeout=0))._claim.lease.forget()
     has_found_job = any(one.consistency is None for one in trial.requests)
     assert has_found_job or not isinstance(outcome.error, Compacted)
     if outcome.error and trial.fault.requests == 1:
@@ -269,7 +270,10 @@ async def failed_take_does_not_use_up_an_attempt(db: AsyncClerk, trial: Trial):
 
 @scenario
 async def failing_job_is_in_exactly_one_state(db: AsyncClerk, trial: Trial):
-    queue, observer = db.queue("queue", max_attempts=1, backoff=0.001), trial.other.queue("queue")
+    queue, observer = (
+        AsyncQueue(db, "queue", max_attempts=1, backoff=0.001),
+        Queue(trial.other, "queue"),
+    )
     observer.put("job", delay=0.001)
     lost = observer.take()
     lost._claim.lease.revoke()
@@ -293,10 +297,10 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
         else:
             returned.append(job.value)
 
-    returned, observer = list[bytes](), trial.other.queue("queue")
+    returned, observer = list[bytes](), Queue(trial.other, "queue")
     observer.put_many(["fails", "writes", "a", "b"])
     with trial.attempt():
-        queue = db.queue("queue", backoff=0)
+        queue = AsyncQueue(db, "queue", backoff=0)
         async with await queue.work(handle, concurrency=2, background=True):
             await async_until(lambda: not any(observer.counts()))
         assert count(trial) == 1 and sorted(returned) == [b"a", b"b", b"fails"]
@@ -304,10 +308,10 @@ async def worker_strands_no_job_and_repeats_no_completion(db: AsyncClerk, trial:
 
 @scenario
 async def child_process_completes_its_job_once(db: AsyncClerk, trial: Trial):
-    observer = trial.other.queue("queue")
+    observer = Queue(trial.other, "queue")
     observer.put("job")
     with trial.attempt():
-        queue = db.queue("queue", backoff=0)
+        queue = AsyncQueue(db, "queue", backoff=0)
         async with await queue.work(fail_once_and_count, processes=True, background=True):
             await async_until(lambda: not any(observer.counts()))
         assert count(trial) == 1
@@ -330,7 +334,7 @@ async def semaphore_waits_for_a_permit(db: AsyncClerk, trial: Trial):
 
 @scenario
 async def firing_runs_once_and_its_outcome_is_recorded(db: AsyncClerk, trial: Trial):
-    scheduler, observer, fences = db.scheduler(), trial.other.scheduler(), []
+    scheduler, observer, fences = AsyncScheduler(db), Scheduler(trial.other), []
 
     @scheduler.cron("0 0 29 2 *")
     async def job(run):

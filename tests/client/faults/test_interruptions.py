@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, Cluster, UsageError, op
+from kvorum.jobs import Queue, Scheduler
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("patient_cleanup")]
@@ -185,7 +186,7 @@ def taking_a_job(db: Clerk[Any], trial: Trial):
         with job:
             job.done(op.increment(trial.name))
 
-    queue = db.queue(trial.name, ttl=TTL_S)
+    queue = Queue(db, trial.name, ttl=TTL_S)
     queue.put("job")
     trial.run(take)
     completions = db.increment(trial.name, 0)  # a write, so it follows an interrupted one
@@ -195,13 +196,13 @@ def taking_a_job(db: Clerk[Any], trial: Trial):
 
 
 def stopping_a_worker(db: Clerk[Any], trial: Trial):
-    worker = db.queue(trial.name, ttl=TTL_S).work(print, background=True)
+    worker = Queue(db, trial.name, ttl=TTL_S).work(print, background=True)
     trial.run(worker.stop, worker.stop)
     worker.stop()
 
 
 def stopping_a_scheduler(db: Clerk[Any], trial: Trial):
-    with db.scheduler(trial.name) as scheduler:
+    with Scheduler(db, trial.name) as scheduler:
         until(lambda: scheduler._runner and scheduler._runner._watch)
         trial.run(scheduler.stop, scheduler.stop)
 

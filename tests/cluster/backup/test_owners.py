@@ -8,6 +8,7 @@ import pytest
 
 from kvorum import Clerk, LeaseExpired, OutcomeUnknown, op
 from kvorum.cluster.recovery.rebuild import recover_cluster
+from kvorum.jobs import Queue, Scheduler
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands.two_phase import GetEpoch
 from tests.cluster.backup.command import interrupt_restore, run
@@ -72,8 +73,8 @@ def hold_everything(space):
     ]
     for holder in holders:
         holder.acquire()
-    space.queue("jobs").put("job")
-    return [*holders, space.queue("jobs", ttl=TTL_S).take()]
+    Queue(space, "jobs").put("job")
+    return [*holders, Queue(space, "jobs", ttl=TTL_S).take()]
 
 
 @pytest.mark.parametrize("way", ["restore", "force", "recover"])
@@ -115,7 +116,7 @@ def test_old_holders_lose_what_they_held_and_leased_keys_survive(cluster, clerk,
         assert space.lock("lock").acquire(timeout=DEADLINE_S) > old[0].token
         assert space.semaphore("permits", 1).acquire(timeout=DEADLINE_S) > old[1].token
         assert space.election("leader").acquire(timeout=DEADLINE_S) > old[2].token
-        assert space.queue("jobs").take(timeout=DEADLINE_S).attempt == 1  # a first loss is free
+        assert Queue(space, "jobs").take(timeout=DEADLINE_S).attempt == 1  # a first loss is free
         with pytest.raises(LeaseExpired):
             old[3].done()
     assert cache["service"] == b"up"
@@ -149,7 +150,7 @@ def test_a_scheduled_run_ends_and_its_successor_has_a_higher_token(cluster, cler
         runs.append(run)
         may_finish.wait(DEADLINE_S)
 
-    scheduler = clerk.scheduler(ttl=TTL_S)
+    scheduler = Scheduler(clerk, ttl=TTL_S)
     scheduler.every(DAY_S, name="job")(job)
     with ExitStack() as stack:
         stack.enter_context(scheduler).trigger("job")

@@ -12,6 +12,7 @@ from kvorum.cluster.embedded import startup
 from kvorum.cluster.embedded.steward import LINGER_S
 from kvorum.cluster.local.data_directory import has_running_node, has_supervisor
 from kvorum.config import EMBEDDED_CONFIG
+from kvorum.jobs import Queue
 from kvorum.kv.state.machine import EXPIRED_KEYS_MAX
 from tests.cluster.embedded.processes import run, supervisor_pid
 from tests.ports import reserve_base_port
@@ -147,7 +148,7 @@ def test_up_counts_the_downtime_in_sharded_spaces_and_with_the_shortest_log(data
 
 def test_delayed_jobs_and_retries_become_due(data, set_hour):
     with kvorum.open(data, timeout=60) as db:
-        queue = db.queue("mail", backoff=HOUR_S)
+        queue = Queue(db, "mail", backoff=HOUR_S)
         queue.put("retried")
         queue.take().fail("unreachable")
         queue.put("delayed", delay=HOUR_S)
@@ -156,7 +157,7 @@ def test_delayed_jobs_and_retries_become_due(data, set_hour):
 
     set_hour(2)
     with kvorum.open(data, timeout=60) as db:
-        queue = db.queue("mail")
+        queue = Queue(db, "mail")
         for value in (b"retried", b"delayed"):
             with queue.take(timeout=60) as job:
                 assert job.value == value

@@ -19,6 +19,7 @@ from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupError, BackupReader
 from kvorum.cluster.local.data_directory import has_supervisor
 from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.jobs import Queue
 from tests.smalldisk import mounted
 from tests.waiting import until
 
@@ -66,7 +67,7 @@ def hammering(connect: Connect) -> Iterator[None]:
 
 def is_accepted(clerk: Clerk) -> bool:
     with suppress(DiskFull):
-        clerk.queue("jobs").put(JOB)
+        Queue(clerk, "jobs").put(JOB)
         return True
     return False
 
@@ -76,7 +77,7 @@ def fill_and_empty(connect: Connect) -> None:
         while is_accepted(producer):
             pass
     with hammering(connect), connect() as worker:
-        queue = worker.queue("jobs", max_attempts=2, backoff=0.001)
+        queue = Queue(worker, "jobs", max_attempts=2, backoff=0.001)
         backlog = queue.length()
         assert backlog >= 30
         with worker.lock("lock"), worker.election("election", "me"), ExitStack() as running:
@@ -149,7 +150,7 @@ def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
         stack.callback(cluster.kill)
         cluster.start()
         clerk = stack.enter_context(connector(cluster.endpoints(), is_sharded=is_sharded)())
-        queue = clerk.queue("jobs")
+        queue = Queue(clerk, "jobs")
         with suppress(DiskFull):
             while True:
                 backlog += len(queue.put_many(jobs))
@@ -172,14 +173,14 @@ def test_an_embedded_node_starts_on_a_disk_that_other_files_have_filled(tmp_path
     with mounted(tmp_path / "disk", 192 * MIB) as disk:
         with kvorum.open(disk / "data", timeout=30) as clerk:
             for _ in range(40):
-                clerk.queue("jobs").put(bytes(MIB))
+                Queue(clerk, "jobs").put(bytes(MIB))
         until(lambda: not has_supervisor(disk / "data"))
         with suppress(OSError), (disk / "ballast").open("wb", buffering=0) as ballast:
             while True:
                 ballast.write(bytes(MIB))
         with kvorum.open(disk / "data", timeout=30) as clerk:
             until(lambda: not is_accepted(clerk))
-            queue = clerk.queue("jobs")
+            queue = Queue(clerk, "jobs")
             for _ in range(queue.length()):
                 queue.take().done()
             until(lambda: is_accepted(clerk), what="producers are accepted again")

@@ -19,6 +19,7 @@ import pytest
 
 from kvorum import DiskFull
 from kvorum.actors.disk_watchdog import LOG_HUNG_S
+from kvorum.jobs import Queue, Scheduler
 from tests.cluster.operations import tools
 from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import server_pem
@@ -126,7 +127,7 @@ def frozen_gateway(deployment: FragileCluster) -> Iterator[list[str]]:
 @contextmanager
 def dead_letter(deployment: FragileCluster) -> Iterator[list[str]]:
     with deployment.clerk() as clerk:
-        queue = clerk.queue("webhooks", max_attempts=1)
+        queue = Queue(clerk, "webhooks", max_attempts=1)
         with queue.work(lambda _: 1 / 0, background=True):
             queue.put("job")
             try:
@@ -138,7 +139,7 @@ def dead_letter(deployment: FragileCluster) -> Iterator[list[str]]:
 @contextmanager
 def backlog_without_workers(deployment: FragileCluster) -> Iterator[list[str]]:
     with deployment.clerk() as clerk:
-        queue = clerk.queue("mails")
+        queue = Queue(clerk, "mails")
         queue.put_many(["job"] * 3)
         try:
             yield ["mails"]
@@ -150,7 +151,7 @@ def backlog_without_workers(deployment: FragileCluster) -> Iterator[list[str]]:
 @contextmanager
 def failing_schedule(deployment: FragileCluster) -> Iterator[list[str]]:
     is_repaired = threading.Event()
-    with deployment.clerk() as clerk, clerk.scheduler() as scheduler:
+    with deployment.clerk() as clerk, Scheduler(clerk) as scheduler:
 
         @scheduler.cron("0 0 29 2 *")
         def invoices() -> None:
@@ -171,7 +172,7 @@ def failing_schedule(deployment: FragileCluster) -> Iterator[list[str]]:
 def overdue_schedules(deployment: FragileCluster) -> Iterator[list[str]]:
     names = ["cleanup", "refresh"]
     with deployment.clerk() as clerk:
-        scheduler = clerk.scheduler()
+        scheduler = Scheduler(clerk)
         for name in names:
             scheduler.every(1, name=name)(lambda: None)
         scheduler.start()
@@ -188,8 +189,8 @@ def healthy_jobs(deployment: FragileCluster) -> Iterator[None]:
     """Keep a queue busy, and a scheduled run in progress far beyond its next firing."""
     is_done = threading.Event()
     with deployment.clerk() as clerk:
-        queue = clerk.queue("busy")
-        scheduler = clerk.scheduler("healthy")
+        queue = Queue(clerk, "busy")
+        scheduler = Scheduler(clerk, "healthy")
         scheduler.every(1, name="long")(lambda: is_done.wait())
         scheduler.every(0.2, name="short")(lambda: queue.put_many(["job"] * 10))
         with queue.work(lambda _: None, background=True), scheduler:

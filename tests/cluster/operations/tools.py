@@ -15,7 +15,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from kvorum import JobCollector
+from kvorum.jobs import JobCollector
 from tests import ROOT
 from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import AUTHORITY_PEM

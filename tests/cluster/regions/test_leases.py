@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import Clerk, KeyNotFound, LeaseExpired, op
+from kvorum.jobs import Queue, Scheduler
 from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
@@ -84,7 +85,7 @@ def test_a_lock_and_its_waiter_survive_a_split_and_a_merge(clerk):
 @pytest.mark.slow
 @pytest.mark.parametrize("clerk", [None], indirect=True)
 def test_queued_and_scheduled_jobs_run(clerk):
-    queue, scheduler, has_run = clerk.queue("q"), clerk.scheduler("s"), threading.Event()
+    queue, scheduler, has_run = Queue(clerk, "q"), Scheduler(clerk, "s"), threading.Event()
     for number in range(6):
         queue.put(str(number))
     clerk.admin.split_region("recipes", "s//job/")

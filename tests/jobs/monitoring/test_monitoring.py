@@ -13,9 +13,10 @@ from itertools import count
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from kvorum import Clerk, Cluster, JobCollector, op
-from kvorum.client.recipes.common import process_name
+from kvorum import Clerk, Cluster, op
 from kvorum.cluster.doctor.jobs import check_jobs
+from kvorum.jobs import JobCollector, Queue, Scheduler
+from kvorum.jobs.common import process_name
 from kvorum.jobs.monitoring import discovery, schedules
 from kvorum.jobs.monitoring.discovery import Search
 from kvorum.jobs.monitoring.queues import QueueReader
@@ -78,12 +79,12 @@ def run_once(scheduler):
 @pytest.mark.slow
 @also_sharded
 def test_a_scrape_reports_the_queues_and_schedules_that_it_finds(db):
-    queue = db.queue("mails", max_attempts=1)
+    queue = Queue(db, "mails", max_attempts=1)
     started = time.time()
     queue.put_many(["dead", "running", "ready", "ready"])
     queue.put("delayed", delay=3_600)
     queue.take().fail("refused")
-    scheduler = db.scheduler()
+    scheduler = Scheduler(db)
     scheduler.cron(RARELY, name="job")(lambda: 1 / 0)
     collector = JobCollector(db.with_codec("json"), timeout=30)
     with scheduler, queue.take():
@@ -123,7 +124,7 @@ def test_a_scrape_does_not_list_the_backlog(db, monkeypatch):
     monkeypatch.setattr(Clerk, "call", counting_call)
     costs = []
     for added, total in (20, 20), (2_980, 3_000):
-        db.queue("mails").put_many(["job"] * added)
+        Queue(db, "mails").put_many(["job"] * added)
         keys_per_request.clear()
         assert scrape(collector)["kvorum_queue_jobs", "mails", "ready"] == total
         costs.append(list(keys_per_request))
@@ -135,7 +136,7 @@ def test_a_search_leaves_a_crowd_of_keys_for_last_and_forgets_what_is_gone(db, m
     monkeypatch.setattr(discovery, "STEP_KEYS", 60)
     db.put_many({f"users/{number}": "" for number in range(500)})
     for name in "users/77", "webhooks":
-        db.queue(name).put("job")
+        Queue(db, name).put("job")
     search = Search(db)
 
     assert search.step() == ([b"webhooks"], [], False)
@@ -153,14 +154,14 @@ def test_a_search_misses_no_queue_among_arbitrary_keys(db, monkeypatch):
     keys = [bytes(rng.choices(b"\0az\xff", k=rng.randint(1, 6))) for _ in range(400)]
     db.batch(op.put(key, "") for key in keys)
     names = sorted(set(keys[:40]))
-    db.batch(db.queue(name).put_request("job") for name in names)
+    db.batch(Queue(db, name).put_request("job") for name in names)
 
     assert Search(db).finish().queues == names
     assert Search(db, b"a").finish().queues == [name for name in names if name.startswith(b"a")]
 
 
 def test_keys_that_only_resemble_jobs_do_not_break_a_scrape(db):
-    db.queue("mails").put("job")
+    Queue(db, "mails").put("job")
     db.put_many({"http://queue/7": "", "mails//queue/taken/x": "", "app//job/7//state": "done"})
 
     samples = scrape(JobCollector(db, timeout=30))
@@ -172,7 +173,7 @@ def test_keys_that_only_resemble_jobs_do_not_break_a_scrape(db):
 @pytest.mark.slow
 @also_sharded
 def test_each_running_job_shows_its_worker_and_its_own_claim_time(db):
-    queue = db.queue("mails")
+    queue = Queue(db, "mails")
     reader = QueueReader(db, b"mails")
     may_finish = threading.Event()
     with queue.work(lambda _: may_finish.wait(60), concurrency=2, background=True):
@@ -204,7 +205,7 @@ def test_each_running_job_shows_its_worker_and_its_own_claim_time(db):
     ],
 )
 def test_a_worker_without_a_valid_note_is_unknown(db, note):
-    queue = db.queue("mails")
+    queue = Queue(db, "mails")
     queue.put("job")
     with queue.take():
         (worker,) = db.call(op.sort("mails//queue/wake/worker/"))
@@ -215,7 +216,7 @@ def test_a_worker_without_a_valid_note_is_unknown(db, note):
 
 @also_sharded
 def test_the_job_of_a_lost_worker_is_ready(db):
-    queue = db.queue("mails")
+    queue = Queue(db, "mails")
     queue.put("job")
     queue.take()
     (worker,) = db.call(op.sort("mails//queue/wake/worker/"))
@@ -230,14 +231,14 @@ def test_the_job_of_a_lost_worker_is_ready(db):
 def test_the_largest_jobs_are_listed_in_a_space_without_history(clerk):
     clerk.create_space("forgetful", history=0)
     db = clerk.space("forgetful")
-    ids = [db.queue("large").put(bytes(2**20)) for _ in range(2)]
+    ids = [Queue(db, "large").put(bytes(2**20)) for _ in range(2)]
 
     assert [job.id for job in QueueReader(db, b"large").jobs("waiting")] == ids
 
 
 def test_the_last_success_survives_later_failures(db, monkeypatch):
     monkeypatch.setattr("kvorum.jobs.scheduler.keys.HISTORY_MAX", RECENT_ATTEMPTS)
-    scheduler = db.scheduler()
+    scheduler = Scheduler(db)
     results = ["only one"]
     scheduler.cron(RARELY, name="job")(lambda: results.pop())
     with scheduler:
@@ -251,7 +252,7 @@ def test_the_last_success_survives_later_failures(db, monkeypatch):
 
 
 def test_a_failure_is_found_behind_many_overlapping_runs(db):
-    scheduler = db.scheduler()
+    scheduler = Scheduler(db)
     may_finish = threading.Event()
     numbers = count()
 
@@ -271,7 +272,7 @@ def test_a_failure_is_found_behind_many_overlapping_runs(db):
 
 def test_a_long_run_is_no_incident_unless_it_hangs_or_is_lost_twice(db, monkeypatch):
     monkeypatch.setattr(schedules, "OVERDUE", timedelta(0))
-    scheduler = db.scheduler()
+    scheduler = Scheduler(db)
     may_finish = threading.Event()
     runs = []
 
@@ -301,7 +302,7 @@ def test_a_long_run_is_no_incident_unless_it_hangs_or_is_lost_twice(db, monkeypa
 
 def test_the_commands_that_doctor_suggests_name_the_space(db):
     """Without it, they would delete the jobs of a queue of that name in the default space."""
-    queue = db.queue("suggested", max_attempts=1)
+    queue = Queue(db, "suggested", max_attempts=1)
     queue.put(b"job")
     queue.take().fail("broken")
 
@@ -314,7 +315,8 @@ def test_a_collector_may_be_garbage_collected_while_a_clerk_connects(cluster):
     """Connecting creates a pipe while it holds a lock, which `Clerk.close` also takes."""
     program = f"""
 import gc, os, threading
-from kvorum import Clerk, JobCollector
+from kvorum import Clerk
+from kvorum.jobs import JobCollector
 
 clerk = Clerk({",".join(cluster.endpoints)!r}, timeout=30)
 collectors = [JobCollector(clerk, timeout=30)]

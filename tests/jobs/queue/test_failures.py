@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kvorum import Cluster, OutcomeUnknown, Unavailable, op
-from kvorum.client.recipes.common import describe_error
-from kvorum.jobs.queue.keys import describe_failure
+from kvorum.jobs import AsyncQueue, Queue
+from kvorum.jobs.error_text import describe_error, describe_failure
 from tests.client.faults.harness import Fault, Trial
 from tests.jobs import handlers
 from tests.waiting import until
@@ -20,7 +20,7 @@ def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):
                 job.done()
             raise ValueError
 
-    queue = clerk.queue("100%", max_attempts=2, backoff=0)
+    queue = Queue(clerk, "100%", max_attempts=2, backoff=0)
     queue.put("late", id="a")
     queue.put("early", id="b")
     with queue.work(handle, background=True):
@@ -54,11 +54,11 @@ def test_a_shortened_error_keeps_its_last_line(describe, length):
 def test_an_overdue_attempt_records_where_it_was(cluster, clerk, caplog, handler, processes):
     async def work_with_asyncio():
         async with cluster.async_clerk(timeout=30) as db:
-            jobs = db.queue("overdue", max_attempts=1, time_limit=0.3)
+            jobs = AsyncQueue(db, "overdue", max_attempts=1, time_limit=0.3)
             async with await jobs.work(handler, processes=processes, background=True):
                 await asyncio.to_thread(until, lambda: queue.counts().dead == 2)
 
-    queue = clerk.queue("overdue", max_attempts=1, time_limit=0.3)
+    queue = Queue(clerk, "overdue", max_attempts=1, time_limit=0.3)
     queue.purge()
     queue.put("blocking")
     with queue.work(handler, processes=processes, background=True):
@@ -77,11 +77,11 @@ def test_an_overdue_attempt_records_where_it_was(cluster, clerk, caplog, handler
 )
 def test_done_outlasts_an_outage_and_writes_once(cluster, clerk, fault):
     with cluster.clerk(timeout=30) as db:
-        db.queue("outage").put("job")
-        job = db.queue("outage").take()
+        Queue(db, "outage").put("job")
+        job = Queue(db, "outage").take()
         Trial(clerk, fault, position=0).attach(db)
         job.done(op.increment(job.id))
-    assert clerk.get(job.id) == b"1" and not any(clerk.queue("outage").counts())
+    assert clerk.get(job.id) == b"1" and not any(Queue(clerk, "outage").counts())
 
 
 @pytest.mark.parametrize("first_error", [Unavailable, OutcomeUnknown])
@@ -93,8 +93,8 @@ def test_done_gives_up_with_its_claim_and_reports_any_doubt(clerk, monkeypatch, 
         raise Unavailable("no leader")
 
     errors = [first_error("injected")]
-    clerk.queue("hopeless").put("job")
-    job = clerk.queue("hopeless").take()
+    Queue(clerk, "hopeless").put("job")
+    job = Queue(clerk, "hopeless").take()
     monkeypatch.setattr(clerk._transport, "call", fail)
     with pytest.raises(first_error):
         job.done()
@@ -104,8 +104,8 @@ def test_done_gives_up_with_its_claim_and_reports_any_doubt(clerk, monkeypatch, 
 @pytest.mark.exhaustive
 def test_done_outlasts_the_restart_of_a_node():
     with Cluster(nodes=1) as single, single.clerk(timeout=1) as db, ThreadPoolExecutor() as pool:
-        db.queue("restart").put("job")
-        job = db.queue("restart").take()
+        Queue(db, "restart").put("job")
+        job = Queue(db, "restart").take()
         single.kill("node1")
         completion = pool.submit(job.done, op.increment("count"))
         with pytest.raises(Unavailable):

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
+from kvorum.jobs import AsyncQueue, Queue
 from kvorum.jobs.monitoring.queues import QueueReader
 from kvorum.jobs.queue.claims import ClaimedJob, Demand, Ending
 from kvorum.jobs.queue.keys import Ticket
@@ -26,13 +27,13 @@ def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
     for calls in FAULT_POINTS:
         name = f"{fault.name}{calls}"
         for job in "abc":
-            clerk.queue(name).put(job)
+            Queue(clerk, name).put(job)
         workers[name] = run("work", name, calls, fault)
     for name, worker in workers.items():
         worker.wait()
         finish(clerk, name)
         worker.resume()
-        clerk.queue(name).put("d")
+        Queue(clerk, name).put("d")
         if fault == signal.SIGKILL:
             finish(clerk, name)
         wait_until_empty(clerk, name)
@@ -43,7 +44,7 @@ def test_each_job_completes_once_wherever_its_worker_fails(clerk, run, fault):
 def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, clerk, run):
     jobs = [f"{number} " for number in range(60)]
     for job in jobs:
-        clerk.queue("many").put(job)
+        Queue(clerk, "many").put(job)
     paused, killed, _ = (run("work", "many") for _ in range(3))
     until(lambda: completed(clerk) > 5)
     paused.pause()
@@ -60,7 +61,7 @@ def test_each_job_completes_once_while_workers_and_the_leader_fail(cluster, cler
 
 async def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
     async with cluster.async_clerk(timeout=30) as clerk:
-        queue = clerk.queue("order")
+        queue = AsyncQueue(clerk, "order")
         for number in range(3):
             await queue.put(str(number))
         with suppress(ZeroDivisionError):
@@ -79,7 +80,7 @@ async def test_jobs_are_delivered_in_order_and_requeued_on_error(cluster):
 
 async def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
     async with cluster.async_clerk(timeout=30) as clerk:
-        queue = clerk.queue("together")
+        queue = AsyncQueue(clerk, "together")
         await asyncio.gather(*(queue.put(str(number)) for number in range(8)))
         jobs = await asyncio.gather(*(queue.take(timeout=0) for _ in range(8)))
         assert sorted(int(job.value) for job in jobs) == list(range(8))
@@ -87,15 +88,15 @@ async def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
 
 def test_take_waits_for_a_job_or_times_out(cluster, clerk):
     with pytest.raises(TimeoutError):
-        clerk.queue("empty").take(timeout=0.1)
+        Queue(clerk, "empty").take(timeout=0.1)
     with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as executor:
-        waiting = executor.submit(other.queue("empty").take)
-        clerk.queue("empty").put("at last")
+        waiting = executor.submit(Queue(other, "empty").take)
+        Queue(clerk, "empty").put("at last")
         assert waiting.result(60).value == b"at last"
 
 
 def test_delayed_jobs_wait_and_then_take_their_turn(clerk):
-    queue, began = clerk.queue("delayed"), time.monotonic()
+    queue, began = Queue(clerk, "delayed"), time.monotonic()
     queue.put("tomorrow", delay=86_400)
     queue.put("soon", delay=0.3)
     job = queue.take()
@@ -115,8 +116,8 @@ def test_delayed_jobs_wait_and_then_take_their_turn(clerk):
 
 
 def test_failures_back_off_and_end_as_a_dead_letter(clerk):
-    queue = clerk.with_codec("json").queue("poison", max_attempts=3, backoff=0.1)
-    job_id, began = clerk.queue("poison").put("not JSON"), time.monotonic()
+    queue = Queue(clerk.with_codec("json"), "poison", max_attempts=3, backoff=0.1)
+    job_id, began = Queue(clerk, "poison").put("not JSON"), time.monotonic()
     queue.take().fail()
     for _ in range(2):
         job = queue.take()
@@ -130,7 +131,7 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
     assert queue.counts() == (0, 0, 0, 1)
 
     assert queue.retry(job_id) and not queue.retry(job_id) and not queue.discard(job_id)
-    job = clerk.queue("poison", max_attempts=1).take()
+    job = Queue(clerk, "poison", max_attempts=1).take()
     job.fail()
     assert job.attempt == 1 and queue.discard(job_id) and not job_keys(clerk, "poison")
 
@@ -139,16 +140,16 @@ def test_failures_back_off_and_end_as_a_dead_letter(clerk):
 @pytest.mark.parametrize("ttl", [1, 3600])
 def test_job_is_taken_from_a_live_worker_at_its_time_limit(clerk, ttl):
     name, began = f"limit{ttl}", time.monotonic()
-    clerk.queue(name).put("endless")
-    stuck = clerk.queue(name, ttl=ttl, time_limit=1.5).take()
-    with clerk.queue(name).take(timeout=30) as job:
+    Queue(clerk, name).put("endless")
+    stuck = Queue(clerk, name, ttl=ttl, time_limit=1.5).take()
+    with Queue(clerk, name).take(timeout=30) as job:
         assert job.attempt == 1 and stuck.is_lost and time.monotonic() - began >= 1.5
         with pytest.raises(LeaseExpired):
             stuck.done()
 
 
 def test_interrupted_job_keeps_its_attempts(clerk):
-    queue = clerk.queue("interrupted", max_attempts=1)
+    queue = Queue(clerk, "interrupted", max_attempts=1)
     queue.put("job")
     with suppress(KeyboardInterrupt), queue.take():
         raise KeyboardInterrupt
@@ -156,7 +157,7 @@ def test_interrupted_job_keeps_its_attempts(clerk):
 
 
 def test_a_broken_backoff_function_does_not_block_the_queue(clerk, caplog):
-    queue = clerk.queue("backoff", backoff=lambda failures: [0][failures])
+    queue = Queue(clerk, "backoff", backoff=lambda failures: [0][failures])
     queue.put("job")
     for _ in range(2):
         clerk.revoke(queue.take(timeout=0)._claim.lease)
@@ -168,21 +169,21 @@ def test_a_forked_child_that_leaves_the_block_does_not_release_the_job(clerk):
         with suppress(SystemExit), job:
             raise SystemExit
 
-    clerk.queue("fork").put("job")
-    job = clerk.queue("fork").take()
+    Queue(clerk, "fork").put("job")
+    job = Queue(clerk, "fork").take()
     assert run_in_fork(exit_child) == 0
-    assert clerk.queue("fork").counts().running == 1
+    assert Queue(clerk, "fork").counts().running == 1
 
 
 def test_queue_uses_the_clerks_space(cluster, clerk):
     clerk.create_space("work")
-    queue = clerk.space("work").queue("jobs")
+    queue = Queue(clerk.space("work"), "jobs")
     queue.put("one")
     queue.take().done(op.put("result", "1"))
 
     async def main() -> None:
         async with cluster.async_clerk(timeout=30) as other:
-            jobs = other.space("work").queue("jobs")
+            jobs = AsyncQueue(other.space("work"), "jobs")
             await jobs.put("two")
             async with await jobs.take() as job:
                 assert job.value == b"two"
@@ -193,7 +194,7 @@ def test_queue_uses_the_clerks_space(cluster, clerk):
 
 
 def test_job_with_an_expired_claim_writes_nothing(clerk):
-    queue = clerk.queue("late")
+    queue = Queue(clerk, "late")
     queue.put("job")
     late = queue.take()
     late._claim.lease.revoke()
@@ -206,7 +207,7 @@ def test_job_with_an_expired_claim_writes_nothing(clerk):
 
 
 def test_job_uses_the_clerks_codec_and_completes_only_once(clerk, caplog):
-    queue = clerk.with_codec("json").queue("json", ttl=30)
+    queue = Queue(clerk.with_codec("json"), "json", ttl=30)
     queue.put({"to": "Ann"})
     queue.take().requeue()
     job = queue.take()
@@ -220,7 +221,7 @@ def test_job_uses_the_clerks_codec_and_completes_only_once(clerk, caplog):
 
 
 def test_an_own_id_makes_put_a_no_op_while_its_job_exists(clerk):
-    queue = clerk.queue("own", max_attempts=1)
+    queue = Queue(clerk, "own", max_attempts=1)
     clerk.txn(then=[queue.put_request(value, id="a") for value in ("first", "second")])
     assert queue.put("third", id="a") == "a" and queue.put("other", id="ab") == "ab"
     job = queue.take()
@@ -241,7 +242,7 @@ def test_an_own_id_makes_put_a_no_op_while_its_job_exists(clerk):
 def test_a_job_is_added_only_if_its_transaction_commits(clerk, space):
     if space:
         clerk.create_space(space, sharded=True)
-    queue = clerk.space(space).with_codec("json").queue("atomic")
+    queue = Queue(clerk.space(space).with_codec("json"), "atomic")
     clerk.txn([op.exists("atomic/missing")], [queue.put_request("no")])
     with suppress(ZeroDivisionError), clerk.transaction() as txn:
         queue.put("no", txn=txn)
@@ -250,18 +251,18 @@ def test_a_job_is_added_only_if_its_transaction_commits(clerk, space):
     ids = clerk.transact(lambda txn: queue.put_many([2, 3], txn=txn))
     job = queue.take()
     assert (job.id, job.value) == (result.results[1], {"order": 1})
-    job.done(clerk.queue(f"next{space}").put_request("follow-up"))
+    job.done(Queue(clerk, f"next{space}").put_request("follow-up"))
     assert [queue.take().id for _ in ids] == ids and not len(queue)
-    assert clerk.queue(f"next{space}").take().value == b"follow-up"
+    assert Queue(clerk, f"next{space}").take().value == b"follow-up"
 
 
 @pytest.mark.slow
 def test_cancel_and_purge_spare_running_jobs(clerk):
-    queue = clerk.queue("purged", max_attempts=2, backoff=3_600)
+    queue = Queue(clerk, "purged", max_attempts=2, backoff=3_600)
     running, retried, dead = queue.put_many(["a", "b", "c"])
     job = queue.take()
     queue.take().fail()
-    clerk.queue("purged", max_attempts=1).take().fail()
+    Queue(clerk, "purged", max_attempts=1).take().fail()
     delayed, ready = queue.put("later", delay=3_600), queue.put("now")
     ids = running, dead, "unknown", retried, delayed, ready, ready
     assert list(map(queue.cancel, ids)) == [False, False, False, True, True, True, False]
@@ -272,16 +273,16 @@ def test_cancel_and_purge_spare_running_jobs(clerk):
 
 
 def test_purge_removes_jobs_that_were_copied_from_a_cluster_with_higher_revisions(clerk):
-    tickets = clerk.queue("copied")._tickets
+    tickets = Queue(clerk, "copied")._tickets
     clerk.put(
         tickets.waiting + Ticket(0, 2**60, 0, 0, 0, was_lost=False, asked_ms=0, id=b"a").name, ""
     )
-    assert clerk.queue("copied").purge() == 1
+    assert Queue(clerk, "copied").purge() == 1
 
 
 @pytest.mark.slow
 def test_put_many_is_one_write_and_too_many_add_nothing(clerk):
-    queue, values = clerk.queue("bulk"), [b"%d" % number for number in range(5_000)]
+    queue, values = Queue(clerk, "bulk"), [b"%d" % number for number in range(5_000)]
     with pytest.raises(TooLarge):
         queue.put_many(values * 10)
     assert queue.put_many([]) == []
@@ -294,7 +295,7 @@ def test_put_many_is_one_write_and_too_many_add_nothing(clerk):
 
 def test_values_of_the_largest_size_need_no_history(clerk):
     clerk.create_space("forgetful", history=0)
-    queue, value = clerk.space("forgetful").queue("large"), bytes(2**20)
+    queue, value = Queue(clerk.space("forgetful"), "large"), bytes(2**20)
     queue.put(value)
     queue.take().fail()
     with queue.take() as job:
@@ -303,7 +304,7 @@ def test_values_of_the_largest_size_need_no_history(clerk):
 
 @pytest.mark.exhaustive
 def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
-    queue, value = clerk.queue("heavy", max_attempts=1), bytes(1_536 * 1024)
+    queue, value = Queue(clerk, "heavy", max_attempts=1), bytes(1_536 * 1024)
     ids = [queue.put(value) for _ in range(9)]
     claimer, tickets = queue._claimer(), queue._tickets
 
@@ -333,7 +334,7 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
 
 @pytest.mark.slow
 def test_a_dropped_job_returns_and_a_fence_ends_with_its_attempt(clerk):
-    queue = clerk.queue("dropped", ttl=1)
+    queue = Queue(clerk, "dropped", ttl=1)
     queue.put_many(["kept", "dropped"])
     job = queue.take()
     first_fence = job.fence
@@ -351,7 +352,7 @@ def job_keys(clerk: Clerk, name: str) -> list[bytes]:
 def finish(clerk: Clerk, name: str) -> None:
     """Complete all remaining jobs, including one that a failed worker has claimed."""
     while job_keys(clerk, name):
-        job = clerk.queue(name).take()
+        job = Queue(clerk, name).take()
         job.done(op.append(f"{name}/done", job.value))
 
 

@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
-from kvorum.concurrency.groups import Wakeups
+from kvorum.jobs import AsyncQueue, Queue, Scheduler
 from kvorum.jobs.queue.claims import Demand
 from kvorum.jobs.queue.surveys import Surveys
+from kvorum.jobs.wakeups import Wakeups
 from tests.jobs import handlers
 from tests.waiting import async_until, until
 
@@ -63,7 +64,7 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
     name, counts, done, jobs = f"idle{delay}", Counter[str](), list[object](), 20
     with ExitStack() as stack:
         clerks = [stack.enter_context(cluster.clerk(timeout=30)) for _ in range(17)]
-        producer, *queues = (count_requests(c, counts).space(space).queue(name) for c in clerks)
+        producer, *queues = (Queue(count_requests(c, counts).space(space), name) for c in clerks)
         for queue in queues:
             stack.enter_context(queue.work(done.append, background=True))
         wait_for_idle(clerk.space(space), name, 16)
@@ -79,14 +80,14 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
 def test_short_jobs_share_their_writes(cluster, clerk, concurrency):
     counts, done = Counter[str](), list[bytes]()
     values = [b"%d" % number for number in range(1_000)]
-    clerk.queue("short").put_many(values)
+    Queue(clerk, "short").put_many(values)
     with cluster.clerk(timeout=30) as other:
-        queue = count_requests(other, counts).queue("short", time_limit=60)
+        queue = Queue(count_requests(other, counts), "short", time_limit=60)
         with queue.work(
             lambda job: done.append(job.value), concurrency=concurrency, background=True
         ):
             until(lambda: len(done) == len(values))
-    assert counts["writes"] <= 0.2 * len(values) and not any(clerk.queue("short").counts())
+    assert counts["writes"] <= 0.2 * len(values) and not any(Queue(clerk, "short").counts())
     assert done == values if concurrency == 1 else sorted(done) == sorted(values)
 
 
@@ -95,7 +96,7 @@ def test_a_slow_job_delays_neither_earlier_completions_nor_the_rest_of_its_batch
         if job.value == b"slow":
             release.wait(30)
 
-    queue, release = clerk.queue("hoard"), threading.Event()
+    queue, release = Queue(clerk, "hoard"), threading.Event()
     queue.put_many(["fast"] * 100 + ["slow"] + ["behind"] * 3)
     with queue.work(handle, background=True):
         until(lambda: queue.counts() == (3, 0, 1, 0))
@@ -115,7 +116,7 @@ def test_a_handler_may_raise_or_end_its_job_itself(clerk, caplog):
         else:
             1 / 0  # noqa: B018
 
-    queue = clerk.queue("handled", max_attempts=2, backoff=0.01)
+    queue = Queue(clerk, "handled", max_attempts=2, backoff=0.01)
     queue.put_many(["done", "raise", "swallowed", "exit"])
     with queue.work(handle, background=True):
         until(lambda: queue.counts() == (0, 0, 0, 3))
@@ -124,7 +125,7 @@ def test_a_handler_may_raise_or_end_its_job_itself(clerk, caplog):
     assert swallowed.error == "its completion failed" and clerk.get("handled/result") == b"1"
     assert "ZeroDivisionError" in caplog.text
     with pytest.raises(TypeError, match="argument"):
-        queue.work(lambda: None)
+        queue.work(lambda: None)  # type: ignore[arg-type, misc]
 
 
 @pytest.mark.slow
@@ -135,7 +136,7 @@ def test_the_time_limit_ends_one_attempt_and_counts_from_its_start(clerk):
             release.wait(30)
 
     started, release = dict[bytes, Any](), threading.Event()
-    queue = clerk.queue("limited", max_attempts=1, time_limit=2)
+    queue = Queue(clerk, "limited", max_attempts=1, time_limit=2)
     with queue.work(handle, concurrency=2, background=True):
         queue.put("stuck")
         while not queue.counts().dead:
@@ -151,7 +152,7 @@ def test_the_time_limit_ends_one_attempt_and_counts_from_its_start(clerk):
 
 @pytest.mark.slow
 def test_a_handler_that_hangs_beyond_its_time_limit_does_not_stop_its_worker(clerk):
-    queue, release = clerk.queue("hung", max_attempts=1, time_limit=1), threading.Event()
+    queue, release = Queue(clerk, "hung", max_attempts=1, time_limit=1), threading.Event()
     queue.put_many(["hangs", "follows"])
     with queue.work(lambda job: job.value == b"hangs" and release.wait(), background=True):
         try:
@@ -168,8 +169,8 @@ def test_an_async_worker_cancels_and_returns_its_jobs_when_it_is_cancelled(clust
 
         running = list[Any]()
         async with cluster.async_clerk(timeout=30) as db:
-            await db.queue("cancelled").put_many(["job"] * 4)
-            work = asyncio.create_task(db.queue("cancelled").work(handle, concurrency=3))
+            await AsyncQueue(db, "cancelled").put_many(["job"] * 4)
+            work = asyncio.create_task(AsyncQueue(db, "cancelled").work(handle, concurrency=3))
             await async_until(lambda: len(running) >= 3)
             work.cancel()
             await asyncio.wait([work, *running])
@@ -177,13 +178,13 @@ def test_an_async_worker_cancels_and_returns_its_jobs_when_it_is_cancelled(clust
     previous = signal.getsignal(signal.SIGTERM)
     asyncio.run(main())
     assert signal.getsignal(signal.SIGTERM) is previous
-    assert [clerk.queue("cancelled").take(timeout=0).attempt for _ in range(4)] == [1] * 4
+    assert [Queue(clerk, "cancelled").take(timeout=0).attempt for _ in range(4)] == [1] * 4
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("task", ["serve", "serve_async"])
 def test_sigterm_lets_running_jobs_finish_within_the_grace_period(clerk, run, task):
-    queue = clerk.queue(task)
+    queue = Queue(clerk, task)
     queue.put_many(["wait", "hang", "unstarted"])
     worker = run(task, task)
     until(lambda: len(clerk.get(f"{task}/started").split()) == 2)
@@ -209,7 +210,7 @@ def test_a_wait_ends_even_if_its_timeout_passes_before_it_has_begun():
 
 def test_work_warns_that_another_thread_gets_no_signals(cluster, caplog):
     with cluster.clerk(timeout=30) as db:
-        thread = threading.Thread(target=db.queue("threaded").work, args=(print,))
+        thread = threading.Thread(target=Queue(db, "threaded").work, args=(print,))
         thread.start()
         wait_for_idle(db, "threaded", 1)
     assert "main thread" in caplog.text
@@ -222,7 +223,7 @@ def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk
             workers.append(run("serve_one", "crash"))
         return sum(queue.counts()[:3]) == 0
 
-    queue = clerk.queue("crash")
+    queue = Queue(clerk, "crash")
     queue.put_many(["fine"] * 100 + ["exit"] + ["fine"] * 100)
     workers = [run("serve_one", "crash")]
     until(is_drained)
@@ -232,7 +233,7 @@ def test_a_job_that_crashes_its_process_takes_no_other_to_the_dead_letters(clerk
 
 @pytest.mark.exhaustive
 def test_paused_idle_workers_delay_a_job_by_less_than_a_second(clerk, run):
-    queue, delays, started = clerk.queue("paused"), [], threading.Semaphore(0)
+    queue, delays, started = Queue(clerk, "paused"), [], threading.Semaphore(0)
     with queue.work(lambda _: started.release(), background=True):
         for round_ in range(3):
             wait_for_idle(clerk, "paused", 1 + 2 * round_)
@@ -249,7 +250,7 @@ def test_paused_idle_workers_delay_a_job_by_less_than_a_second(clerk, run):
 
 @pytest.mark.slow
 def test_the_jobs_of_a_killed_worker_run_together_again(clerk, run):
-    queue = clerk.queue("fifty", max_attempts=1)
+    queue = Queue(clerk, "fifty", max_attempts=1)
     queue.put_many(["job"] * 50)
     victim = run("hold_fifty", "fifty")
     until(lambda: queue.counts().running == 50)
@@ -261,7 +262,7 @@ def test_the_jobs_of_a_killed_worker_run_together_again(clerk, run):
 
 @pytest.mark.exhaustive
 def test_a_job_that_was_claimed_ahead_survives_the_death_of_its_worker(clerk, run):
-    queue = clerk.queue("ahead", max_attempts=1)
+    queue = Queue(clerk, "ahead", max_attempts=1)
     queue.put_many(["fast"] * 40 + ["last", "ahead"])
     run("die_after_done", "ahead").join()
     attempts: dict[bytes, int] = {}
@@ -271,7 +272,7 @@ def test_a_job_that_was_claimed_ahead_survives_the_death_of_its_worker(clerk, ru
 
 
 def test_a_lost_job_keeps_its_place_but_is_not_claimed_ahead(clerk):
-    queue = clerk.queue("lost")
+    queue = Queue(clerk, "lost")
     queue.put_many(["first", "lost 1", "lost 2", "last"])
     first = queue.take()
     lose(queue, 2)
@@ -283,7 +284,7 @@ def test_a_lost_job_keeps_its_place_but_is_not_claimed_ahead(clerk):
 
 
 def test_a_second_worker_in_the_process_repeats_no_job_of_the_first(clerk):
-    queue = clerk.queue("backlog")
+    queue = Queue(clerk, "backlog")
     ids = queue.put_many(["job"] * 600)
     ran: list[str] = []
     with ExitStack() as workers:
@@ -291,7 +292,7 @@ def test_a_second_worker_in_the_process_repeats_no_job_of_the_first(clerk):
         def handle(job):
             ran.append(job.id)
             if len(ran) == 200:
-                workers.enter_context(clerk.queue("second").work(print, background=True))
+                workers.enter_context(Queue(clerk, "second").work(print, background=True))
 
         with queue.work(handle, background=True):
             until(lambda: not any(queue.counts()))
@@ -305,14 +306,14 @@ def test_a_completion_that_is_always_rejected_holds_up_no_other(cluster, clerk):
             raise TooLarge("injected")
         return send(request)
 
-    queue = clerk.queue("rejected")
+    queue = Queue(clerk, "rejected")
     queue.put_many(["job"] * 30)
     queue.put("job", id="cursed")
     queue.put_many(["job"] * 30)
     with cluster.clerk(timeout=30) as db:
         send = db._transport.call
         db._transport.call = reject
-        with db.queue("rejected").work(lambda _: None, concurrency=4, background=True):
+        with Queue(db, "rejected").work(lambda _: None, concurrency=4, background=True):
             until(lambda: queue.counts() == (0, 0, 1, 0))
 
 
@@ -336,7 +337,7 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
     monkeypatch.setattr("kvorum.jobs.queue.claims.IDLE_SURVEY_S", 600)
     monkeypatch.setattr("kvorum.jobs.queue.keys.TIMER_MS", 30_000)
     monkeypatch.setattr("kvorum.jobs.queue.claims.TIMER_MS", 30_000)
-    queue = clerk.queue("crowd")
+    queue = Queue(clerk, "crowd")
     queue.put_many(["held"] * 4_000)
     run("serve_crowd", "crowd")
     until(is_drained, seconds=180)
@@ -361,7 +362,7 @@ def test_a_crowd_lists_its_claims_only_after_a_death(clerk, run, monkeypatch):
 
 @pytest.mark.slow
 def test_a_handler_can_terminate_a_pool(clerk, run):
-    queue = clerk.queue("pools")
+    queue = Queue(clerk, "pools")
     queue.put("pools")
     run("serve_one", "pools")
     until(lambda: not any(queue.counts()))
@@ -380,13 +381,13 @@ def test_a_cancelled_or_overdue_coroutine_fails_its_attempt(cluster, clerk):
 
     async def main():
         async with cluster.async_clerk(timeout=30) as db:
-            worker = await db.queue("tasks", **options).work(handle, background=True)
+            worker = await AsyncQueue(db, "tasks", **options).work(handle, background=True)
             async with worker:
                 await asyncio.to_thread(until, lambda: len(ended) == 2)
 
     ended: list[bytes] = []
     options: dict[str, Any] = {"max_attempts": 1, "time_limit": 0.5}
-    queue = clerk.queue("tasks", **options)
+    queue = Queue(clerk, "tasks", **options)
     queue.put_many(["cancel", "hang"])
     asyncio.run(main())
     queue.put_many(["cancel", "hang"])
@@ -404,10 +405,10 @@ def test_the_block_of_an_overdue_coroutine_does_not_requeue_its_job(cluster, cle
 
     async def main():
         async with cluster.async_clerk(timeout=30) as db:
-            queue = db.queue("block", max_attempts=2, time_limit=0.1)
+            queue = AsyncQueue(db, "block", max_attempts=2, time_limit=0.1)
             await queue.put("job")
             async with await queue.work(handle, background=True):
-                await asyncio.to_thread(until, lambda: clerk.queue("block").counts().dead)
+                await asyncio.to_thread(until, lambda: Queue(clerk, "block").counts().dead)
 
     attempts: list[int] = []
     asyncio.run(main())
@@ -424,20 +425,20 @@ def test_a_blocked_process_says_why_it_has_lost_its_lease(clerk, caplog):
 
 @pytest.mark.slow
 def test_a_signal_that_another_thread_receives_stops_the_worker(clerk, run):
-    clerk.queue("stolen").put("job")
+    Queue(clerk, "stolen").put("job")
     worker = run("signal_another_thread", "stolen")
     until(lambda: worker.exit_code == 0)
 
 
 @pytest.mark.slow
 def test_sigterm_gives_scheduled_runs_a_grace_period(clerk, run):
-    scheduler = clerk.scheduler("graceful")
+    scheduler = Scheduler(clerk, "graceful")
     program = run("schedule_until_signal", "graceful")
     until(lambda: sum(len(job.running) for job in scheduler.jobs()) == 2)
     program.terminate()
     program.join()
     assert program.exit_code == 0
-    assert [job.last.outcome for job in scheduler.jobs()] == ["succeeded", "lost"]
+    assert [job.last and job.last.outcome for job in scheduler.jobs()] == ["succeeded", "lost"]
 
 
 @pytest.mark.slow
@@ -445,7 +446,7 @@ def test_without_history_idle_workers_do_not_read_after_every_write(cluster, cle
     clerk.create_space("forgetful", history=0)
     space, counts, done = clerk.space("forgetful"), Counter[str](), threading.Event()
     with cluster.clerk(timeout=30) as other:
-        queue = count_requests(other, counts).space("forgetful").queue("idle")
+        queue = Queue(count_requests(other, counts).space("forgetful"), "idle")
         with queue.work(lambda _: done.set(), background=True):
             wait_for_idle(space, "idle", 1)
             counts.clear()
@@ -458,14 +459,14 @@ def test_without_history_idle_workers_do_not_read_after_every_write(cluster, cle
 
 
 def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
-    queue = clerk.queue("revived", max_attempts=1)
+    queue = Queue(clerk, "revived", max_attempts=1)
     job_id = queue.put("job")
     queue.take().fail()
     assert queue.retry(job_id) and (clerk.ttl("revived//queue/wake/timer") or 0) < 1
 
 
 def test_a_worker_that_a_delayed_job_wakes_is_idle_again_after_one_write(clerk):
-    queue = clerk.queue("alarm")
+    queue = Queue(clerk, "alarm")
     claimer = queue._claimer()
     claimer.claim(Demand(limit=1, free=1))
     queue.put("job", delay=600)
@@ -474,7 +475,7 @@ def test_a_worker_that_a_delayed_job_wakes_is_idle_again_after_one_write(clerk):
 
 
 def test_a_large_job_that_a_batch_leaves_behind_does_not_wait_for_a_dead_idle_worker(clerk):
-    queue = clerk.queue("behind")
+    queue = Queue(clerk, "behind")
     queue.put_many([bytes(100_000)] * 2)
     assert len(queue._claimer().claim(Demand(limit=8, free=1))) == 1
     assert (clerk.ttl("behind//queue/wake/timer") or 0) < 1
@@ -482,7 +483,7 @@ def test_a_large_job_that_a_batch_leaves_behind_does_not_wait_for_a_dead_idle_wo
 
 @pytest.mark.slow
 def test_a_batch_with_long_keys_fits_into_a_request(clerk):
-    queue = clerk.queue("n" * 3_000, backoff=3_600)
+    queue = Queue(clerk, "n" * 3_000, backoff=3_600)
     for _ in range(3):
         queue.put_many(["job"] * 100)
     lost = queue._claimer()
@@ -507,7 +508,7 @@ def test_a_stopping_worker_retries_its_completions_during_the_grace_period(clust
         raise Unavailable("no leader")
 
     with cluster.clerk(timeout=30) as db:
-        queue = db.queue("outage")
+        queue = Queue(db, "outage")
         worker = queue.work(handle, background=True)
         queue.put("job")
         assert worker.wait(timeout=30) and not any(queue.counts())
@@ -515,14 +516,14 @@ def test_a_stopping_worker_retries_its_completions_during_the_grace_period(clust
 
 @pytest.mark.slow
 def test_a_child_that_a_coroutine_forks_can_exit(clerk, run):
-    clerk.queue("forks").put("job")
+    Queue(clerk, "forks").put("job")
     run("serve_forks", "forks")
     assert until(lambda: clerk.get("forks/exit code")) == b"3"
 
 
 @pytest.mark.exhaustive
 def test_a_further_signal_ends_a_worker_that_waits_for_the_cluster(clerk, run):
-    clerk.queue("cut off").put("job")
+    Queue(clerk, "cut off").put("job")
     worker = run("serve_cut_off", "cut off")
     until(lambda: clerk.exists("cut off/started"))
     until(lambda: worker.terminate() or worker.exit_code == -signal.SIGTERM)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.jobs import AsyncQueue, Queue, Scheduler
 from kvorum.platforms import command_line
 from tests.jobs import handlers
 from tests.waiting import until
@@ -22,9 +23,10 @@ NEVER = "0 0 29 2 *"
 SCRIPT = """
 import os, signal
 import kvorum
+from kvorum.jobs import Queue
 
 db = kvorum.open("data")
-queue = db.queue("jobs")
+queue = Queue(db, "jobs")
 
 def handle(job):
     print("running", db.increment("runs"))
@@ -48,7 +50,7 @@ def test_a_child_can_use_its_job_and_its_log_reaches_the_parent(clerk, caplog):
     caplog.set_level(logging.INFO)
     clerk.create_space("child")
     db = clerk.space("child").with_codec("json")
-    queue = db.queue("methods")
+    queue = Queue(db, "methods")
     queue.put({"to": "Ann"})
     with queue.work(partial(handlers.use_the_job, db), processes=True, background=True):
         until(lambda: db.get("is lost"))
@@ -65,17 +67,17 @@ def test_a_child_can_use_its_job_and_its_log_reaches_the_parent(clerk, caplog):
 def test_an_async_clerk_runs_both_kinds_of_handler(cluster, clerk, handler, value, key):
     async def main():
         async with cluster.async_clerk(timeout=30) as db:
-            await db.queue(key).put(value)
-            async with await db.queue(key).work(handler, processes=True, background=True):
+            await AsyncQueue(db, key).put(value)
+            async with await AsyncQueue(db, key).work(handler, processes=True, background=True):
                 await asyncio.to_thread(until, lambda: clerk.exists(key))
 
     asyncio.run(main())
-    assert not any(clerk.queue(key).counts())
+    assert not any(Queue(clerk, key).counts())
 
 
 @pytest.mark.slow
 def test_a_crash_fails_only_its_own_job(clerk):
-    queue = clerk.queue("crashes", max_attempts=3, backoff=0)
+    queue = Queue(clerk, "crashes", max_attempts=3, backoff=0)
     queue.put_many(["fine"] * 100 + ["exit", "kill", "raise"] + ["fine"] * 100 + ["pools"])
     with queue.work(handlers.obey, concurrency=2, processes=True, background=True):
         until(lambda: queue.counts() == (0, 0, 0, 3))
@@ -87,7 +89,7 @@ def test_a_crash_fails_only_its_own_job(clerk):
 
 @pytest.mark.slow
 def test_a_child_is_replaced_after_its_share_of_jobs(clerk):
-    queue = clerk.queue("leaks", max_attempts=1)
+    queue = Queue(clerk, "leaks", max_attempts=1)
     queue.put_many(["raise", "pid leaks/1", "pid leaks/2", "pid leaks/3"])
     with pytest.raises(ValueError, match="processes=True"):
         queue.work(handlers.obey, max_jobs_per_child=2)
@@ -99,7 +101,7 @@ def test_a_child_is_replaced_after_its_share_of_jobs(clerk):
 
 @pytest.mark.slow
 def test_a_child_that_exits_after_completing_its_job_logs_no_failure(clerk, caplog):
-    queue = clerk.queue("exits")
+    queue = Queue(clerk, "exits")
     queue.put_many(["sys", "os"])
     with queue.work(handlers.complete_and_exit, processes=True, background=True):
         until(lambda: not any(queue.counts()))
@@ -107,7 +109,7 @@ def test_a_child_that_exits_after_completing_its_job_logs_no_failure(clerk, capl
 
 
 def test_an_interrupted_question_does_not_mix_up_the_outcomes_of_later_jobs(clerk):
-    queue = clerk.queue("interrupted", max_attempts=1)
+    queue = Queue(clerk, "interrupted", max_attempts=1)
     queue.put_many(["interrupt", "fine", "raise", "fine"])
     with queue.work(handlers.obey, processes=True, background=True):
         until(lambda: sum(queue.counts()[:3]) == 0)
@@ -123,7 +125,7 @@ def is_reaped(pid: int) -> bool:
 
 
 def test_a_child_that_dies_while_it_is_idle_costs_no_attempt(clerk):
-    queue = clerk.queue("idle")
+    queue = Queue(clerk, "idle")
     with queue.work(handlers.obey, processes=True, background=True):
         queue.put("pid idle/first")
         pid, _ = until(lambda: clerk.get("idle/first").split())
@@ -136,8 +138,8 @@ def test_a_child_that_dies_while_it_is_idle_costs_no_attempt(clerk):
 
 
 def test_jobs_and_runs_may_hold_the_gil_for_longer_than_their_ttl(clerk):
-    queue = clerk.queue("busy", ttl=2, max_attempts=1)
-    scheduler = clerk.scheduler("busy", ttl=2)
+    queue = Queue(clerk, "busy", ttl=2, max_attempts=1)
+    scheduler = Scheduler(clerk, "busy", ttl=2)
     scheduler.cron(NEVER, name="job", processes=True)(partial(handlers.busy_run, clerk))
     with scheduler, queue.work(handlers.obey, processes=True, background=True):
         queue.put("gil busy/jobs")
@@ -149,7 +151,7 @@ def test_jobs_and_runs_may_hold_the_gil_for_longer_than_their_ttl(clerk):
 
 @pytest.mark.slow
 def test_the_time_limit_kills_a_child_and_its_processes(clerk, tmp_path):
-    queue = clerk.queue("limit", max_attempts=1, time_limit=2)
+    queue = Queue(clerk, "limit", max_attempts=1, time_limit=2)
     queue.put_many([f"hang {tmp_path}/pids", "fine"])
     with queue.work(handlers.obey, processes=True, background=True):
         until(lambda: queue.counts() == (0, 0, 0, 1))
@@ -160,7 +162,7 @@ def test_the_time_limit_kills_a_child_and_its_processes(clerk, tmp_path):
 
 
 def test_the_end_of_the_grace_period_kills_a_child_and_returns_its_job(clerk, tmp_path):
-    queue = clerk.queue("grace")
+    queue = Queue(clerk, "grace")
     queue.put(f"hang {tmp_path}/pids")
     with queue.work(handlers.obey, processes=True, grace=0.1, background=True):
         until((tmp_path / "pids").exists)
@@ -170,7 +172,7 @@ def test_the_end_of_the_grace_period_kills_a_child_and_returns_its_job(clerk, tm
 
 
 def test_children_do_not_outlive_a_killed_parent(clerk, run, tmp_path):
-    clerk.queue("orphans").put(f"hang-in-group {tmp_path}/pids")
+    Queue(clerk, "orphans").put(f"hang-in-group {tmp_path}/pids")
     parent = run("serve_processes", "orphans")
     until((tmp_path / "pids").exists)
     parent.kill()
@@ -178,7 +180,7 @@ def test_children_do_not_outlive_a_killed_parent(clerk, run, tmp_path):
 
 
 def test_a_scheduled_child_that_crashes_or_hangs_ends_its_attempt(clerk, tmp_path):
-    scheduler = clerk.scheduler("faulty")
+    scheduler = Scheduler(clerk, "faulty")
     scheduler.cron(NEVER, processes=True)(handlers.crash)
     limited = scheduler.cron(NEVER, name="hang", processes=True, time_limit=5)
     limited(partial(handlers.hang, tmp_path / "pids"))
@@ -195,13 +197,13 @@ def test_a_scheduled_child_that_crashes_or_hangs_ends_its_attempt(clerk, tmp_pat
 
 
 def test_a_function_that_cannot_be_sent_is_refused_before_any_claim(clerk):
-    queue = clerk.queue("refused")
+    queue = Queue(clerk, "refused")
     queue.put("job")
     revision = clerk.revision
     with pytest.raises(TypeError, match="top level of an importable module"):
         queue.work(lambda _: None, processes=True)
     with pytest.raises(TypeError, match="local function"):
-        clerk.scheduler().every(1, name="job", processes=True)(lambda: None)
+        Scheduler(clerk).every(1, name="job", processes=True)(lambda: None)
     assert [item.mod_revision for item in clerk.scan("refused//queue/waiting")] == [revision]
 
 

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 PRELUDE = """
 import functools, json, logging, sys, time
 import kvorum, sentry_sdk
+from kvorum.jobs import Queue, Scheduler
 from sentry_sdk.integrations.logging import LoggingIntegration
 
 class Printer(sentry_sdk.Transport):
@@ -50,13 +51,13 @@ def handle(job):
 
 if __name__ == "__main__":
     db.delete_prefix("")
-    queue = db.queue("payments", max_attempts=1)
+    queue = Queue(db, "payments", max_attempts=1)
     for action in "raise", "log", "log and raise":
         queue.put("", id=action)
     with queue.work(handle, processes=True, background=True):
         while queue.counts() != (0, 0, 0, 2):
             time.sleep(0.01)
-    with db.scheduler() as scheduler:
+    with Scheduler(db) as scheduler:
         scheduler.cron("0 0 29 2 *", processes=True)(charge)
         while not scheduler.jobs():
             time.sleep(0.01)
@@ -68,7 +69,7 @@ if __name__ == "__main__":
 FAILING_JOB = """
 assert 0 < store.ttl(key) <= 500
 enqueue(count_words, None)
-failing = store.queue("default", max_attempts=1)
+failing = Queue(store, "default", max_attempts=1)
 with failing.work(call, background=True):
     while not failing.counts().dead:
         time.sleep(0.01)

@@ -10,7 +10,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from kvorum import QuotaExceeded, Run, UsageError
+from kvorum import QuotaExceeded, UsageError
+from kvorum.jobs import AsyncScheduler, Run, Scheduler
 from kvorum.jobs.scheduler.keys import JobStore
 from tests.client.conftest import run_in_fork
 from tests.waiting import until
@@ -23,7 +24,7 @@ def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
     runs = list[Run]()
     with ExitStack() as stack:
         for _ in range(3):
-            scheduler = stack.enter_context(cluster.clerk(timeout=0.3)).scheduler("outage", ttl=2)
+            scheduler = Scheduler(stack.enter_context(cluster.clerk(timeout=0.3)), "outage", ttl=2)
             scheduler.every(0.1, name="tick")(lambda run: runs.append(run))
             stack.enter_context(scheduler)
         until(lambda: len(runs) > 3)
@@ -43,7 +44,7 @@ def test_each_firing_runs_once_or_is_coalesced_across_an_outage(cluster):
 def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
     paused = run("schedule", name)
     paused.wait()
-    scheduler, runs = clerk.scheduler(name), SimpleQueue[Run]()
+    scheduler, runs = Scheduler(clerk, name), SimpleQueue[Run]()
     scheduler.every(0.2, name="job")(runs.put)
     with scheduler:
         successor = runs.get(timeout=WAIT_S)
@@ -58,7 +59,7 @@ def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
 def test_hung_run_fails_once_at_its_time_limit_and_delays_the_stop(clerk):
     release = threading.Event()
     runs = list[Run]()
-    with clerk.scheduler("hung") as scheduler:
+    with Scheduler(clerk, "hung") as scheduler:
 
         @scheduler.cron("@yearly", time_limit=0.5)
         def defined_late(run):
@@ -91,10 +92,10 @@ def test_both_schedulers_run_both_kinds_of_function(cluster, clerk):
         return scheduler
 
     async def main():
-        async with cluster.async_clerk(WAIT_S) as db, define(db.scheduler("async"), "async"):
+        async with cluster.async_clerk(WAIT_S) as db, define(AsyncScheduler(db, "async"), "async"):
             await asyncio.to_thread(until, lambda: len(is_on_main_thread) == 4)
 
-    with define(clerk.scheduler("blocking"), "blocking"):
+    with define(Scheduler(clerk, "blocking"), "blocking"):
         asyncio.run(main())
     assert [key for key, is_main in is_on_main_thread.items() if is_main] == [("async", "async")]
 
@@ -106,7 +107,7 @@ def test_forked_child_starts_its_own_scheduler(clerk):
         with scheduler:
             assert has_run.wait(WAIT_S)
 
-    with clerk.scheduler("fork") as scheduler:
+    with Scheduler(clerk, "fork") as scheduler:
         assert run_in_fork(child) == 0
         with pytest.raises(UsageError, match="already running"):
             scheduler.start()
@@ -129,7 +130,7 @@ def test_a_run_does_not_end_when_its_forked_child_exits(clerk):
             raise SystemExit
         assert os.waitpid(child, 0) == (child, 0)
 
-    assert outcome_of(clerk.scheduler("child"), job) == "succeeded"
+    assert outcome_of(Scheduler(clerk, "child"), job) == "succeeded"
 
 
 def test_awaiting_something_cancelled_is_a_failure(clerk):
@@ -138,7 +139,7 @@ def test_awaiting_something_cancelled_is_a_failure(clerk):
         future.cancel()
         await future
 
-    assert outcome_of(clerk.scheduler("cancelled"), job) == "failed"
+    assert outcome_of(Scheduler(clerk, "cancelled"), job) == "failed"
 
 
 @pytest.mark.slow
@@ -147,14 +148,14 @@ def test_stop_gives_up_on_an_outcome_that_the_cluster_keeps_refusing(clerk, monk
         was_refused.set()
         raise QuotaExceeded("a NOSPACE alarm is active")
 
-    scheduler, was_refused = clerk.scheduler("full", ttl=1), threading.Event()
+    scheduler, was_refused = Scheduler(clerk, "full", ttl=1), threading.Event()
     scheduler.every(0.1, name="job")(lambda: monkeypatch.setattr(JobStore, "save", refuse))
     scheduler.start()
     assert was_refused.wait(WAIT_S) and scheduler.stop(timeout=WAIT_S)
 
 
 def test_bad_definitions_are_refused(clerk):
-    scheduler = clerk.scheduler()
+    scheduler = Scheduler(clerk)
     scheduler.every(1, name="taken")(dict)
     for message, define in {
         "Bad minute": lambda: scheduler.cron("61 * * * *"),

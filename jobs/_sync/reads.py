@@ -1,0 +1,21 @@
+# Generated from jobs/reads.py by `make generate`. Do not edit.
+"""The reads that the queue, the scheduler and their monitoring share."""
+
+from typing import Any
+
+from ...client._sync.clerk import Clerk
+from ...client.recipes.common import together
+from ...kv.clerk import op
+from ...kv.clerk.op import Request
+
+
+def read_together(clerk: Clerk[Any], *reads: Request[Any]) -> tuple[int, list[Any]]:
+    """Return the current revision, and the results of several reads at that revision."""
+    revision, transaction = clerk.call(together(*reads))
+    return revision, transaction.results
+
+
+def read_clock(clerk: Clerk[Any], key: bytes) -> tuple[int, int]:
+    """Return the revision and the wall clock of the region that holds a key."""
+    revision, (now_ms, _) = read_together(clerk, op.wall_clock(), op.contains(key))
+    return revision, now_ms

@@ -1,0 +1,34 @@
+"""The names of `kvorum.jobs`, and the arguments of its constructors."""
+
+import pydoc
+
+import pytest
+
+from kvorum import AsyncClerk, Clerk, jobs
+from kvorum.jobs import AsyncQueue, AsyncScheduler, Queue, Scheduler
+
+
+@pytest.mark.parametrize("name", jobs.__all__)
+def test_help_works_for_every_public_name(name):
+    assert pydoc.render_doc(getattr(jobs, name))
+
+
+@pytest.mark.parametrize(
+    ("cls", "clerk_type", "message"),
+    [
+        (Queue, AsyncClerk, "^Queue needs an instance of Clerk, not AsyncClerk; use AsyncQueue "),
+        (AsyncQueue, Clerk, "^AsyncQueue needs an instance of AsyncClerk, not Clerk; use Queue "),
+        (Scheduler, AsyncClerk, "not AsyncClerk; use AsyncScheduler "),
+        (AsyncScheduler, Clerk, "not Clerk; use Scheduler "),
+    ],
+)
+def test_the_wrong_kind_of_clerk_names_the_class_to_use(cls, clerk_type, message):
+    with pytest.raises(TypeError, match=message):
+        cls(clerk_type(), "name")
+
+
+@pytest.mark.parametrize("cls", [Queue, AsyncQueue, Scheduler, AsyncScheduler])
+def test_the_first_argument_must_be_a_clerk(cls):
+    for argument in "kvorum://127.0.0.1:7101", None, Clerk().admin:
+        with pytest.raises(TypeError, match=f"not {type(argument).__name__}; pass one as its"):
+            cls(argument, "name")
