@@ -43,24 +43,11 @@ BENCHMARKS = (
         "those systems and their clients",
     ),
     Benchmark("scale_out", "Do more nodes serve more requests?", "15 minutes", "root"),
-    Benchmark("regions", "How long do splits, merges and moves delay a write?", "20 minutes"),
     Benchmark(
         "capacity bulk",
         "How long does it take to load data, back it up, replace a node and restore?",
         "5 minutes",
         "Go",
-    ),
-    Benchmark(
-        "backups",
-        "How much longer does a backup take in a bucket than in a directory?",
-        "5 minutes",
-        "a bucket's URL and credentials",
-    ),
-    Benchmark(
-        "capacity compare",
-        "How fast are requests if the data does not fit in memory?",
-        "15 minutes",
-        "root, Go and 10 GB of disk",
     ),
     Benchmark(
         "capacity lifecycle",
@@ -80,9 +67,7 @@ BENCHMARKS = (
         "30 minutes",
         "openssl and Kubernetes's server programs",
     ),
-    Benchmark("space", "How much disk and memory do a million jobs need?", "20 minutes"),
     Benchmark("damage", "Does a node recover from corrupt files?", "30 minutes"),
-    Benchmark("storage", "How fast are the log, flushes and snapshots on this disk?", "a minute"),
     Benchmark("work", "Did my change add function calls or disk writes?", "a minute"),
 )
 

@@ -1,7 +1,6 @@
 """Measures clusters that hold a lot of data.
 
-`bulk` loads three nodes, backs them up, replaces one and restores the backup. `compare` reads and
-writes random keys on three nodes that have more data than memory. Both run Kvorum, and then etcd.
+`bulk` loads three nodes, backs them up, replaces one and restores the backup.
 `lifecycle` loads a sharded space on four nodes with little memory, reads it, adds a node, replaces
 one, and restores a backup. It fails if a node exits or a key is lost.
 
@@ -15,14 +14,12 @@ from subprocess import CalledProcessError
 from ..machine import describe_machine
 from ..systems.kvorum import CHECKOUT, git_commit
 from .bulk import time_bulk_work
-from .compare import measure_cold_requests
 from .data import Dataset
 from .lifecycle import run_lifecycle
 from .systems import LargeEtcd, LargeKvorum, LargeSystem
 
 DATASETS = {
     "bulk": Dataset(keys=1_000_000, value_bytes=256),
-    "compare": Dataset(keys=1_500_000, value_bytes=1_000),
     "lifecycle": Dataset(keys=5_000_000, value_bytes=1_000),
 }
 
@@ -44,17 +41,14 @@ def main() -> None:
         kinds.append(LargeEtcd)
     for kind in kinds:
         try:
-            if arguments.scenario == "bulk":
-                time_bulk_work(kind, data)
-            else:
-                measure_cold_requests(kind, data, memory_bytes, arguments.seconds)
+            time_bulk_work(kind, data)
         except CalledProcessError as error:
             sys.exit(f"{error}\n{error.stderr}")
 
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m kvorum.bench.capacity", description=__doc__)
-    parser.add_argument("scenario", nargs="?", choices=DATASETS, default="compare")
+    parser.add_argument("scenario", nargs="?", choices=DATASETS, default="bulk")
     parser.add_argument("--keys", type=int, help="default: 1 to 5 million, by scenario")
     parser.add_argument("--value-bytes", type=int, help="default: 1,000, or 256 for `bulk`")
     help_text = "per node, or 0 for no limit; `bulk` has none"

@@ -1,6 +1,5 @@
 """Limits the memory of a node, including its page cache, with a Linux cgroup."""
 
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -30,17 +29,3 @@ def memory_limit(limit_bytes: int) -> Iterator[list[str]]:
         yield ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
     finally:
         group.rmdir()
-
-
-def evict(directory: Path) -> None:
-    """Drop the files under a directory from the page cache, as a reboot does."""
-    for path in filter(Path.is_file, directory.rglob("*")):
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
-def bytes_read(pid: int) -> int:
-    """Return how much a process has read from disks."""
-    fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
-    return int(fields["read_bytes"])

@@ -27,8 +27,6 @@ WAIT_S_MAX = 900
 class LargeKvorum(Kvorum):
     """Kvorum, with all keys in the default space."""
 
-    memory_factor = 1
-
     def connect(self, node: NodeAddress) -> Any:  # noqa: ANN401 - either client
         return AsyncClerk(node.client, timeout=TIMEOUT_S)
 
@@ -63,15 +61,13 @@ class LargeKvorum(Kvorum):
 class LargeEtcd(PlainEtcd):
     """etcd, operated through `etcdctl` and `etcdutl`."""
 
-    memory_factor = 2  # its key index is on its heap, and it should get as much page cache
-
     def __init__(self) -> None:
         self._etcdctl = build_tool("etcdctl")
         self._etcdutl = build_tool("etcdutl")
         super().__init__()
 
     def command(self, node: NodeAddress) -> Command:
-        # By default, the log entries that it keeps in memory would exceed the memory limit.
+        # With a short log, it sends a snapshot to a new member, as Kvorum does.
         return [*super().command(node), "--snapshot-count=500", "--snapshot-catchup-entries=500"]
 
     def connect(self, node: NodeAddress) -> Any:  # noqa: ANN401 - either client

@@ -1,7 +1,6 @@
 """Runs each benchmark at a tiny size."""
 
 import shutil
-import sys
 
 import pytest
 
@@ -115,7 +114,6 @@ def test_scale_out_saves_a_point_for_each_layout_load_and_number_of_clients(run,
     ("scenario", "result"),
     [
         ("bulk", "all keys were restored"),
-        ("compare", "KiB read per get"),
         ("lifecycle", "100 of 100 keys are intact"),
     ],
 )
@@ -135,11 +133,3 @@ def test_peers_prints_every_row_and_names_what_is_not_installed(run):
     assert len(rows) == 12 and all(row[1][0].isdigit() for row in rows)
     for name in ("Redis", "SQLite", "Postgres"):
         assert (name in "".join(header)) != (f"{name} is not installed: " in errors)
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
-def test_space_reports_disk_and_memory(run):
-    code, output, errors = run("kvorum.bench.space", "--jobs", "600", "--idle-s", "0")
-
-    assert (code, errors) == (0, "")
-    assert "| Bytes passed to `write`, per job |" in output

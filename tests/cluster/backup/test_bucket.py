@@ -2,8 +2,6 @@
 
 import os
 import signal
-import subprocess
-import sys
 from datetime import timedelta
 from io import BytesIO
 from threading import Timer
@@ -119,10 +117,3 @@ def test_an_error_is_one_line_without_credentials(
     (line,) = capfd.readouterr().err.splitlines()
     assert message in line
     assert ADMIN not in line and SECRET not in line
-
-
-@pytest.mark.exhaustive
-def test_the_benchmark_runs(bucket):
-    command = [sys.executable, "-m", "kvorum.bench.backups", bucket, "--keys", "2000"]
-
-    assert "| backup restore |" in subprocess.check_output(command, text=True)
