@@ -41,7 +41,7 @@ from .. import AsyncClerk, Clerk, Cluster, KvorumError
 from ..client import Consistency, op
 from ..client.target import resolve_target
 from ..host.signals import raise_on_termination, stop_signals, termination_signals
-from .measurements import LoadResult, Measurement, Recorder, merge, summarize
+from .support.measurements import LoadResult, Measurement, Recorder, merge, summarize
 
 WATCH_OPS = ("watch", "prefixes")
 OPS = ("put", "txn", "get", "append", "mixed", "keepalive", *WATCH_OPS)

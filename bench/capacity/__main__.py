@@ -11,12 +11,13 @@ import argparse
 import sys
 from subprocess import CalledProcessError
 
-from ..machine import describe_machine
-from ..systems.kvorum import CHECKOUT, git_commit
-from .bulk import time_bulk_work
-from .data import Dataset
-from .lifecycle import run_lifecycle
-from .systems import LargeEtcd, LargeKvorum, LargeSystem
+from tests.cluster.stress.capacity import run_lifecycle
+
+from ..bulk.__main__ import time_bulk_work
+from ..bulk.data import Dataset
+from ..bulk.systems import LargeEtcd, LargeKvorum, LargeSystem
+from ..support.machine import describe_machine
+from ..support.systems.kvorum import CHECKOUT, git_commit
 
 DATASETS = {
     "bulk": Dataset(keys=1_000_000, value_bytes=256),
@@ -47,7 +48,7 @@ def main() -> None:
 
 
 def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.capacity", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.bulk", description=__doc__)
     parser.add_argument("scenario", nargs="?", choices=DATASETS, default="bulk")
     parser.add_argument("--keys", type=int, help="default: 1 to 5 million, by scenario")
     parser.add_argument("--value-bytes", type=int, help="default: 1,000, or 256 for `bulk`")

@@ -17,11 +17,11 @@ from subprocess import CalledProcessError
 from typing import NamedTuple
 
 from ...host.signals import raise_on_termination
-from ..machine import describe_machine
-from ..systems.base import SystemFailed, run_command
-from ..systems.etcd import PROGRAMS
-from ..systems.kvorum import CHECKOUT, git_commit
-from ..turns import Turns
+from ..support.machine import describe_machine
+from ..support.systems.base import SystemFailed, run_command
+from ..support.systems.etcd import PROGRAMS
+from ..support.systems.kvorum import CHECKOUT, git_commit
+from ..support.turns import Turns
 from .loads import LOADS, measure_cluster, measure_puts
 from .systems import NODES, install_hint, start_embedded, start_etcd, start_kvorum, start_redis
 from .testbed import Testbed

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ..systems.base import END_WITH_PARENT, ENVIRONMENT, run_command, until
-from ..turns import Turns
+from ..support.systems.base import END_WITH_PARENT, ENVIRONMENT, run_command, until
+from ..support.turns import Turns
 
 REMOTE_HOST = "10.99.0.2"
 """An address that leads back to this machine through the slow link."""

@@ -15,8 +15,8 @@ from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ..machine import describe_machine
-from ..turns import Turns
+from ..support.machine import describe_machine
+from ..support.turns import Turns
 from .systems import PEERS, Peer
 from .workloads import WORKLOADS, Round
 

@@ -1,7 +1,7 @@
 """Compares sharded clusters with three unsharded nodes, under light and heavy loads.
 
 It times real processes, which needs an idle machine, and root to give all nodes equal CPU time.
-With --counts it instead prints the work per operation that tests/test_budgets.py guards.
+With --counts it instead prints the work per operation that tests/budgets/test_budgets.py guards.
 """
 
 import argparse
@@ -9,11 +9,13 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-from ..machine import describe_machine
-from ..report import RESULTS_DIRECTORY, save_results
-from ..systems.base import SystemFailed
-from ..systems.kvorum import CHECKOUT, git_commit
-from . import counted, timed
+from tests.budgets import sharded as counted
+
+from ..support.machine import describe_machine
+from ..support.systems.base import SystemFailed
+from ..support.systems.kvorum import CHECKOUT, git_commit
+from ..versus.tables import RESULTS_DIRECTORY, save_results
+from . import timed
 from .loads import LAYOUTS, LOADS, REGIONS_MAX, Layout, in_running_order
 from .results import Timing, timings_table
 
@@ -93,7 +95,7 @@ def _print_counts(functions: int) -> None:
 
 
 def _save(report: str, timings: list[Timing], page: Path) -> None:
-    from ..figures.scale_out_plot import draw  # noqa: PLC0415 - matplotlib is optional
+    from .chart import draw  # noqa: PLC0415 - matplotlib is optional
 
     save_results(page, report)
     draw(timings, page.with_suffix(".svg"))

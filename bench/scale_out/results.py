@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ..report import markdown
+from ..versus.tables import markdown
 from .loads import LOADS, UNSHARDED, Layout
 
 

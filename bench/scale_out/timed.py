@@ -28,8 +28,8 @@ from ...host.signals import raise_on_termination
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
 from ...platforms import raise_descriptor_limit
-from ..measurements import Latencies, percentile_ms
-from ..systems.base import SystemFailed, cpu_seconds
+from ..support.measurements import Latencies, percentile_ms
+from ..support.systems.base import SystemFailed, cpu_seconds
 from . import clock
 from .loads import (
     HISTORY_MS,

@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from kvorum import Clerk
-from kvorum.bench.systems.base import Load
-from kvorum.bench.systems.kvorum import Kvorum
+from kvorum.bench.support.systems.base import Load
+from kvorum.bench.support.systems.kvorum import Kvorum
 
 pytestmark = pytest.mark.exhaustive
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from kvorum.bench.measurements import LoadResult
-from kvorum.bench.report import HEADLINES, results_table, summary_table
-from kvorum.bench.workloads import FRESH_ROWS, LOADS
+from kvorum.bench.support.measurements import LoadResult
+from kvorum.bench.versus.tables import HEADLINES, results_table, summary_table
+from kvorum.bench.versus.workloads import FRESH_ROWS, LOADS
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ import pytest
 
 from kvorum.bench.__main__ import BENCHMARKS
 from kvorum.bench.latency.systems import install_hint
-from kvorum.bench.report import RESULTS_DIRECTORY
 from kvorum.bench.scale_out.timed import can_limit_cpu
-from kvorum.bench.systems.etcd import PROGRAMS, Etcd, InstalledEtcd
+from kvorum.bench.support.systems.etcd import PROGRAMS, Etcd, InstalledEtcd
+from kvorum.bench.versus.tables import RESULTS_DIRECTORY
 from tests import ROOT
 
 pytestmark = pytest.mark.exhaustive
@@ -47,7 +47,7 @@ def test_versus_runs_etcd_and_the_gateway(run):
 
 @needs_etcd
 def test_limits_serves_every_request_on_both_systems(run):
-    code, output, errors = run("kvorum.bench.limits", "--quick")
+    code, output, errors = run("tests.etcd.limits.test_limits", "--quick")
 
     assert (code, errors) == (0, ""), output
     assert "| Delete 5,000 keys with previous values" in output
@@ -120,7 +120,7 @@ def test_scale_out_saves_a_point_for_each_layout_load_and_number_of_clients(run,
 def test_capacity_runs_to_its_end(run, scenario, result):
     options = "--keys=100", "--memory-mib=0", "--seconds=0.5", "--without-etcd"
 
-    _, output, errors = run("kvorum.bench.capacity", scenario, *options)
+    _, output, errors = run("kvorum.bench.bulk", scenario, *options)
 
     assert result in output, errors
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from kvorum.bench.systems.base import Load
-from kvorum.bench.systems.kvorum import Kvorum
+from kvorum.bench.support.systems.base import Load
+from kvorum.bench.support.systems.kvorum import Kvorum
 
 pytestmark = pytest.mark.exhaustive
 

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from kvorum.bench.turns import Turns
+from kvorum.bench.support.turns import Turns
 
 
 def next_change(process: subprocess.Popen[bytes]) -> str:

@@ -17,28 +17,29 @@ from random import Random
 from types import FrameType
 from typing import Any
 
-from ...actors.connections.peers import BULK_MESSAGES
-from ...actors.kvserver import TICK_MS as SERVER_TICK_MS
-from ...client import Request
-from ...config import Config
-from ...config.raft import raft_config
-from ...kv.clerk.core import ClerkCore
-from ...kv.clerk.outcomes import NEVER, Ok
-from ...kv.placement.peers import StoreSetup
-from ...kv.placement.settings import PlacementSettings
-from ...messages import client_codec, envelope
-from ...messages.errors import ErrorCode
-from ...messages.hello import node_of
-from ...messages.peer import SYSTEM_REGION, PeerMessage
-from ...sim import wiring
-from ...storage.identity import Identity
-from ...storage.lmdb_env import open_log
-from ...storage.log import LogStore
-from ...storage.log_writer import LogWriter
-from ...storage.reserve import Reserve
-from ..systems.base import SystemFailed
-from ..work import LIMITS
-from .loads import HISTORY_MS
+from kvorum.actors.connections.peers import BULK_MESSAGES
+from kvorum.actors.kvserver import TICK_MS as SERVER_TICK_MS
+from kvorum.bench.scale_out.loads import HISTORY_MS
+from kvorum.bench.support.systems.base import SystemFailed
+from kvorum.client import Request
+from kvorum.config import Config
+from kvorum.config.raft import raft_config
+from kvorum.kv.clerk.core import ClerkCore
+from kvorum.kv.clerk.outcomes import NEVER, Ok
+from kvorum.kv.placement.peers import StoreSetup
+from kvorum.kv.placement.settings import PlacementSettings
+from kvorum.messages import client_codec, envelope
+from kvorum.messages.errors import ErrorCode
+from kvorum.messages.hello import node_of
+from kvorum.messages.peer import SYSTEM_REGION, PeerMessage
+from kvorum.sim import wiring
+from kvorum.storage.identity import Identity
+from kvorum.storage.lmdb_env import open_log
+from kvorum.storage.log import LogStore
+from kvorum.storage.log_writer import LogWriter
+from kvorum.storage.reserve import Reserve
+
+from .work import LIMITS
 
 # Round figures for a 2 GHz core, on which an unsharded put takes its leader about 130 us.
 CALL_US = 2

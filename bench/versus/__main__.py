@@ -14,10 +14,15 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from ..host.signals import raise_on_termination
-from .machine import describe_machine
-from .measurements import LoadResult
-from .report import (
+from ...host.signals import raise_on_termination
+from ..support.machine import describe_machine
+from ..support.measurements import LoadResult
+from ..support.systems.base import Load, System, SystemFailed
+from ..support.systems.etcd import Etcd, PlainEtcd
+from ..support.systems.gateway import EtcdGateway
+from ..support.systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
+from ..support.turns import Turns
+from .tables import (
     BASELINES,
     HEADLINES,
     RESULTS_DIRECTORY,
@@ -28,11 +33,6 @@ from .report import (
     save_results,
     summary_table,
 )
-from .systems.base import Load, System, SystemFailed
-from .systems.etcd import Etcd, PlainEtcd
-from .systems.gateway import EtcdGateway
-from .systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
-from .turns import Turns
 from .workloads import (
     FRESH_ROWS,
     FULL,
@@ -90,7 +90,7 @@ def main() -> int:
 def _save(report: str, notes: list[str], results: Results) -> None:
     save_results(PAGE, report)
     try:
-        from .figures.summary_plot import draw  # noqa: PLC0415 - matplotlib is optional
+        from .chart import draw  # noqa: PLC0415 - matplotlib is optional
     except ModuleNotFoundError:
         print("the chart needs matplotlib: pip install 'kvorum[bench]'")
     else:

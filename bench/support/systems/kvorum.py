@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from subprocess import CalledProcessError
 
-from ...cluster.launch.bootstrap import bootstrap_new_nodes
-from ...config import NodeAddress, load
-from ...net.keys import make_key
+from ....cluster.launch.bootstrap import bootstrap_new_nodes
+from ....config import NodeAddress, load
+from ....net.keys import make_key
 from ..measurements import LoadResult
 from .base import ENVIRONMENT, START_S, Command, Load, System, run_command, until
 
-CHECKOUT = Path(__file__).resolve().parents[2]
+CHECKOUT = Path(__file__).resolve().parents[3]
 
 PROCESS_CLIENTS = 32
 """The number of clients per load generator process. At most one process runs per core.

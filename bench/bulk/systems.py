@@ -13,9 +13,9 @@ import aetcd
 
 from ... import AsyncClerk, Clerk, op
 from ...config import NodeAddress
-from ..systems.base import Command, System, SystemFailed, run_command, until
-from ..systems.etcd import PlainEtcd, build_tool
-from ..systems.kvorum import Kvorum
+from ..support.systems.base import Command, System, SystemFailed, run_command, until
+from ..support.systems.etcd import PlainEtcd, build_tool
+from ..support.systems.kvorum import Kvorum
 from .data import Dataset
 
 BATCH_KEYS = 125  # etcd allows 128 operations in a transaction

@@ -12,8 +12,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Self, TypeVar
 
-from ...cluster.testing import reserve_ports
-from ...config import NodeAddress, local_nodes
+from ....cluster.testing import reserve_ports
+from ....config import NodeAddress, local_nodes
 from ..measurements import LoadResult
 
 STOP_S = 10.0

@@ -8,11 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
-from ...client import Request, op
-from ...kv.commands.command import Key, Name
-from ...kv.commands.regions import SplitRegion
-from ...storage.lmdb_env import Disk
-from .loads import (
+from kvorum.bench.scale_out.loads import (
     KEYS,
     LOADS,
     POLL_S,
@@ -25,6 +21,11 @@ from .loads import (
     Operation,
     key,
 )
+from kvorum.client import Request, op
+from kvorum.kv.commands.command import Key, Name
+from kvorum.kv.commands.regions import SplitRegion
+from kvorum.storage.lmdb_env import Disk
+
 from .model import Task, World, total_calls
 
 LAYOUTS = "3x12", "9x9"

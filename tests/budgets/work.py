@@ -1,9 +1,9 @@
 """Counts the work per operation: Python function calls, and bytes written to disk.
 
-    python -m kvorum.bench.work [ROW ...] [--functions N]
+    python -m tests.budgets.work [ROW ...] [--functions N]
 
 Clients and three nodes run in one thread, without sockets or timers, so unlike a timing, the counts
-do not depend on the machine's speed. tests/test_budgets.py fails if one of them grows.
+do not depend on the machine's speed. tests/budgets/test_budgets.py fails if one of them grows.
 """
 
 import argparse
@@ -17,20 +17,20 @@ from random import Random
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
-from ..client import Request, op
-from ..kv.clerk.core import ClerkCore
-from ..kv.clerk.outcomes import NEVER, Completion, Ok
-from ..kv.clerk.reads import ReadCall
-from ..kv.clerk.watch import WatchLoop
-from ..kv.commands import encode
-from ..kv.region.shared import SLICE_STEPS, Limits
-from ..messages import client_codec, envelope
-from ..messages.client import WAIT
-from ..messages.local import LogWritten, StateFlushed
-from ..messages.payload import NO_QUOTAS
-from ..messages.peer import SYSTEM_REGION, PeerMessage
-from ..sim import wiring
-from .report import markdown
+from kvorum.bench.versus.tables import markdown
+from kvorum.client import Request, op
+from kvorum.kv.clerk.core import ClerkCore
+from kvorum.kv.clerk.outcomes import NEVER, Completion, Ok
+from kvorum.kv.clerk.reads import ReadCall
+from kvorum.kv.clerk.watch import WatchLoop
+from kvorum.kv.commands import encode
+from kvorum.kv.region.shared import SLICE_STEPS, Limits
+from kvorum.messages import client_codec, envelope
+from kvorum.messages.client import WAIT
+from kvorum.messages.local import LogWritten, StateFlushed
+from kvorum.messages.payload import NO_QUOTAS
+from kvorum.messages.peer import SYSTEM_REGION, PeerMessage
+from kvorum.sim import wiring
 
 NODES = {1: "node1:1", 2: "node2:2", 3: "node3:3"}
 KEYS, VALUE = 5_000, bytes(256)
@@ -306,7 +306,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     Returns the exit code.
     """
-    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.work", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.budgets.work", description=__doc__)
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"any of {', '.join(ROWS)}")
     parser.add_argument("--functions", type=int, default=0, help="list the N most called functions")
     options = parser.parse_args(arguments)

@@ -11,13 +11,14 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ... import AsyncClerk, Clerk, op
-from ...cluster.testing import reserve_ports
-from ...config import local_nodes
-from ..limits import anonymous_bytes
-from ..systems.base import END_WITH_PARENT, disk_bytes
-from ..systems.kvorum import CHECKOUT
-from .data import CLIENTS, Dataset, repeat
+from kvorum import AsyncClerk, Clerk, op
+from kvorum.bench.bulk.data import CLIENTS, Dataset, repeat
+from kvorum.bench.support.systems.base import END_WITH_PARENT, disk_bytes
+from kvorum.bench.support.systems.kvorum import CHECKOUT
+from kvorum.cluster.testing import reserve_ports
+from kvorum.config import local_nodes
+
+from ...etcd.limits.test_limits import anonymous_bytes
 from .memory import memory_limit
 
 SPACE = "data"

@@ -1,4 +1,4 @@
-// The steps of bench/limits.py: `etcdload -endpoints HOST:PORT STEP PREFIX COUNT [SIZE]`.
+// The steps of tests/etcd/limits/test_limits.py: `etcdload -endpoints HOST:PORT STEP PREFIX COUNT [SIZE]`.
 //
 // A step works on the keys with a prefix. It checks the responses, and fails if one is wrong.
 package main

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ...config import NodeAddress
+from ....config import NodeAddress
 from .base import Command, Load
 from .etcd import Etcd, build_load
 from .kvorum import Kvorum

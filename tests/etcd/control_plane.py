@@ -1,8 +1,8 @@
 """Runs a Kubernetes control plane on three Kvorum nodes, fills it, and kills the leader twice.
 
-    python -m kvorum.bench.kubernetes [--bin DIRECTORY] [--crds N] [--pods N] [--events N]
-    python -m kvorum.bench.kubernetes [--bin DIRECTORY] --migrate [--crds N] ...
-    python -m kvorum.bench.kubernetes [--bin DIRECTORY] --idle SECONDS
+    python -m tests.etcd.control_plane [--bin DIRECTORY] [--crds N] [--pods N] [--events N]
+    python -m tests.etcd.control_plane [--bin DIRECTORY] --migrate [--crds N] ...
+    python -m tests.etcd.control_plane [--bin DIRECTORY] --idle SECONDS
 
 It needs openssl, kube-apiserver, kube-controller-manager and kube-scheduler. The last three are in
 conda-forge's package kubernetes-server. Everything listens on loopback.
@@ -36,12 +36,12 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from ..cluster.testing import reserve_ports
-from .machine import describe_machine
-from .systems.base import END_WITH_PARENT, SystemFailed, run_command, until
-from .systems.etcd import Etcd
-from .systems.gateway import EtcdGateway
-from .systems.kvorum import CHECKOUT
+from kvorum.bench.support.machine import describe_machine
+from kvorum.bench.support.systems.base import END_WITH_PARENT, SystemFailed, run_command, until
+from kvorum.bench.support.systems.etcd import Etcd
+from kvorum.bench.support.systems.gateway import EtcdGateway
+from kvorum.bench.support.systems.kvorum import CHECKOUT
+from kvorum.cluster.testing import reserve_ports
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WRITERS = 16

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from matplotlib.figure import Figure
 
-from .svg import save_svg
+from ..support.svg import save_svg
 
 INCHES = (9.0, 4.5)
 COLUMNS = 2

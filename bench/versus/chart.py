@@ -5,8 +5,8 @@ from pathlib import Path
 from matplotlib.figure import Figure
 from matplotlib.patches import Patch
 
-from ..report import Results, measured_headlines
-from .svg import save_svg
+from ..support.svg import save_svg
+from .tables import Results, measured_headlines
 
 INCHES_WIDE, INCHES_PER_BAR = 8.0, 0.27
 TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)

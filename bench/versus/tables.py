@@ -5,10 +5,10 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from .measurements import LoadResult
+from ..support.measurements import LoadResult
 from .workloads import LOADS
 
-RESULTS_DIRECTORY = Path(__file__).resolve().parents[1] / "docs/reference/benchmarks"
+RESULTS_DIRECTORY = Path(__file__).resolve().parents[2] / "docs/reference/benchmarks"
 RESULTS_START = "<!-- results -->"
 RESULTS_END = "<!-- /results -->"
 

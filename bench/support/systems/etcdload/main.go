@@ -1,6 +1,6 @@
 // Runs closed-loop clients against etcd, with the same flags and the same result as bench/load.py.
 //
-// bench/systems/etcd.py builds it with the dependencies in tests/etcd/reference/go.mod.
+// bench/support/systems/etcd.py builds it with the dependencies in tests/etcd/reference/go.mod.
 package main
 
 import (

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ..cluster.local.data_directory import read_record
-from ..platforms import descendants
+from ...cluster.local.data_directory import read_record
+from ...platforms import descendants
 
 SETTLE_S = 2.0
 """How long a resumed cluster gets for its overdue timers, and for an election."""

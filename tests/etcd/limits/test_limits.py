@@ -1,6 +1,6 @@
 """Compares how Kvorum's etcd gateway and etcd handle very large requests and data sets.
 
-    python -m kvorum.bench.limits [--quick] [--only SYSTEM] [--groups NAME,...] [--nodes N]
+    python -m tests.etcd.limits.test_limits [--quick] [--only SYSTEM] [--groups NAME,...] [--nodes N]
 
 Both systems get the same requests from etcd's Go client, which checks every response. A full run
 takes about ten minutes and 10 GB of disk for each node.
@@ -15,13 +15,13 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ..config import NodeAddress
-from .machine import describe_machine
-from .report import markdown
-from .systems.base import END_WITH_PARENT, POLL_S, Command, Load, SystemFailed
-from .systems.etcd import Etcd
-from .systems.gateway import EtcdGateway
-from .systems.kvorum import CHECKOUT, git_commit
+from kvorum.bench.support.machine import describe_machine
+from kvorum.bench.support.systems.base import END_WITH_PARENT, POLL_S, Command, Load, SystemFailed
+from kvorum.bench.support.systems.etcd import Etcd
+from kvorum.bench.support.systems.gateway import EtcdGateway
+from kvorum.bench.support.systems.kvorum import CHECKOUT, git_commit
+from kvorum.bench.versus.tables import markdown
+from kvorum.config import NodeAddress
 
 REQUEST_BYTES_MAX = 6 * 2**20
 QUICK_DIVISOR, QUICK_COUNT_MIN = 200, 500
@@ -153,7 +153,7 @@ def main() -> int:
                         f"{name}: {title}: {result.error or ', '.join(result.cells())}", flush=True
                     )
                     results.setdefault(title, {})[name] = result
-    command = " ".join(["python -m kvorum.bench.limits", *sys.argv[1:]])
+    command = " ".join(["python -m tests.etcd.limits.test_limits", *sys.argv[1:]])
     versions = f"kvorum {git_commit(CHECKOUT)}, {Etcd.version()}; nodes: {options.nodes}"
     print("", _table(results, names), "", f"`{command}`", *describe_machine(), versions, sep="\n")
     return int(any(row["kvorum"].error for row in results.values() if "kvorum" in row))

@@ -1,6 +1,6 @@
 """Keeps each operation's work within its budget. Timings on shared machines are too noisy for CI.
 
-After an optimization, lower the budgets to what `python -m kvorum.bench.work` prints. To find the
+After an optimization, lower the budgets to what `python -m tests.budgets.work` prints. To find the
 cause of an increase, compare its output with `--functions 100` before and after the change.
 """
 
@@ -9,8 +9,8 @@ from multiprocessing import get_context
 
 import pytest
 
-from kvorum.bench.scale_out.counted import Counts, count_gets_and_puts
-from kvorum.bench.work import ROWS, Work, measure
+from tests.budgets.sharded import Counts, count_gets_and_puts
+from tests.budgets.work import ROWS, Work, measure
 
 pytestmark = pytest.mark.slow
 

@@ -6,9 +6,9 @@ from pathlib import Path
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from ..scale_out.loads import LOADS
-from ..scale_out.results import Timing
-from .svg import save_svg
+from ..support.svg import save_svg
+from .loads import LOADS
+from .results import Timing
 
 PANEL_INCHES = 4.5
 

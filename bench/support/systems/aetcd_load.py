@@ -8,8 +8,8 @@ from functools import partial
 
 import aetcd
 
-from ... import KvorumError
-from ..load import (
+from .... import KvorumError
+from ...load import (
     KEPT_PREFIX,
     LoadPlan,
     measure,

@@ -8,7 +8,7 @@ from functools import cache
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from ...config import NodeAddress
+from ....config import NodeAddress
 from .base import Command, Load, System, SystemFailed, run_command, until
 from .kvorum import CHECKOUT
 
@@ -16,7 +16,7 @@ SOURCE = Path(__file__).parent / "etcdload"
 GO_MODULE = CHECKOUT / "tests/etcd/reference"
 PROGRAMS = CHECKOUT / "build/reference"
 INSTALL = "etcd is built from source, which needs a checkout of Kvorum and Go: https://go.dev/dl"
-AETCD_LOAD = [sys.executable, "-m", "kvorum.bench.systems.aetcd_load"]
+AETCD_LOAD = [sys.executable, "-m", "kvorum.bench.support.systems.aetcd_load"]
 QUOTA_BYTES = 8 * 1024**3
 
 

@@ -1,6 +1,6 @@
 """Corrupts a running cluster's files at random, and checks that it recovers without data loss.
 
-    python -m kvorum.bench.damage [--cases 1000] [--seed 1] [--keys 5000]
+    python -m tests.cluster.faults.test_random_damage [--cases 1000] [--seed 1] [--keys 5000]
 
 Each case flips a bit, zeroes a page or truncates the log or the state of one of three nodes. The
 node is stopped or killed first, except in some cases that damage the state while it is in use. A
@@ -22,12 +22,12 @@ from struct import Struct
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from ..client import Clerk, KvorumError, op
-from ..client.admin.status import poll_once
-from ..cluster.testing import Cluster
-from ..config import TESTING
-from ..messages.client import Status
-from ..storage.errors import LOG, STATE
+from kvorum.client import Clerk, KvorumError, op
+from kvorum.client.admin.status import poll_once
+from kvorum.cluster.testing import Cluster
+from kvorum.config import TESTING
+from kvorum.messages.client import Status
+from kvorum.storage.errors import LOG, STATE
 
 CONFIG = """
 storage: {flush_ms: 300, verify_interval_ms: 500, history_ms: 5000, disk_reserve_bytes: 1048576}
@@ -180,7 +180,9 @@ def _summary(events: str) -> str:
 
 def main() -> int:
     """Run the cases, print the report, and return the exit code."""
-    parser = argparse.ArgumentParser(prog="python -m kvorum.bench.damage", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.cluster.faults.test_random_damage", description=__doc__
+    )
     parser.add_argument("--cases", type=int, default=1_000)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--keys", type=int, default=5_000)

@@ -12,15 +12,15 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
-from ..host.signals import raise_on_termination
-from .machine import describe_machine
-from .measurements import LoadResult
-from .report import Results, markdown, medians
-from .systems.base import Load, System
-from .systems.etcd import InstalledEtcd
-from .systems.kvorum import CHECKOUT, Kvorum, git_commit
-from .turns import SETTLE_S
-from .workloads import QUICK, VALUE_BYTES, leader_gap
+from ...host.signals import raise_on_termination
+from ..support.machine import describe_machine
+from ..support.measurements import LoadResult
+from ..support.systems.base import Load, System
+from ..support.systems.etcd import InstalledEtcd
+from ..support.systems.kvorum import CHECKOUT, Kvorum, git_commit
+from ..support.turns import SETTLE_S
+from ..versus.tables import Results, markdown, medians
+from ..versus.workloads import QUICK, VALUE_BYTES, leader_gap
 
 KEYS = 1_000
 TASKS = 256
@@ -109,7 +109,7 @@ def _run(system: System, step: str) -> LoadResult:
 
 
 def _report(results: Results, rounds: int, chart: Path) -> None:
-    from .figures.quick_plot import draw  # noqa: PLC0415 - matplotlib is optional
+    from .chart import draw  # noqa: PLC0415 - matplotlib is optional
 
     figures = {row.title: _medians_by_system(row, results) for row in ROWS}
     table = [["Three nodes", *results[FAILOVER]]]

@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from .measurements import LoadResult
-from .systems.base import Load, System
+from ..support.measurements import LoadResult
+from ..support.systems.base import Load, System
 
 CLIENTS = (1, 2, 16, 64, 256, 1000)
 CONNS_MAX = 100
