@@ -144,7 +144,6 @@ nav:
           - Compared with etcd: reference/benchmarks/versus.md
           - reference/benchmarks/latency.md
           - reference/benchmarks/scale-out.md
-          - Production sizes: reference/benchmarks/production.md
       - Security policy: SECURITY.md
   - Internals:
       - internals/tour.md

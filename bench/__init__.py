@@ -1,4 +1,4 @@
-"""Benchmarks. `make bench` runs the first one, and `python -m kvorum.bench` lists them all.
+"""Benchmarks. `python -m kvorum.bench` lists them, and `support/` has what they share.
 
-Read `quick.py` first, and then `load.py`, which generates the load for most of them.
+Read `quick/` first, which `make bench` runs, and then `load.py`, which generates its load.
 """

@@ -44,31 +44,11 @@ BENCHMARKS = (
     ),
     Benchmark("scale_out", "Do more nodes serve more requests?", "15 minutes", "root"),
     Benchmark(
-        "capacity bulk",
+        "bulk",
         "How long does it take to load data, back it up, replace a node and restore?",
         "5 minutes",
         "Go",
     ),
-    Benchmark(
-        "capacity lifecycle",
-        "Can nodes with 512 MiB of memory hold, move and restore 5 GB?",
-        "1 to 3 hours",
-        "root and 50 GB of disk",
-    ),
-    Benchmark(
-        "limits",
-        "Does the etcd gateway serve very large requests?",
-        "10 minutes",
-        "Go and 10 GB of disk",
-    ),
-    Benchmark(
-        "kubernetes",
-        "Does a Kubernetes control plane survive the loss of Kvorum's leader?",
-        "30 minutes",
-        "openssl and Kubernetes's server programs",
-    ),
-    Benchmark("damage", "Does a node recover from corrupt files?", "30 minutes"),
-    Benchmark("work", "Did my change add function calls or disk writes?", "a minute"),
 )
 
 

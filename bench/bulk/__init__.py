@@ -1,4 +1,4 @@
-"""Measures clusters that hold a lot of data.
+"""Times the operations that move all of a cluster's data.
 
 Read `__main__.py` first.
 """

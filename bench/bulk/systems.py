@@ -13,7 +13,8 @@ import aetcd
 
 from ... import AsyncClerk, Clerk, op
 from ...config import NodeAddress
-from ..support.systems.base import Command, System, SystemFailed, run_command, until
+from ..support.processes import Command, run_command, until
+from ..support.systems.base import System
 from ..support.systems.etcd import PlainEtcd, build_tool
 from ..support.systems.kvorum import Kvorum
 from .data import Dataset
@@ -123,14 +124,8 @@ LargeSystem = LargeKvorum | LargeEtcd
 
 
 def find_leader(system: System) -> NodeAddress:
-    """Wait for a leader, even if the nodes take minutes to start."""
-
-    def poll() -> NodeAddress | None:
-        with suppress(SystemFailed):  # etcd reads its whole file before it starts
-            return system.nodes[system.names.index(system.leader())]
-        return None
-
-    return until(poll, f"{system.name} has started", WAIT_S_MAX)
+    """Wait for a leader, and return its address."""
+    return system.nodes[system.names.index(system.leader())]
 
 
 def wipe_follower(system: System) -> NodeAddress:

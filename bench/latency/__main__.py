@@ -17,10 +17,9 @@ from subprocess import CalledProcessError
 from typing import NamedTuple
 
 from ...host.signals import raise_on_termination
-from ..support.machine import describe_machine
-from ..support.systems.base import SystemFailed, run_command
+from ..support.machine import describe_machine, git_commit
+from ..support.processes import SystemFailed, run_command
 from ..support.systems.etcd import PROGRAMS
-from ..support.systems.kvorum import CHECKOUT, git_commit
 from ..support.turns import Turns
 from .loads import LOADS, measure_cluster, measure_puts
 from .systems import NODES, install_hint, start_embedded, start_etcd, start_kvorum, start_redis
@@ -90,7 +89,7 @@ def _notes() -> list[str]:
     command = " ".join(["python -m", MODULE, *sys.argv[1:]])
     etcd_version = run_command(str(PROGRAMS / "etcd"), "--version").split()[2]
     redis_version = run_command("redis-server", "--version").partition("v=")[2].split()[0]
-    versions = f"kvorum {git_commit(CHECKOUT)}, etcd {etcd_version}, redis {redis_version}"
+    versions = f"kvorum {git_commit()}, etcd {etcd_version}, redis {redis_version}"
     return [f"`{command}`", *describe_machine(), versions]
 
 

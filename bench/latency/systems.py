@@ -16,9 +16,8 @@ from ...cluster.admin.operations import shut_down
 from ...cluster.embedded import api
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...net.keys import install_key, make_key
-from ..support.systems.base import run_command, until
+from ..support.processes import CHECKOUT, run_command, until
 from ..support.systems.etcd import PROGRAMS
-from ..support.systems.kvorum import CHECKOUT
 from ..support.turns import supervisor_of
 from .testbed import REMOTE_HOST, Testbed
 

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ..support.systems.base import END_WITH_PARENT, ENVIRONMENT, run_command, until
+from ..support.processes import END_WITH_PARENT, ENVIRONMENT, run_command, until
 from ..support.turns import Turns
 
 REMOTE_HOST = "10.99.0.2"

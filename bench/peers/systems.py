@@ -24,7 +24,7 @@ from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.testing import reserve_ports
 from ...config import local_nodes
 from ...jobs import AsyncQueue, Queue
-from ..support.systems.base import END_WITH_PARENT, STOP_S, run_command, until
+from ..support.processes import END_WITH_PARENT, STOP_S, run_command, until
 from ..support.turns import supervisor_of
 from .job import handle_job, run_job
 

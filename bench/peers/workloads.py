@@ -9,7 +9,7 @@ from functools import partial
 from itertools import count, cycle
 from typing import NamedTuple
 
-from ..support.systems.base import EXTRA_S, SystemFailed, until
+from ..support.processes import EXTRA_S, SystemFailed, until
 from .job import VALUE_BYTES, clear_log, count_started, new_job, waiting_times
 from .systems import Peer
 

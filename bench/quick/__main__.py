@@ -10,17 +10,19 @@ import time
 from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
 from ...host.signals import raise_on_termination
-from ..support.machine import describe_machine
+from ..support.downtime import downtime_ms, kill_leader
+from ..support.machine import describe_machine, git_commit
 from ..support.measurements import LoadResult
-from ..support.systems.base import Load, System
+from ..support.processes import CHECKOUT
+from ..support.report import markdown
+from ..support.systems.base import VALUE_BYTES, Load, System
 from ..support.systems.etcd import InstalledEtcd
-from ..support.systems.kvorum import CHECKOUT, Kvorum, git_commit
+from ..support.systems.kvorum import Kvorum
 from ..support.turns import SETTLE_S
-from ..versus.tables import Results, markdown, medians
-from ..versus.workloads import QUICK, VALUE_BYTES, leader_gap
 
 KEYS = 1_000
 TASKS = 256
@@ -33,6 +35,9 @@ LOADS = {
     "get throughput": Load("get", TASKS, 1, VALUE_BYTES, KEYS, seconds=1),
 }
 FAILOVER = "failover"
+
+Results = dict[str, dict[str, list[LoadResult]]]
+"""Maps a step, and then a system, to the result of each round."""
 
 
 class Row(NamedTuple):
@@ -101,7 +106,7 @@ def _measure(systems: Mapping[str, type[System]], rounds: int) -> Results:
 
 def _run(system: System, step: str) -> LoadResult:
     if step == FAILOVER:
-        return leader_gap(system, QUICK._replace(keys=KEYS, watch_s=0))
+        return {"gap_ms": downtime_ms(system, kill_leader, KEYS, watch_s=0)}
     result = system.run(LOADS[step])
     if result.get("failed"):
         sys.exit(f"{result['failed']:,} requests to {system.name} failed; {system.last_log_line()}")
@@ -116,7 +121,7 @@ def _report(results: Results, rounds: int, chart: Path) -> None:
     for title, by_system in figures.items():
         table.append([title, *(f"{figure:,g}" for figure in by_system.values())])
     notes = [
-        f"Kvorum {git_commit(CHECKOUT)}; rounds: {rounds}; {VALUE_BYTES}-byte values",
+        f"Kvorum {git_commit()}; rounds: {rounds}; {VALUE_BYTES}-byte values",
         *describe_machine(),
     ]
     print("", markdown(table), "", *notes, "", sep="\n")
@@ -132,7 +137,7 @@ def _report(results: Results, rounds: int, chart: Path) -> None:
 
 def _medians_by_system(row: Row, results: Results) -> dict[str, float]:
     return {
-        name: round(medians(rounds)[row.metric], row.decimals)
+        name: round(median(result[row.metric] for result in rounds), row.decimals)
         for name, rounds in results[row.step].items()
     }
 

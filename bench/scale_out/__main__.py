@@ -1,7 +1,6 @@
 """Compares sharded clusters with three unsharded nodes, under light and heavy loads.
 
 It times real processes, which needs an idle machine, and root to give all nodes equal CPU time.
-With --counts it instead prints the work per operation that tests/budgets/test_budgets.py guards.
 """
 
 import argparse
@@ -9,14 +8,11 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-from tests.budgets import sharded as counted
-
-from ..support.machine import describe_machine
-from ..support.systems.base import SystemFailed
-from ..support.systems.kvorum import CHECKOUT, git_commit
-from ..versus.tables import RESULTS_DIRECTORY, save_results
+from ..support.machine import describe_machine, git_commit
+from ..support.processes import SystemFailed
+from ..support.report import RESULTS_DIRECTORY, save_results
 from . import timed
-from .loads import LAYOUTS, LOADS, REGIONS_MAX, Layout, in_running_order
+from .loads import LAYOUTS, REGIONS_MAX, Layout
 from .results import Timing, timings_table
 
 COMMAND = "python -m kvorum.bench.scale_out"
@@ -27,12 +23,7 @@ CLIENTS = 192, 576, 900
 def main() -> None:
     """Run the benchmark and print its results."""
     options = _parse()
-    if options.counts:
-        _print_counts(options.functions)
-        return
-    plan = timed.Plan(
-        in_running_order(options.loads), sorted(options.clients), options.slowdown, options.seconds
-    )
+    plan = timed.Plan(sorted(options.clients), options.slowdown, options.seconds)
     notes = _notes(plan)
     timings: list[Timing] = []
     for layout in options.layouts:
@@ -51,21 +42,18 @@ def _parse() -> argparse.Namespace:
     add = parser.add_argument
     help_text = "nodes and regions, such as 9x36; 3x0 is unsharded, and 3x0x3 three such clusters"
     add("layouts", nargs="*", type=_layout, default=LAYOUTS, help=help_text)
-    add("--loads", nargs="+", choices=LOADS, default=["put", "get"])
     add("--clients", nargs="+", type=int, default=CLIENTS, help="default: %(default)s")
     add("--slowdown", type=int, default=8, metavar="N", help="give each node 1/N of a core")
     help_text = "how long to time writes, on the slowed clocks; default: one flush interval"
     add("--seconds", type=float, default=timed.FLUSH_S, help=help_text)
     help_text = f"update {PAGE} and its chart; default: in the documentation"
     add("--save", nargs="?", type=Path, const=RESULTS_DIRECTORY, metavar="DIR", help=help_text)
-    add("--counts", action="store_true", help="count the work instead of timing it")
-    add("--functions", type=int, default=0, metavar="N", help="list the N most called functions")
     options = parser.parse_args()
     if min(options.seconds, options.slowdown, *options.clients) <= 0:
         parser.error("--seconds, --slowdown and --clients must be positive")
     if options.save and not (find_spec("matplotlib") and (options.save / PAGE).exists()):
         parser.error(f"--save needs {options.save / PAGE}, and matplotlib from the `bench` extra")
-    if not options.counts and options.slowdown > 1 and not timed.can_limit_cpu(options.slowdown):
+    if options.slowdown > 1 and not timed.can_limit_cpu(options.slowdown):
         parser.error("cannot create cgroups: run as root, or with a core per node and --slowdown 1")
     return options
 
@@ -81,17 +69,8 @@ def _layout(text: str) -> Layout:
 def _notes(plan: timed.Plan) -> str:
     command = " ".join([COMMAND, *sys.argv[1:]])
     limit = f"1/{plan.slowdown} of a core per node" if plan.slowdown > 1 else "no CPU limits"
-    notes = [f"`{command}`", f"kvorum {git_commit(CHECKOUT)}; {limit}", *describe_machine()]
+    notes = [f"`{command}`", f"kvorum {git_commit()}; {limit}", *describe_machine()]
     return "\n".join(f"- {note}" for note in notes)
-
-
-def _print_counts(functions: int) -> None:
-    for layout in counted.LAYOUTS:
-        for name, (counts, profile) in counted.count_gets_and_puts(layout).items():
-            print(layout, name, counts, flush=True)
-            for where, calls in zip(("node", "client"), profile, strict=True):
-                for function, count in calls.most_common(functions):
-                    print(f"  {where} {count / counted.OPERATIONS:.2f} {function}")
 
 
 def _save(report: str, timings: list[Timing], page: Path) -> None:

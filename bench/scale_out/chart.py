@@ -15,10 +15,9 @@ PANEL_INCHES = 4.5
 
 def draw(timings: Sequence[Timing], file: Path) -> None:
     """Save an SVG chart with one panel for each load, and one line in it for each layout."""
-    loads = [name for name in LOADS if any(timing.load == name for timing in timings)]
-    figure = Figure(figsize=(PANEL_INCHES * len(loads), PANEL_INCHES), layout="constrained")
-    (panels,) = figure.subplots(1, len(loads), squeeze=False)
-    for axes, load in zip(panels, loads, strict=True):
+    figure = Figure(figsize=(PANEL_INCHES * len(LOADS), PANEL_INCHES), layout="constrained")
+    (panels,) = figure.subplots(1, len(LOADS), squeeze=False)
+    for axes, load in zip(panels, LOADS, strict=True):
         axes.set_title(f"{LOADS[load].title}, by number of clients", fontsize=10)
         _draw_load(axes, [timing for timing in timings if timing.load == load])
     lines, labels = panels[0].get_legend_handles_labels()

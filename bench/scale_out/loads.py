@@ -1,8 +1,7 @@
-"""The clusters, keys and requests that the timed and the counted runs share."""
+"""The benchmark's clusters and keys. `tests/budgets/sharded.py` counts the work on them too."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import accumulate
 from random import Random
 from typing import Literal, NamedTuple
 
@@ -11,10 +10,7 @@ from ...messages.regions import RegionRecord, RegionState
 SPACE = "bench"
 KEYS = 7_200
 VALUE = Random(0).randbytes(256)
-SCAN_KEYS_MAX = 100
-
 REGIONS_MAX = 36
-PIPELINE_DEPTH = 64
 
 HISTORY_MS = 5_000
 """The history is short, so that the parents of the splits are dropped before a measurement."""
@@ -26,9 +22,6 @@ REST_S = 1.2
 
 STEADY_S = 3
 """Balancing has finished once the catalog has not changed for this long."""
-
-_BY_POPULARITY = Random(0).sample(range(KEYS), KEYS)
-_ZIPFIAN_WEIGHTS = list(accumulate(1 / rank**0.99 for rank in range(1, KEYS + 1)))
 
 
 def key(number: int) -> bytes:
@@ -94,48 +87,26 @@ LAYOUTS = UNSHARDED, Layout(3, 3), Layout(9, 9), CONTROL
 class Operation(NamedTuple):
     """One call of an application."""
 
-    kind: Literal["put", "get", "scan"]
+    kind: Literal["put", "get"]
     key: bytes
-    limit: int = 0  # of a scan
 
 
 class Load(NamedTuple):
-    """A mix of operations, and the clients that send it."""
+    """A mix of puts and gets, with uniformly random keys."""
 
     title: str
     write_share: float
-    is_ycsb: bool = False  # its keys are zipfian instead of uniform
-    has_scans: bool = False  # its reads are scans, and its writes insert keys
-    clients_per_clerk: int = 1  # each client has one request in flight
 
     def operations(self) -> Iterator[Operation]:
         """Yield the same endless sequence in every run."""
         random = Random(self.title)
         while True:
-            if self.is_ycsb:
-                (number,) = random.choices(_BY_POPULARITY, cum_weights=_ZIPFIAN_WEIGHTS)
-            else:
-                number = random.randrange(KEYS)
+            number = random.randrange(KEYS)
             is_write = random.random() < self.write_share
-            if not self.has_scans:
-                yield Operation("put" if is_write else "get", key(number))
-            elif is_write:
-                yield Operation("put", key(random.randrange(KEYS)) + random.randbytes(4))
-            else:
-                yield Operation("scan", key(number), random.randint(1, SCAN_KEYS_MAX))
+            yield Operation("put" if is_write else "get", key(number))
 
 
-LOADS = {
-    "put": Load("Puts", 1),
-    "get": Load("Gets", 0),
-    "A": Load("YCSB A", 0.5, is_ycsb=True),
-    "B": Load("YCSB B", 0.05, is_ycsb=True),
-    "E": Load("YCSB E", 0.05, is_ycsb=True, has_scans=True),
-    "pipelined-put": Load("Pipelined puts", 1, clients_per_clerk=PIPELINE_DEPTH),
-    "pipelined-get": Load("Pipelined gets", 0, clients_per_clerk=PIPELINE_DEPTH),
-}
+LOADS = {"put": Load("Puts", 1), "get": Load("Gets", 0)}
 
-
-def in_running_order(names: Sequence[str]) -> list[str]:
-    """Put the loads with fewer writes first, so that they do not pay for flushing the others'."""
-    return sorted(names, key=lambda name: LOADS[name].write_share)
+RUNNING_ORDER = "get", "put"
+"""Gets run first, so that they do not pay for flushing the puts."""

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ..versus.tables import markdown
+from ..support.report import markdown
 from .loads import LOADS, UNSHARDED, Layout
 
 

@@ -29,7 +29,7 @@ from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
 from ...platforms import raise_descriptor_limit
 from ..support.measurements import Latencies, percentile_ms
-from ..support.systems.base import SystemFailed, cpu_seconds
+from ..support.processes import SystemFailed, cpu_seconds
 from . import clock
 from .loads import (
     HISTORY_MS,
@@ -37,12 +37,12 @@ from .loads import (
     LOADS,
     POLL_S,
     REST_S,
+    RUNNING_ORDER,
     SPACE,
     STEADY_S,
     VALUE,
     Layout,
     Load,
-    Operation,
     key,
 )
 from .results import Timing
@@ -59,7 +59,6 @@ READ_S = 1.0
 class Plan(NamedTuple):
     """What to measure on each layout."""
 
-    loads: Sequence[str]
     clients: Sequence[int]  # each load runs once with each of these numbers
     slowdown: int  # a node gets this fraction of a core; 1 means no limit
     seconds: float  # on the slowed clocks
@@ -205,7 +204,7 @@ class Clients:
             clock.SlowClock().slow_down(self._plan.slowdown)
             for nodes in self._clusters:
                 nodes.slow_down()
-            for load, clients in product(self._plan.loads, self._plan.clients):
+            for load, clients in product(RUNNING_ORDER, self._plan.clients):
                 timing = await self._time(load, clients)
                 result = f"{load}, {clients} clients: {timing.per_s:,.0f} per second"
                 print(f"{self._layout.title}: {result}", file=sys.stderr)
@@ -224,8 +223,7 @@ class Clients:
         window_s = self._plan.window_s(load)
         window = Window(load, time.monotonic() + WARM_UP_S, window_s)
         async with asyncio.TaskGroup() as tasks:
-            for number in range(clients):
-                clerk = self._clerks[number // load.clients_per_clerk]
+            for clerk in self._clerks[:clients]:
                 tasks.create_task(window.run_client(clerk))
             await asyncio.sleep(window.start - time.monotonic())
             nodes_before = self._nodes_cpu_seconds()
@@ -264,20 +262,14 @@ class Window:
     async def run_client(self, clerk: AsyncClerk) -> None:
         """Perform one operation after another, until the interval ends."""
         while (sent := time.monotonic()) < self.end:
-            await _perform(clerk, next(self._operations))
+            operation = next(self._operations)
+            if operation.kind == "put":
+                await clerk.put(operation.key, VALUE)
+            else:
+                await clerk.get(operation.key)
             answered = time.monotonic()
             if answered > self.start:
                 # Responses come in large batches, so operations at the edges count in part.
                 inside_s = min(answered, self.end) - max(sent, self.start)
                 self.completed += inside_s / (answered - sent)
                 self.latencies[round(1e6 * (answered - sent))] += 1
-
-
-async def _perform(client: AsyncClerk, operation: Operation) -> None:
-    if operation.kind == "put":
-        await client.put(operation.key, VALUE)
-    elif operation.kind == "get":
-        await client.get(operation.key)
-    else:
-        async for _ in client.scan(start=operation.key, limit=operation.limit):
-            pass

@@ -1,4 +1,4 @@
-"""The benchmarks' charts, which need matplotlib.
+"""What several benchmarks share. Every other module and package in `bench/` is one benchmark.
 
-Read `svg.py` first.
+Read `systems/` first, which starts the clusters that most of them measure.
 """

@@ -1,9 +1,12 @@
-"""Describes the machine that a benchmark runs on."""
+"""Describes the machine and the commit that a benchmark runs on."""
 
 import datetime as dt
 import os
 import platform
 from pathlib import Path
+from subprocess import CalledProcessError
+
+from .processes import CHECKOUT, run_command
 
 
 def describe_machine() -> list[str]:
@@ -14,6 +17,16 @@ def describe_machine() -> list[str]:
         f"{today.isoformat()}; {os.cpu_count()} cores of {_processor()}, {memory:.0f} GB of memory",
         f"{platform.system()} {platform.release()}, Python {platform.python_version()}",
     ]
+
+
+def git_commit() -> str:
+    """Return this checkout's commit hash, with "-dirty" if it has uncommitted changes."""
+    try:
+        return run_command(
+            "git", "-C", str(CHECKOUT), "describe", "--always", "--dirty", "--abbrev=12"
+        )
+    except (OSError, CalledProcessError):
+        return "(unknown commit)"
 
 
 def _processor() -> str:

@@ -15,30 +15,21 @@ from functools import partial
 from pathlib import Path
 
 from ...host.signals import raise_on_termination
-from ..support.machine import describe_machine
+from ..support.machine import describe_machine, git_commit
 from ..support.measurements import LoadResult
-from ..support.systems.base import Load, System, SystemFailed
+from ..support.processes import SystemFailed
+from ..support.report import RESULTS_DIRECTORY, save_results
+from ..support.systems.base import VALUE_BYTES, Load, System
 from ..support.systems.etcd import Etcd, PlainEtcd
 from ..support.systems.gateway import EtcdGateway
-from ..support.systems.kvorum import CHECKOUT, Kvorum, SecuredKvorum, git_commit
+from ..support.systems.kvorum import Kvorum
 from ..support.turns import Turns
-from .tables import (
-    BASELINES,
-    HEADLINES,
-    RESULTS_DIRECTORY,
-    Results,
-    medians,
-    relative_costs,
-    results_table,
-    save_results,
-    summary_table,
-)
+from .tables import HEADLINES, Results, medians, results_table, summary_table
 from .workloads import (
     FRESH_ROWS,
     FULL,
     LOADS,
     QUICK,
-    VALUE_BYTES,
     WRITE_FACTOR,
     Size,
     fill_load,
@@ -78,8 +69,6 @@ def main() -> int:
         print(f"{error}; partial results:")
     notes = _notes(size, results)
     tables = [results_table(results), summary_table(results)] if results else ["No results."]
-    if costs := relative_costs(results):
-        tables.append("\n".join(costs))
     report = "\n\n".join(["\n".join(f"- {note}" for note in notes), *tables])
     print(f"\n{report}")
     if arguments.save and results:
@@ -134,16 +123,12 @@ def _rows(text: str) -> list[str]:
 def _systems(arguments: argparse.Namespace) -> Systems:
     """Return a factory for each selected system, and print a hint for each missing one."""
     systems: Systems = {"kvorum": Kvorum}
-    if "secured" in (arguments.only or ()):
-        systems["secured"] = SecuredKvorum
     for option in arguments.tree:
         name, _, tree = option.partition("=")
         systems[name] = partial(Kvorum, tree=Path(tree).absolute(), name=name)
     for system in OTHER_SYSTEMS:
         if hint := system.install_hint():
             print(hint)
-        elif system is EtcdGateway:
-            systems[system.name] = EtcdGateway
         else:
             systems[system.name] = system
     if missing := set(arguments.only or ()) - set(systems):
@@ -163,7 +148,7 @@ def _by_value_size(rows: list[str]) -> list[list[str]]:
 
 def _has_headline(row: str, system: str) -> bool:
     return row in LOADS and any(
-        headline.row == row and system in (headline.system, *BASELINES) for headline in HEADLINES
+        headline.row == row and system in (headline.system, Etcd.name) for headline in HEADLINES
     )
 
 
@@ -230,7 +215,7 @@ def _notes(size: Size, results: Results) -> list[str]:
         f"`{command}`",
         f"medians of {size.rounds} rounds; {sizes}; 256-byte values unless the row names a size",
         *describe_machine(),
-        ", ".join([f"kvorum {git_commit(CHECKOUT)}", *versions]),
+        ", ".join([f"kvorum {git_commit()}", *versions]),
     ]
 
 

@@ -1,25 +1,18 @@
-"""The tables of `bench.versus`, and how benchmarks format and save their results."""
+"""The table of all results, and the summary that compares the main ones with etcd's."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
 from ..support.measurements import LoadResult
+from ..support.report import markdown
 from .workloads import LOADS
-
-RESULTS_DIRECTORY = Path(__file__).resolve().parents[2] / "docs/reference/benchmarks"
-RESULTS_START = "<!-- results -->"
-RESULTS_END = "<!-- /results -->"
 
 Results = dict[str, dict[str, list[LoadResult]]]
 """Maps a workload name, and then a system name, to the result of each round."""
 
 Metrics = Mapping[str, float]
 """Maps each metric's name to one system's median value."""
-
-BASELINES = "etcd", "etcd-plain"
-"""etcd with and without peer TLS."""
 
 
 class Headline(NamedTuple):
@@ -136,50 +129,12 @@ def measured_headlines(results: Results) -> Iterator[tuple[Headline, float, floa
 
 def summary_table(results: Results) -> str:
     """Format each headline that was measured on both Kvorum and etcd."""
-    rows = [["summary", "kvorum", "etcd", "ratio", "etcd-plain", "ratio"]]
+    rows = [["summary", "kvorum", "etcd", "ratio"]]
     for headline, actual, baseline in measured_headlines(results):
         _title, template = METRICS[headline.metric]
         show = template.format
-        plain = medians(results[headline.row].get("etcd-plain", [])).get(headline.metric)
-        rows.append([headline.title, show(actual)])
-        for each in baseline, plain:
-            rows[-1] += [show(each), f"{actual / each:.2f} x"] if each else ["", ""]
-    if not any("etcd-plain" in by_system for by_system in results.values()):
-        rows = [row[:-2] for row in rows]
+        rows.append([headline.title, show(actual), show(baseline), f"{actual / baseline:.2f} x"])
     return markdown(rows) if len(rows) > 1 else "There is no summary without etcd results."
-
-
-def relative_costs(results: Results) -> list[str]:
-    """Describe, for each system, how much a condition or idle watches slow down a put."""
-    lines = []
-    for row, plain_row, subject in (
-        ("txn-1000", "put-1000", "a transaction"),
-        ("put-64-watched", "put-64", "a put beside 10,000 idle watches"),
-    ):
-        for system, rounds in results.get(row, {}).items():
-            actual, plain = medians(rounds), medians(results.get(plain_row, {}).get(system, []))
-            if actual.get("per_s") and plain:
-                cost = plain["per_s"] / actual["per_s"]
-                lines.append(f"- {system}: {subject} takes {cost:.2f} times as long as a plain put")
-    return lines
-
-
-def markdown(rows: Iterable[Sequence[str]]) -> str:
-    """Format rows as an aligned Markdown table. The first row is the header."""
-    head, *body = rows
-    widths = [max(len(cell) for cell in column) for column in zip(head, *body, strict=True)]
-    rule = ["-" * width for width in widths]
-    return "\n".join(
-        "| " + " | ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) + " |"
-        for row in (head, rule, *body)
-    )
-
-
-def save_results(page: Path, results: str) -> None:
-    """Replace the marked results in a Markdown page, and keep the text around them."""
-    before, rest = page.read_text().split(RESULTS_START)
-    _, after = rest.split(RESULTS_END)
-    page.write_text(f"{before}{RESULTS_START}\n\n{results}\n\n{RESULTS_END}{after}")
 
 
 def _cell(metrics: Metrics, metric: str) -> str:

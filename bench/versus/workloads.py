@@ -1,23 +1,17 @@
 """The workloads of `bench.versus`, one per table row: steady loads, many keys, and failures."""
 
-import signal
 import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
+from ..support.downtime import downtime_ms, kill_leader
 from ..support.measurements import LoadResult
-from ..support.systems.base import Load, System
+from ..support.systems.base import VALUE_BYTES, Load, System
 
 CLIENTS = (1, 2, 16, 64, 256, 1000)
 CONNS_MAX = 100
-VALUE_BYTES = 256
 OTHER_VALUE_SIZES = {"64B": 64, "1KiB": 1024, "16KiB": 16 * 1024}
-GAP_CLIENTS = 3  # one per node, because each etcd client sticks to one node
-BEFORE_KILL_S = 1.0
-GAP_TIMEOUT_S = 0.2  # short, because a node whose leader died blocks requests
-RESTART_TIMEOUT_S = 1.0  # longer, because a node that is starting may respond soon
-RECONNECT_S = 1.0  # time for every client to reconnect
-RECOVERY_S = 120.0
+RESTART_TIMEOUT_S = 1.0  # a node that is starting may respond soon
 
 WRITE_FACTOR = 2
 """Put and transaction loads run this many times longer, to include two of Kvorum's flushes."""
@@ -86,12 +80,13 @@ def many_keys(system: System, size: Size) -> LoadResult:
     """Write many keys and measure memory and disk use, then time a restart of the whole cluster."""
     result = system.run(fill_load(size.many_keys))
     result |= {"memory_mb": system.resident_bytes() / 1e6, "disk_mb": system.disk_bytes() / 1e6}
-    return result | {"restart_ms": _pause_ms(system, size, RESTART_TIMEOUT_S, _restart_all)}
+    restart_ms = downtime_ms(system, _restart_all, size.keys, size.watch_s, RESTART_TIMEOUT_S)
+    return result | {"restart_ms": restart_ms}
 
 
 def leader_gap(system: System, size: Size) -> LoadResult:
     """Measure the downtime when the leader is killed."""
-    return {"gap_ms": _pause_ms(system, size, GAP_TIMEOUT_S, _kill_leader)}
+    return {"gap_ms": downtime_ms(system, kill_leader, size.keys, size.watch_s)}
 
 
 def idle_cpu(system: System, size: Size) -> LoadResult:
@@ -110,34 +105,6 @@ FRESH_ROWS: Mapping[str, Callable[[System, Size], LoadResult]] = {
 """The workloads that need a fresh cluster for each measurement."""
 
 
-def _pause_ms(
-    system: System, size: Size, timeout_s: float, kill: Callable[[System], None]
-) -> float:
-    """Call `kill` while clients are writing. Return the longest gap between writes, in ms."""
-    load = Load(
-        "put",
-        *(GAP_CLIENTS, GAP_CLIENTS, VALUE_BYTES, size.keys),
-        seconds=RECOVERY_S,
-        timeout_s=timeout_s if system.needs_retries else RECOVERY_S,
-    )
-    with system.running_load(load, nodes_fail=True) as process:
-        assert process.stdout
-        process.stdout.readline()  # wait until the load generator starts its clock
-        time.sleep(BEFORE_KILL_S)
-        kill(system)
-        time.sleep(size.watch_s)
-        system.wait_until_ready()  # in case recovery takes longer
-        time.sleep(RECONNECT_S)
-        process.send_signal(signal.SIGINT)
-        output, _ = process.communicate(timeout=RECOVERY_S)
-    pause_ms: float = system.parse_result(output)["pause_ms"]
-    return pause_ms
-
-
 def _restart_all(system: System) -> None:
     system.kill(*system.names)
     system.start_all()
-
-
-def _kill_leader(system: System) -> None:
-    system.kill(system.leader())

@@ -7,8 +7,8 @@ import pytest
 from kvorum.bench.__main__ import BENCHMARKS
 from kvorum.bench.latency.systems import install_hint
 from kvorum.bench.scale_out.timed import can_limit_cpu
+from kvorum.bench.support.report import RESULTS_DIRECTORY
 from kvorum.bench.support.systems.etcd import PROGRAMS, Etcd, InstalledEtcd
-from kvorum.bench.versus.tables import RESULTS_DIRECTORY
 from tests import ROOT
 
 pytestmark = pytest.mark.exhaustive
@@ -43,15 +43,6 @@ def test_versus_runs_etcd_and_the_gateway(run):
 
     assert (code, errors) == (0, "")
     assert "| etcd API: puts/s, 64 clients" in output
-
-
-@needs_etcd
-def test_limits_serves_every_request_on_both_systems(run):
-    code, output, errors = run("tests.etcd.limits.test_limits", "--quick")
-
-    assert (code, errors) == (0, ""), output
-    assert "| Delete 5,000 keys with previous values" in output
-    assert "failed" not in output
 
 
 @pytest.mark.skipif(bool(install_hint()), reason=install_hint())
@@ -96,13 +87,13 @@ def test_the_first_benchmark_prints_one_table_and_leaves_only_its_chart(run, tmp
 
 def test_scale_out_saves_a_point_for_each_layout_load_and_number_of_clients(run, tmp_path):
     shutil.copy(RESULTS_DIRECTORY / "scale-out.md", tmp_path)
-    options = ["3x3", "3x0x2", "--loads", "A", "E", "--clients", "2", "8", "--seconds=0.3"]
+    options = ["3x3", "3x0x2", "--clients", "2", "8", "--seconds=0.3"]
     slowdown = 2 if can_limit_cpu(2) else 1
     options += [f"--slowdown={slowdown}", f"--save={tmp_path}"]
     code, output, errors = run("kvorum.bench.scale_out", *options)
 
     assert code == 0, errors
-    assert output.count("| YCSB") == 8
+    assert output.count("| Puts") == output.count("| Gets") == 4
     assert ": 0 per second" not in errors
     page = (tmp_path / "scale-out.md").read_text()
     assert output in page
@@ -110,19 +101,10 @@ def test_scale_out_saves_a_point_for_each_layout_load_and_number_of_clients(run,
     assert "2 separate clusters" in (tmp_path / "scale-out.svg").read_text()
 
 
-@pytest.mark.parametrize(
-    ("scenario", "result"),
-    [
-        ("bulk", "all keys were restored"),
-        ("lifecycle", "100 of 100 keys are intact"),
-    ],
-)
-def test_capacity_runs_to_its_end(run, scenario, result):
-    options = "--keys=100", "--memory-mib=0", "--seconds=0.5", "--without-etcd"
+def test_bulk_runs_to_its_end(run):
+    _, output, errors = run("kvorum.bench.bulk", "--keys=100", "--without-etcd")
 
-    _, output, errors = run("kvorum.bench.bulk", scenario, *options)
-
-    assert result in output, errors
+    assert "all keys were restored" in output, errors
 
 
 def test_peers_prints_every_row_and_names_what_is_not_installed(run):

@@ -19,8 +19,7 @@ from typing import Any
 
 from kvorum.actors.connections.peers import BULK_MESSAGES
 from kvorum.actors.kvserver import TICK_MS as SERVER_TICK_MS
-from kvorum.bench.scale_out.loads import HISTORY_MS
-from kvorum.bench.support.systems.base import SystemFailed
+from kvorum.bench.scale_out import loads
 from kvorum.client import Request
 from kvorum.config import Config
 from kvorum.config.raft import raft_config
@@ -38,8 +37,7 @@ from kvorum.storage.lmdb_env import open_log
 from kvorum.storage.log import LogStore
 from kvorum.storage.log_writer import LogWriter
 from kvorum.storage.reserve import Reserve
-
-from .work import LIMITS
+from tests.budgets.work import LIMITS
 
 # Round figures for a 2 GHz core, on which an unsharded put takes its leader about 130 us.
 CALL_US = 2
@@ -87,7 +85,7 @@ class World:
         while not condition():
             self.now_us, _, action = heappop(self._events)
             if self.now_us > WAIT_US_MAX:
-                raise SystemFailed("the modeled cluster makes no progress")
+                raise AssertionError("the modeled cluster makes no progress")
             action()
 
     def run_for(self, seconds: float) -> None:
@@ -105,7 +103,7 @@ class World:
             sys.settrace(previous)
 
     def _on_call(self, frame: FrameType, _event: str, _argument: object) -> None:
-        is_model = frame.f_globals.get("__package__") == __package__
+        is_model = frame.f_globals.get("__package__") in (__package__, loads.__package__)
         if not is_model and frame.f_code.co_filename != wiring.__file__:
             self._running.calls[frame.f_code.co_qualname] += 1
             self.now_us += CALL_US
@@ -213,7 +211,7 @@ class Node:
             directory,
             wiring.node_info(node, world.endpoints),
             world.endpoints,
-            LIMITS._replace(history_ms=HISTORY_MS),
+            LIMITS._replace(history_ms=loads.HISTORY_MS),
             clock=world.now_s,
             store=StoreSetup(settings=PlacementSettings(region_load_max=0)),
             is_new_cluster=True,
@@ -359,7 +357,7 @@ class Client:
                 elif outcome.code is ErrorCode.REGION_BUSY:  # a split has met a move
                     self._resume(task, None)
                 else:
-                    raise SystemFailed(f"{request} ended with {outcome}")
+                    raise AssertionError(f"{request} ended with {outcome}")
             messages, completed = self._clerk.turn(world.now_s())
             for endpoint, message in messages:
                 world.nodes[endpoint].send_request(self._number, client_codec.encode(message))

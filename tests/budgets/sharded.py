@@ -1,5 +1,9 @@
-"""Counts the work per operation in a modeled cluster. The machine's speed does not matter."""
+"""Counts the work per operation in a modeled sharded cluster, whatever the machine's speed.
 
+python -m tests.budgets.sharded [--functions N]
+"""
+
+import argparse
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
@@ -13,6 +17,7 @@ from kvorum.bench.scale_out.loads import (
     LOADS,
     POLL_S,
     REST_S,
+    RUNNING_ORDER,
     SPACE,
     STEADY_S,
     VALUE,
@@ -25,8 +30,7 @@ from kvorum.client import Request, op
 from kvorum.kv.commands.command import Key, Name
 from kvorum.kv.commands.regions import SplitRegion
 from kvorum.storage.lmdb_env import Disk
-
-from .model import Task, World, total_calls
+from tests.budgets.model import Task, World, total_calls
 
 LAYOUTS = "3x12", "9x9"
 OPERATIONS = 2_000
@@ -57,7 +61,7 @@ def count_gets_and_puts(layout: str) -> dict[str, tuple[Counts, Profile]]:
     the number of calls, which shifts all later batches.
     """
     with loaded_cluster(Layout.parse(layout)) as world:
-        return {name: measure(world, LOADS[name]) for name in ("get", "put")}
+        return {name: measure(world, LOADS[name]) for name in RUNNING_ORDER}
 
 
 @contextmanager
@@ -70,7 +74,7 @@ def loaded_cluster(layout: Layout) -> Iterator[World]:
         return transaction(disk, can_redo=can_redo)
 
     with ExitStack() as stack:
-        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-scale-out-"))
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-budgets-"))
         world = World(Path(directory), layout.nodes, CLIENTS)
         for node in world.nodes.values():
             stack.callback(node.close)
@@ -170,3 +174,19 @@ def _perform(operation: Operation) -> Task:
     else:
         value = yield op.in_space(SPACE, op.get(operation.key))
         assert value == VALUE
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m tests.budgets.sharded", description=__doc__)
+    parser.add_argument("--functions", type=int, default=0, help="list the N most called functions")
+    options = parser.parse_args()
+    for layout in LAYOUTS:
+        for load, (counts, profile) in count_gets_and_puts(layout).items():
+            print(layout, load, counts, flush=True)
+            for where, calls in zip(("node", "client"), profile, strict=True):
+                for function, count in calls.most_common(options.functions):
+                    print(f"  {where} {count / OPERATIONS:.2f} {function}")
+
+
+if __name__ == "__main__":
+    main()

@@ -40,7 +40,7 @@ SHARDED_BUDGETS = {
         "put": Counts(calls=18.3, messages=0.28, syncs=0.0215, client_calls=81.2),
     },
 }
-"""From `python -m kvorum.bench.scale_out --counts`."""
+"""From `python -m tests.budgets.sharded`."""
 
 SPARE_SYNCS = 0.005
 """A run has only dozens of syncs, and any change that shifts the batches adds or removes a few."""

@@ -3,7 +3,7 @@
     python -m tests.budgets.work [ROW ...] [--functions N]
 
 Clients and three nodes run in one thread, without sockets or timers, so unlike a timing, the counts
-do not depend on the machine's speed. tests/budgets/test_budgets.py fails if one of them grows.
+do not depend on the machine's speed. `test_budgets.py` fails if one of them grows.
 """
 
 import argparse
@@ -17,7 +17,7 @@ from random import Random
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
-from kvorum.bench.versus.tables import markdown
+from kvorum.bench.support.report import markdown
 from kvorum.client import Request, op
 from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.outcomes import NEVER, Completion, Ok
@@ -263,7 +263,7 @@ The number in a row's name is its batch size. An operation is a request, a scann
 @contextmanager
 def filled_cluster(clients: int) -> Iterator[LockstepCluster]:
     """Start a cluster that has `KEYS` keys on disk, and whose clients have open sessions."""
-    with tempfile.TemporaryDirectory(prefix="bench-work-") as directory:
+    with tempfile.TemporaryDirectory(prefix="kvorum-budgets-") as directory:
         cluster = LockstepCluster(Path(directory), clients)
         try:
             cluster.run(map(_put, range(KEYS)))

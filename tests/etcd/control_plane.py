@@ -2,10 +2,9 @@
 
     python -m tests.etcd.control_plane [--bin DIRECTORY] [--crds N] [--pods N] [--events N]
     python -m tests.etcd.control_plane [--bin DIRECTORY] --migrate [--crds N] ...
-    python -m tests.etcd.control_plane [--bin DIRECTORY] --idle SECONDS
 
-It needs openssl, kube-apiserver, kube-controller-manager and kube-scheduler. The last three are in
-conda-forge's package kubernetes-server. Everything listens on loopback.
+It needs Go, openssl, kube-apiserver, kube-controller-manager and kube-scheduler. The last three are
+in conda-forge's package kubernetes-server. Everything listens on loopback.
 
 The run fails if an acknowledged object or its watch event is missing, if a request fails outside a
 failover, or if a component exits.
@@ -13,8 +12,6 @@ failover, or if a component exits.
 With --migrate, it fills a control plane on etcd, stops the API server, imports the data and
 restarts the API server on Kvorum. Every object must keep its resourceVersion, and the controllers,
 which are not restarted, must scale a deployment and schedule its pods.
-
-With --idle, it instead compares the CPU time that etcd and Kvorum use under an idle control plane.
 """
 
 import argparse
@@ -36,12 +33,17 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from kvorum.bench.support.machine import describe_machine
-from kvorum.bench.support.systems.base import END_WITH_PARENT, SystemFailed, run_command, until
+from kvorum.bench.support.processes import (
+    CHECKOUT,
+    END_WITH_PARENT,
+    SystemFailed,
+    run_command,
+    until,
+)
 from kvorum.bench.support.systems.etcd import Etcd
 from kvorum.bench.support.systems.gateway import EtcdGateway
-from kvorum.bench.support.systems.kvorum import CHECKOUT
 from kvorum.cluster.testing import reserve_ports
+from tests.waiting import pause
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WRITERS = 16
@@ -53,9 +55,6 @@ FAILOVER_S = 10.0
 
 DOWNTIME_S = 5.0
 """How long a killed node stays down."""
-
-SETTLE_S = 10.0
-"""How long the controllers get to start before the control plane counts as idle."""
 
 OUTAGE_S = 900
 """How long the controllers wait for the API server in a migration. By default, it is 10 s."""
@@ -248,7 +247,7 @@ class ControlPlane:
     def _start(self, name: str, *options: str) -> None:
         command = [*END_WITH_PARENT, self._programs[name], *options]
         with (self._directory / name).open("w") as log:
-            process = subprocess.Popen(command, stdout=log, stderr=log)  # noqa: S603 - trusted
+            process = subprocess.Popen(command, stdout=log, stderr=log)
         self._processes[name] = self._stack.enter_context(process)
         self._stack.callback(process.kill)
 
@@ -335,7 +334,7 @@ class Workload:
                             self._watched.add(body["metadata"]["name"])
                     elif body["code"] == HTTPStatus.GONE:
                         self._watch_error = body["message"]
-            time.sleep(1)
+            pause(1)
 
 
 def main() -> int:
@@ -344,22 +343,14 @@ def main() -> int:
     parser.add_argument("--bin", type=Path, help="where the components are (default: PATH)")
     for name, count in (("crds", 1_000), ("pods", 5_000), ("events", 300_000)):
         parser.add_argument(f"--{name}", type=int, default=count, help="default: %(default)s")
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--migrate", action="store_true", help="fill etcd, then move to Kvorum")
-    mode.add_argument("--idle", type=float, metavar="SECONDS", help="measure idle CPU instead")
+    parser.add_argument("--migrate", action="store_true", help="fill etcd, then move to Kvorum")
     options = parser.parse_args()
     programs = {name: shutil.which(name, path=options.bin) or "" for name in COMPONENTS}
     if not all(programs.values()):
         parser.error("install conda-forge's kubernetes-server, and pass its bin directory as --bin")
     if hint := EtcdGateway.install_hint():
         parser.error(hint)
-    print(run_command(programs["kube-apiserver"], "--version"), *describe_machine(), sep="\n")
-    if options.idle:
-        etcd = _idle_cores(Etcd(), programs, options.idle)
-        kvorum = _idle_cores(EtcdGateway(), programs, options.idle)
-        print(f"idle CPU of three nodes, in cores: etcd {etcd:.3f}, Kvorum {kvorum:.3f}")
-        print(f"Kvorum uses {kvorum / etcd:.1f} times as much as etcd")
-        return 0
+    print(run_command(programs["kube-apiserver"], "--version"))
 
     counts = {
         CRDS: options.crds,
@@ -409,12 +400,10 @@ def _migrate(programs: dict[str, str], counts: dict[Resource, int]) -> list[str]
         _wait_for_deployment(plane, REPLICAS // 2)
 
         plane.stop_api_server()
-        stopped = time.monotonic()
         _import(etcd, kvorum)
         revision, stored = _stored_versions(etcd)
         etcd.kill(*etcd.names)
         plane.start_api_server(kvorum)
-        print(f"the API server was down for {time.monotonic() - stopped:.0f} s", flush=True)
 
         # The controllers are writing again, so compare the objects at etcd's last revision.
         served = _served_versions(plane, revision)
@@ -430,7 +419,7 @@ def _import(etcd: Etcd, kvorum: EtcdGateway) -> None:
     command = [sys.executable, str(CHECKOUT / "launcher.py"), "etcd", "import"]
     endpoints = ",".join(node.client for node in kvorum.nodes)
     command += [etcd.client_urls()[0], "--endpoints", endpoints]
-    if subprocess.call(command, cwd=kvorum.directory):  # noqa: S603 - our own command
+    if subprocess.call(command, cwd=kvorum.directory):
         raise SystemFailed("the import failed")
 
 
@@ -472,25 +461,13 @@ def _wait_for_deployment(plane: ControlPlane, replicas: int) -> None:
     print(description, flush=True)
 
 
-def _idle_cores(store: Store, programs: dict[str, str], seconds: float) -> float:
-    """Return how many cores the store's processes use on average under an idle control plane."""
-    with store, ExitStack() as stack:
-        plane = ControlPlane(store, programs, stack)
-        time.sleep(SETTLE_S)
-        before_s = store.cpu_s()
-        time.sleep(seconds)
-        if exited := plane.exited():
-            raise SystemFailed(exited[0])
-        return (store.cpu_s() - before_s) / seconds
-
-
 def _run(workload: Workload, victim: EtcdGateway | None) -> list[float]:
     """Create a workload's Kubernetes objects, optionally killing the leader halfway through.
 
     `victim` is the Kvorum cluster whose leader to kill, or None to run without a failure. Returns
     the `time.monotonic()` of each kill.
     """
-    started, kills = time.monotonic(), []
+    kills = []
     with ThreadPoolExecutor(WRITERS) as pool:
         shares = (range(first, workload.count, WRITERS) for first in range(WRITERS))
         writers = pool.map(workload.create, shares)
@@ -504,12 +481,12 @@ def _run(workload: Workload, victim: EtcdGateway | None) -> list[float]:
             kills.append(time.monotonic())
             victim.kill(leader)
             print(f"killed the leader, {leader}", flush=True)
-            time.sleep(DOWNTIME_S)
+            pause(DOWNTIME_S)
             victim.start(victim.nodes[victim.names.index(leader)])
         list(writers)
     print(
         f"{len(workload.acknowledged):,} {workload.resource.name} created"
-        f" in {time.monotonic() - started:.0f} s; {len(workload.failures)} requests failed",
+        f"; {len(workload.failures)} requests failed",
         flush=True,
     )
     return kills

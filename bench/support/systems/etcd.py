@@ -9,8 +9,8 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from ....config import NodeAddress
-from .base import Command, Load, System, SystemFailed, run_command, until
-from .kvorum import CHECKOUT
+from ..processes import CHECKOUT, Command, SystemFailed, run_command, until
+from .base import Load, System
 
 SOURCE = Path(__file__).parent / "etcdload"
 GO_MODULE = CHECKOUT / "tests/etcd/reference"

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 from ....config import NodeAddress
-from .base import Command, Load
+from ..processes import Command
+from .base import Load
 from .etcd import Etcd, build_load
 from .kvorum import Kvorum
 
@@ -19,9 +20,9 @@ class EtcdGateway(Kvorum):
 
     name = "gateway"
 
-    def __init__(self, count: int = 3) -> None:
+    def __init__(self) -> None:
         self._load = build_load()
-        super().__init__(count, name=self.name)
+        super().__init__(name=self.name)
 
     @staticmethod
     def install_hint() -> str:

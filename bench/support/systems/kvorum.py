@@ -10,10 +10,8 @@ from subprocess import CalledProcessError
 from ....cluster.launch.bootstrap import bootstrap_new_nodes
 from ....config import NodeAddress, load
 from ....net.keys import make_key
-from ..measurements import LoadResult
-from .base import ENVIRONMENT, START_S, Command, Load, System, run_command, until
-
-CHECKOUT = Path(__file__).resolve().parents[3]
+from ..processes import CHECKOUT, ENVIRONMENT, START_S, Command, run_command, until
+from .base import Load, System
 
 PROCESS_CLIENTS = 32
 """The number of clients per load generator process. At most one process runs per core.
@@ -27,7 +25,6 @@ class Kvorum(System):
     """A Kvorum cluster in its default configuration.
 
     Args:
-        count: The number of nodes.
         tree: The Git checkout whose code runs the nodes and the load generator.
         name: The label for this system in the result tables.
     """
@@ -35,10 +32,10 @@ class Kvorum(System):
     name = "kvorum"
     background_s = 6.0  # by default, the state is flushed within 5 s
 
-    def __init__(self, count: int = 3, tree: Path = CHECKOUT, name: str = "kvorum") -> None:
+    def __init__(self, tree: Path = CHECKOUT, name: str = "kvorum") -> None:
         self.name = name
         self._tree = tree
-        super().__init__(count)
+        super().__init__()
         make_key(self.directory)
         self._config = self.directory / "bench.yaml"
         self._config.touch()
@@ -98,42 +95,3 @@ class Kvorum(System):
             return str(json.loads(output)["leader"])
 
         return until(poll, "Kvorum elects a leader")
-
-
-class SecuredKvorum(Kvorum):
-    """Kvorum with client encryption and authentication enabled."""
-
-    def __init__(self) -> None:
-        super().__init__(name="secured")
-        self._login = self.directory / "load.key"
-        self._config.write_text(
-            self._config.read_text() + "security: {client_encryption: always}\n"
-        )
-
-    def run(self, load: Load) -> LoadResult:
-        """Run the load generator as an authenticated user.
-
-        The first call creates the user and enables authentication.
-        """
-        if not self._login.exists():
-            for words in (
-                ("role", "grant-permission", "load", "read"),
-                ("role", "grant-permission", "load", "write"),
-                ("user", "add", "load", "--role", "load", "--key", str(self._login)),
-                ("auth", "enable"),
-            ):
-                run_command(*self._launcher(*words))
-        return super().run(load)
-
-    def load_command(self, load: Load, *, nodes_fail: bool = False) -> Command:
-        """Return the `bench.load` command line, with the credentials of the benchmark user."""
-        command = super().load_command(load, nodes_fail=nodes_fail)
-        return [*command, "--login", str(self._login)]
-
-
-def git_commit(tree: Path) -> str:
-    """Return a checkout's commit hash, with "-dirty" if it has uncommitted changes."""
-    try:
-        return run_command("git", "-C", str(tree), "describe", "--always", "--dirty", "--abbrev=12")
-    except (OSError, CalledProcessError):
-        return "(unknown commit)"

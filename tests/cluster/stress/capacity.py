@@ -1,32 +1,65 @@
-"""Takes a sharded space that exceeds its nodes' memory through an operator's long tasks."""
+"""Takes a sharded space that exceeds its nodes' memory through an operator's long tasks.
 
+    python -m tests.cluster.stress.capacity [--keys 5000000] [--memory-mib 512]
+
+It loads the space on four nodes, reads it, adds a node, replaces one, and restores a backup. It
+fails if a node exits or a key is lost. With the defaults, it needs root, 50 GB in $TMPDIR, and one
+to three hours.
+"""
+
+import argparse
 import asyncio
 import shutil
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from random import randrange
+from tempfile import TemporaryDirectory, mkdtemp
 
 from kvorum import AsyncClerk, Clerk, op
-from kvorum.bench.bulk.data import CLIENTS, Dataset, repeat
-from kvorum.bench.support.systems.base import END_WITH_PARENT, disk_bytes
-from kvorum.bench.support.systems.kvorum import CHECKOUT
+from kvorum.bench.bulk.data import Dataset
+from kvorum.bench.support.processes import CHECKOUT, END_WITH_PARENT
 from kvorum.cluster.testing import reserve_ports
 from kvorum.config import local_nodes
 
-from ...etcd.limits.test_limits import anonymous_bytes
-from .memory import memory_limit
+CGROUPS = Path("/sys/fs/cgroup")
 
 SPACE = "data"
+VALUE_BYTES = 1_000
+READS_MAX, READERS = 30_000, 64
 FIRST_NODES, NODES_MAX = 4, 6
 BATCH_KEYS, LOADERS = 1_000, 4
 TIMEOUT_S = 120
 QUIET_S = 4
 """Balancing has ended once the regions have not changed for this long."""
+
+
+@contextmanager
+def _memory_limit(limit_bytes: int) -> Iterator[list[str]]:
+    """Yield a command prefix that limits a process's memory, including its page cache.
+
+    The process must exit before the block does.
+    """
+    if not limit_bytes:
+        yield []
+        return
+    parent, limit_file = CGROUPS, "memory.max"
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controllers == "memory":  # version 1
+            parent, limit_file = CGROUPS / f"memory{path}", "memory.limit_in_bytes"
+    try:
+        group = Path(mkdtemp(prefix="kvorum-", dir=parent))
+    except OSError as error:
+        sys.exit(f"cannot limit memory ({error}): run as root, or pass --memory-mib 0")
+    try:
+        (group / limit_file).write_text(str(limit_bytes))
+        yield ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs")]
+    finally:
+        group.rmdir()
 
 
 class _Cluster:
@@ -35,7 +68,7 @@ class _Cluster:
     def __init__(self, stack: ExitStack, memory_bytes: int) -> None:
         self._stack = stack
         self._memory_bytes = memory_bytes
-        self._directory = Path(stack.enter_context(TemporaryDirectory(prefix="bench-capacity-")))
+        self._directory = Path(stack.enter_context(TemporaryDirectory(prefix="kvorum-capacity-")))
         self._base_port = reserve_ports(NODES_MAX, stack)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._count = FIRST_NODES
@@ -50,7 +83,7 @@ class _Cluster:
     def run(self, *words: str) -> None:
         """Run a `kvorum` command. On a terminal, it shows its progress."""
         command = self._command(*words)
-        subprocess.run(command, cwd=self._directory, check=True, stdout=subprocess.DEVNULL)  # noqa: S603
+        subprocess.run(command, cwd=self._directory, check=True, stdout=subprocess.DEVNULL)
 
     def start_new_node(self) -> str:
         self._count += 1
@@ -77,38 +110,14 @@ class _Cluster:
             is_quiet = placement == previous and all(region.is_settled for region in regions)
             quiet_s = quiet_s + 1 if is_quiet else 0
 
-    def megabytes_on(self, node: int) -> float:
-        regions = self.clerk.admin.regions()
-        hosted = (each for each in regions if any(peer.node == node for peer in each.peers))
-        return sum(region.size for region in hosted) / 1e6
-
     @contextmanager
     def step(self, name: str) -> Iterator[None]:
-        """Print how long the block takes, and the most memory that a node allocates meanwhile."""
-        samples = [0]
-        done = threading.Event()
-        pids = [process.pid for process in self._processes.values()]
-
-        def sample() -> None:
-            while not done.wait(0.5):
-                samples.extend(anonymous_bytes([pid]) for pid in pids)
-
-        sampler = threading.Thread(target=sample)
-        sampler.start()
-        started = time.monotonic()
+        """Announce a step, and fail if a node exits during it."""
+        print(name, flush=True)
         try:
             yield
         finally:
-            done.set()
-            sampler.join()
             self._check_running()
-        regions = len(self.clerk.admin.regions())
-        used = max(disk_bytes(self._directory / node) for node in self._processes)
-        print(
-            f"{name}: {time.monotonic() - started:.0f} s, {regions} regions;"
-            f" per node at most {max(samples) / 1e6:.0f} MB of heap, {used / 1e9:.1f} GB on disk",
-            flush=True,
-        )
 
     def _check_running(self) -> None:
         for name, process in self._processes.items():
@@ -117,10 +126,10 @@ class _Cluster:
                 sys.exit(f"{name} has exited with {process.returncode}:\n{log[-2_000:]}")
 
     def _start(self, name: str) -> None:
-        limit = self._stack.enter_context(memory_limit(self._memory_bytes))
+        limit = self._stack.enter_context(_memory_limit(self._memory_bytes))
         command = [*END_WITH_PARENT, *limit, *self._command("node", "run", name)]
         with (self._directory / f"{name}.log").open("ab") as log:
-            process = subprocess.Popen(command, cwd=self._directory, stderr=log)  # noqa: S603
+            process = subprocess.Popen(command, cwd=self._directory, stderr=log)
         self._processes[name] = self._stack.enter_context(process)
         self._stack.callback(process.kill)
 
@@ -130,9 +139,21 @@ class _Cluster:
         return [*launcher, *words, *options, f"--base-port={self._base_port}"]
 
 
-def run_lifecycle(data: Dataset, memory_bytes: int, seconds: float) -> None:
-    """Run every step, and print its duration."""
-    with TemporaryDirectory(prefix="bench-backup-") as directory:
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.cluster.stress.capacity", description=__doc__
+    )
+    parser.add_argument("--keys", type=int, default=5_000_000)
+    parser.add_argument("--memory-mib", type=int, default=512, help="per node, or 0 for no limit")
+    options = parser.parse_args()
+    run(options.keys, options.memory_mib * 2**20)
+    print(f"all {options.keys:,} keys are intact")
+
+
+def run(keys: int, memory_bytes: int) -> None:
+    """Run every step, and check that the restored space has every key."""
+    data = Dataset(keys, VALUE_BYTES)
+    with TemporaryDirectory(prefix="kvorum-backup-") as directory:
         backup = f"{directory}/backup.kvorum"
         with ExitStack() as stack:
             cluster = _Cluster(stack, memory_bytes)
@@ -141,7 +162,7 @@ def run_lifecycle(data: Dataset, memory_bytes: int, seconds: float) -> None:
                 asyncio.run(_load(cluster.endpoints, data))
                 cluster.wait_until_balanced()
             with cluster.step("read"):
-                asyncio.run(_read(cluster.endpoints, data, seconds))
+                asyncio.run(_read(cluster.endpoints, data))
             _change_members(cluster)
             with cluster.step("back up"):
                 cluster.run("backup", "create", backup)
@@ -152,9 +173,7 @@ def run_lifecycle(data: Dataset, memory_bytes: int, seconds: float) -> None:
             with cluster.step("scan"):
                 items = cluster.clerk.space(SPACE).scan()
                 intact = sum(item.value == data.value(item.key) for item in items)
-    print(f"{intact:,} of {data.keys:,} keys are intact")
-    if intact != data.keys:
-        sys.exit(1)
+    assert intact == keys, f"only {intact:,} of {keys:,} keys are intact"
 
 
 def _change_members(cluster: _Cluster) -> None:
@@ -162,8 +181,6 @@ def _change_members(cluster: _Cluster) -> None:
     with cluster.step("add a node"):
         cluster.run("member", "add", added)
         cluster.wait_until_balanced()
-        print(f"  {added} holds {cluster.megabytes_on(FIRST_NODES + 1):,.0f} MB")
-    print(f"  node1 holds {cluster.megabytes_on(1):,.0f} MB")
     cluster.lose("node1")
     replacement = cluster.start_new_node()
     with cluster.step("replace node1"):
@@ -172,26 +189,26 @@ def _change_members(cluster: _Cluster) -> None:
 
 
 async def _load(endpoints: list[str], data: Dataset) -> None:
-    batches = enumerate(data.batches(BATCH_KEYS), 1)
-    batches_per_report = max(1, data.keys // BATCH_KEYS // 10)
-    started = time.monotonic()
-    async with AsyncClerk(endpoints, timeout=TIMEOUT_S) as clerk:
+    batches = data.batches(BATCH_KEYS)
 
-        async def load() -> None:
-            for number, items in batches:
-                await clerk.space(SPACE).batch(op.put(key, value) for key, value in items.items())
-                if number % batches_per_report == 0:
-                    keys = min(number * BATCH_KEYS, data.keys)
-                    print(f"  {keys:,} keys after {time.monotonic() - started:.0f} s", flush=True)
-
-        await asyncio.gather(*(load() for _ in range(LOADERS)))
-
-
-async def _read(endpoints: list[str], data: Dataset, seconds: float) -> None:
-    async def get(space: AsyncClerk) -> None:
-        key = data.random_key()
-        assert await space.get(key) == data.value(key), f"{key!r} has the wrong value"
+    async def load(space: AsyncClerk) -> None:
+        for items in batches:
+            await space.batch(op.put(key, value) for key, value in items.items())
 
     async with AsyncClerk(endpoints, timeout=TIMEOUT_S) as clerk:
-        gets = await repeat(get, [clerk.space(SPACE)] * CLIENTS, seconds)
-    print(f"  {len(gets) / seconds:,.0f} gets/s")
+        await asyncio.gather(*(load(clerk.space(SPACE)) for _ in range(LOADERS)))
+
+
+async def _read(endpoints: list[str], data: Dataset) -> None:
+    keys = (data.key(randrange(data.keys)) for _ in range(min(data.keys, READS_MAX)))
+
+    async def read(space: AsyncClerk) -> None:
+        for key in keys:
+            assert await space.get(key) == data.value(key), f"{key!r} has the wrong value"
+
+    async with AsyncClerk(endpoints, timeout=TIMEOUT_S) as clerk:
+        await asyncio.gather(*(read(clerk.space(SPACE)) for _ in range(READERS)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,4 +1,4 @@
-// The steps of tests/etcd/limits/test_limits.py: `etcdload -endpoints HOST:PORT STEP PREFIX COUNT [SIZE]`.
+// The steps of test_limits.py: `steps HOST:PORT STEP PREFIX COUNT SIZE`.
 //
 // A step works on the keys with a prefix. It checks the responses, and fails if one is wrong.
 package main
@@ -6,7 +6,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -25,7 +24,7 @@ const (
 	writers      = 16
 	keysPerLease = 1000
 	pageKeys     = 500
-	repetitions  = 20 // of the requests that are too fast to measure alone
+	leaseSeconds = 3600
 )
 
 type step struct {
@@ -38,7 +37,6 @@ type step struct {
 var steps = map[string]func(step){
 	"fill":          func(s step) { s.fill(func(int) clientv3.LeaseID { return 0 }) },
 	"overwrite":     step.overwrite,
-	"probe":         step.probe,
 	"long-keys":     step.longKeys,
 	"large-value":   step.largeValue,
 	"many-leases":   step.manyLeases,
@@ -48,8 +46,8 @@ var steps = map[string]func(step){
 	"compare":       step.compare,
 	"txn-reads":     step.txnReads,
 	"history":       step.history,
-	"count":         func(s step) { s.repeatRange(0, clientv3.WithCountOnly()) },
-	"first-page":    func(s step) { s.repeatRange(pageKeys, clientv3.WithLimit(pageKeys)) },
+	"count":         func(s step) { s.readRange(0, clientv3.WithCountOnly()) },
+	"first-page":    func(s step) { s.readRange(pageKeys, clientv3.WithLimit(pageKeys)) },
 	"range":         func(s step) { s.readFirst(s.count) },
 	"ranges":        func(s step) { parallel(8, 8, func(int) { s.readFirst(s.count) }) },
 	"replay":        step.replay,
@@ -57,18 +55,21 @@ var steps = map[string]func(step){
 	"connections":   step.connections,
 }
 
-func runStep(args []string) {
-	numbers := make([]int, 2)
-	for index, text := range args[2:] {
-		numbers[index] = must(strconv.Atoi(text))
-	}
+func main() {
+	name, prefix := os.Args[2], os.Args[3]
+	count, size := must(strconv.Atoi(os.Args[4])), must(strconv.Atoi(os.Args[5]))
 	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
-	steps[args[0]](step{dial(), ctx, args[1], numbers[0], numbers[1]})
+	steps[name](step{dial(), ctx, prefix, count, size})
+}
+
+func fail(reason string) {
+	fmt.Fprintln(os.Stderr, reason)
+	os.Exit(1)
 }
 
 func dial() *clientv3.Client {
-	return must(clientv3.New(clientv3.Config{Endpoints: []string{*endpoints}, MaxCallSendMsgSize: 1 << 30}))
+	return must(clientv3.New(clientv3.Config{Endpoints: []string{os.Args[1]}, MaxCallSendMsgSize: 1 << 30}))
 }
 
 func must[T any](result T, err error) T {
@@ -121,27 +122,6 @@ func (s step) fill(leaseOf func(int) clientv3.LeaseID) {
 func (s step) overwrite() {
 	value := strings.Repeat("v", s.size)
 	parallel(s.count, 256, func(int) { must(s.Put(s.ctx, s.prefix, value)) })
-}
-
-// probe reads one key until its standard input ends, and prints the longest wait in milliseconds.
-func (s step) probe() {
-	var isOver int64
-	go func() {
-		io.Copy(io.Discard, os.Stdin)
-		atomic.StoreInt64(&isOver, 1)
-	}()
-	must(s.Get(s.ctx, s.prefix))
-	fmt.Println("started")
-	var longest time.Duration
-	for atomic.LoadInt64(&isOver) == 0 {
-		sent := time.Now()
-		s.Get(s.ctx, s.prefix) // a timeout counts as a wait
-		if waited := time.Since(sent); waited > longest {
-			longest = waited
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	fmt.Println(longest.Milliseconds())
 }
 
 func (s step) longKeys() {
@@ -232,12 +212,10 @@ func (s step) countKeys() int {
 	return int(must(s.Get(s.ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())).Count)
 }
 
-func (s step) repeatRange(keys int, option clientv3.OpOption) {
-	for round := 0; round < repetitions; round++ {
-		response := must(s.Get(s.ctx, s.prefix, clientv3.WithPrefix(), option))
-		expect("count", int(response.Count), s.count)
-		expect("keys", len(response.Kvs), keys)
-	}
+func (s step) readRange(keys int, option clientv3.OpOption) {
+	response := must(s.Get(s.ctx, s.prefix, clientv3.WithPrefix(), option))
+	expect("count", int(response.Count), s.count)
+	expect("keys", len(response.Kvs), keys)
 }
 
 func (s step) readFirst(count int) {

@@ -52,10 +52,6 @@ type client struct {
 func main() {
 	flag.Bool("json", true, "accepted because bench/load.py has it; the output is always JSON")
 	flag.Parse()
-	if flag.NArg() > 0 {
-		runStep(flag.Args())
-		return
-	}
 	if (*total > 0) == (*seconds > 0) {
 		fail("specify exactly one of -total and -seconds")
 	}

@@ -1,0 +1,4 @@
+"""The benchmark of `make bench`.
+
+Read `__main__.py` first.
+"""

@@ -1,0 +1,4 @@
+"""Compares Kvorum with etcd.
+
+Read `workloads.py` first, which defines the rows.
+"""
