@@ -6,7 +6,7 @@ Each node is a process of its own, which is spawned like this:
    cluster/launch/process.py.
 2. The `Supervisor` in cluster/launch/supervisor.py keeps a `Child` for each node on this machine.
 3. `Child` in cluster/local/child.py spawns `kvorum node run NODE`, and does so again after a crash.
-4. In that process, actors/node.py starts a thread for each actor. actors/__init__.py lists them.
+4. In that process, actors/node/wiring.py starts a thread for each actor. actors/__init__.py lists them.
 
 An old Python must be able to run this file as far as `require_supported_python`.
 """

@@ -7,8 +7,8 @@ from ..messages import local_codec
 from ..messages.local import WriteLog
 from ..net.sockets import INPROC_LOGWRITER, Context, Socket, local_router
 from ..storage.defragmentation import LogDefragmenter
+from ..storage.disk_watchdog import DiskWatchdog
 from ..storage.log_writer import LogResponse, LogWriter
-from .disk_watchdog import DiskWatchdog
 from .loop import Actor, Handler, send_local
 
 STATE_WRITER = b"statewriter"

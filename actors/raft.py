@@ -22,9 +22,9 @@ from ..net.sockets import (
 )
 from ..platforms import continuous_clock
 from ..raftstore.store import Store
-from .bootstrap import MemberSearch
 from .connections.peers import PeerTransport
 from .loop import Actor, Handler, send_local
+from .node.bootstrap import MemberSearch
 
 KVSERVER = b"kvserver"
 

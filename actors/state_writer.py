@@ -18,9 +18,9 @@ from ..net.sockets import (
     local_router,
 )
 from ..storage.defragmentation import StateDefragmenter
+from ..storage.disk_watchdog import DiskWatchdog
 from ..storage.state import StateStore
 from ..storage.state_writer import StateWriter
-from .disk_watchdog import DiskWatchdog
 from .log_writer import STATE_WRITER
 from .loop import Actor, Handler, send_local
 

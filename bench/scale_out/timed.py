@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ... import AsyncClerk, Clerk
+from ...actors.node.resources import tune_garbage_collector
 from ...client import op
 from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...cluster.local.handle import Selector, environment_without_settings
 from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
-from ...host.resources import tune_garbage_collector
 from ...host.signals import raise_on_termination
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key

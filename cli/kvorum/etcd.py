@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
+from ...actors.node.resources import tune_garbage_collector
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...gateways.etcd.sidecar import send_health
 from ...host.gateway_health import GatewayHealth, GatewayState
 from ...host.logging import EventLog
-from ...host.resources import tune_garbage_collector
 from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...net.local import socket_path
 from ...net.sockets import PortUnavailable, listen

@@ -9,7 +9,7 @@ from functools import partial
 
 import click
 
-from ...actors.sidecars import Gateway, run_sidecars
+from ...actors.node.sidecars import Gateway, run_sidecars
 from ...cluster.local.control import send_request
 from ...cluster.local.data_directory import is_detached
 from ...cluster.local.handle import ClusterHandle, Selector
@@ -88,7 +88,7 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         warn_if_config_ignored(cluster)
     with ExitStack() as stack:
         with importing():
-            from ...actors.node import run as run_node  # noqa: PLC0415 - loads the whole server
+            from ...actors.node.wiring import run as run_node  # noqa: PLC0415 - loads the whole server
 
             stack.enter_context(run_sidecars(gateways, log))  # loads the gateways
         gateway_counters = None
@@ -121,7 +121,7 @@ def _check_address(
     is_generated = cluster.selector.nodes is not None or cluster.selector.base_port is not None
     if last := unexplained_move(config, configured, read_members_file(cluster.data)):
         with importing():
-            from ...actors.moved import check_move  # noqa: PLC0415 - loads most of the server
+            from ...actors.node.moved import check_move  # noqa: PLC0415 - loads most of the server
 
         code = check_move(
             config, name, last, notifier, is_generated=is_generated, is_unattended=is_unattended

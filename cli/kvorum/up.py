@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import click
 
+from ...actors.node.limits import check_process_limits, check_threads
 from ...client.admin.monitor import ClusterStatus
 from ...cluster.launch import detach
 from ...cluster.launch.process import supervise
@@ -18,7 +19,6 @@ from ...cluster.local import data_directory
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError, seconds
-from ...host.limits import check_process_limits, check_threads
 from ...host.logging import stamp
 from ...platforms import make_directory
 from ..commands import Command

@@ -16,6 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from ...actors.node.limits import DESCRIPTORS_MIN
+from ...actors.node.resources import DESCRIPTORS_RESERVED
 from ...client import Status
 from ...client.admin.monitor import SILENT
 from ...client.admin.problems import (
@@ -27,8 +29,6 @@ from ...client.admin.problems import (
 )
 from ...config import Config, ConfigError
 from ...config.raft import raft_config
-from ...host.limits import DESCRIPTORS_MIN
-from ...host.resources import DESCRIPTORS_RESERVED
 from ...messages.health import (
     Listeners,
     NodeHealth,

@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from ...actors.node.reported_settings import reported_settings
 from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...client.target import TIMEOUT_S
 from ...config import Config, NodeAddress, is_loopback
-from ...host.settings import reported_settings
 from ...messages.health import (
     NOT_REPORTED,
     NodeHealth,

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 
-from ...actors.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
+from ...actors.node.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
 from ...client.admin.status import StatusPoller, is_from, leadership
 from ...config import Config, ConfigError
 from ...messages.client import Status

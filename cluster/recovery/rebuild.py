@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
 
+from ...actors.connections.member_key import create_member_key
 from ...client.admin.revisions import LONG_CLOCK, fresh_unsharded_revision
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host.audit import audit_files
@@ -33,7 +34,6 @@ from ...messages.payload import (
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
 from ...net.keys import read_cluster_id, read_key, write_private_file
-from ...net.member_key import create_member_key
 from ...platforms import sync
 from ...raft.membership import memberships_in
 from ...storage.boot import RecoveredState, load_region

@@ -237,7 +237,7 @@ class SimulatedNode(Process):
             f"durable {self.server.regions[region].state.applied_index}"
         )
 
-    # Startup, as in actors/node.py
+    # Startup, as in actors/node/wiring.py
 
     def _start_raft(self, peer: int, state: SimulatedState) -> Raft:
         log = cast("LogStore", self.disk.logs[peer])
@@ -407,7 +407,7 @@ class SimulatedNode(Process):
         else:
             raise AssertionError("codec: a corrupted network frame was decoded without an error")
 
-    # The KVServer actor, as in actors/kvserver.py
+    # The KVServer actor, as in actors/kvserver/actor.py
 
     def _on_client(self, delivery: tuple[bytes, bytes]) -> None:
         self.server.on_frame(*delivery)

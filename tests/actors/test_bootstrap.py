@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from kvorum.actors.bootstrap import bootstrap_wait_reason, join_names
-from kvorum.actors.ports import config_digest
+from kvorum.actors.node.bootstrap import bootstrap_wait_reason, join_names
+from kvorum.actors.node.ports import config_digest
 from kvorum.config import load
 from kvorum.messages.hello import MemberStage, MemberState
 from kvorum.raftstore.bootstrap import Bootstrap

@@ -7,7 +7,7 @@ import pytest
 import zmq
 
 from kvorum.actors.connections.large_responses import LargeResponses
-from kvorum.actors.kvserver import KVServerActor
+from kvorum.actors.kvserver.actor import KVServerActor
 from kvorum.host.audit import AuditLog
 from kvorum.host.logging import EventLog
 from kvorum.kv.commands import encode as encode_operation

@@ -1,6 +1,6 @@
 """A node passes every limit from its configuration to the server."""
 
-from kvorum.actors.node import _limits
+from kvorum.actors.node.wiring import _limits
 from kvorum.config import load
 from kvorum.kv.region.shared import Limits
 from kvorum.messages.payload import Quotas

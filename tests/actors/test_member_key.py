@@ -2,8 +2,12 @@
 
 import pytest
 
+from kvorum.actors.connections.member_key import (
+    create_member_key,
+    derive_incarnation,
+    read_member_keys,
+)
 from kvorum.net.keys import make_key
-from kvorum.net.member_key import create_member_key, derive_incarnation, read_member_keys
 from kvorum.storage.directory import MEMBER_KEY
 from kvorum.storage.errors import StorageUnusable
 

@@ -7,14 +7,14 @@ from contextlib import closing
 
 import pytest
 
-from kvorum.actors import node
-from kvorum.actors.node import run
-from kvorum.actors.process import CLEAN, FAILED, REFUSED, NodeProcess
+from kvorum.actors.connections.member_key import create_member_key
+from kvorum.actors.node import wiring
+from kvorum.actors.node.process import CLEAN, FAILED, REFUSED, NodeProcess
+from kvorum.actors.node.wiring import run
 from kvorum.config import load
 from kvorum.messages.hello import MemberStage
 from kvorum.messages.peer import SYSTEM_REGION, HardState
 from kvorum.net.keys import make_key, read_key
-from kvorum.net.member_key import create_member_key
 from kvorum.storage.directory import open_node
 from kvorum.storage.errors import OutOfSpace, StorageUnusable
 from kvorum.storage.identity import Identity
@@ -45,7 +45,7 @@ def test_a_full_disk_exits_as_failed_and_unusable_storage_as_refused(
     def fail(*_: object):
         raise error
 
-    monkeypatch.setattr(node, "lock_node", fail)
+    monkeypatch.setattr(wiring, "lock_node", fail)
     make_key(tmp_path)
 
     assert run(load(None), "node1", tmp_path) == code
@@ -71,7 +71,7 @@ def test_only_raft_retains_the_log_entries_loaded_at_startup(monkeypatch, tmp_pa
 
     monkeypatch.setattr(NodeProcess, "run_actors", start_and_discard_raft)
     for name in ("open_peer_port", "MemberSearch", "RaftActor"):
-        monkeypatch.setattr(f"kvorum.actors.node.{name}", lambda *_: None)
+        monkeypatch.setattr(f"kvorum.actors.node.wiring.{name}", lambda *_: None)
     tracemalloc.start()
     try:
         assert run(load(None), "node1", tmp_path) == CLEAN

@@ -5,8 +5,8 @@ import resource
 
 import pytest
 
-from kvorum.host import resources
-from kvorum.host.resources import measure
+from kvorum.actors.node import resources
+from kvorum.actors.node.resources import measure
 from tests.needs import HAS_PROC
 
 

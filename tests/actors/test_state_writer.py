@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import zmq
 
-from kvorum.actors.disk_watchdog import STATE_HUNG_S, DiskWatchdog
 from kvorum.actors.state_writer import StateWriterActor
 from kvorum.messages import local_codec
 from kvorum.messages.local import FlushReason, FlushState, StateDamaged, StateSwitched
 from kvorum.net.sockets import INPROC_STATEWRITER, local_dealer
+from kvorum.storage.disk_watchdog import STATE_HUNG_S, DiskWatchdog
 
 
 def test_damage_that_is_found_before_the_kvserver_has_started_is_reported():

@@ -10,8 +10,8 @@ from zmq.utils import z85
 
 from kvorum.actors.connections.zap import OK, REFUSED, ZapActor
 from kvorum.actors.loop import send
+from kvorum.actors.node.resources import DESCRIPTORS_RESERVED
 from kvorum.host.logging import EventLog
-from kvorum.host.resources import DESCRIPTORS_RESERVED
 from kvorum.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
 from tests.waiting import until
 

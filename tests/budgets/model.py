@@ -18,7 +18,7 @@ from types import FrameType
 from typing import Any
 
 from kvorum.actors.connections.peers import BULK_MESSAGES
-from kvorum.actors.kvserver import TICK_MS as SERVER_TICK_MS
+from kvorum.actors.kvserver.actor import TICK_MS as SERVER_TICK_MS
 from kvorum.bench.scale_out import loads
 from kvorum.client import Request
 from kvorum.config import Config
@@ -191,7 +191,7 @@ class Thread:
 
 
 class Node:
-    """A node's four actors, connected as in actors/node.py. It flushes only when it is told to."""
+    """A node's four actors, connected as in actors/node/wiring.py. It flushes only when it is told to."""
 
     def __init__(self, world: World, node: int, directory: Path) -> None:
         self._world = world

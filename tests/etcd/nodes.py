@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-import kvorum.actors.node
+import kvorum.actors.node.wiring
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.launch.bootstrap import bootstrap_new_nodes
 from kvorum.cluster.local.logs import log_path
@@ -21,7 +21,7 @@ from tests.etcd import gateways
 from tests.etcd.gateways import Flags
 from tests.ports import reserve_base_port
 
-assert kvorum.actors.node, "imported once here, so that forked nodes start quickly"
+assert kvorum.actors.node.wiring, "imported once here, so that forked nodes start quickly"
 
 
 class Nodes:

@@ -6,11 +6,11 @@ import shutil
 
 import pytest
 
-from kvorum.actors.disk_reads import DiskReadMeter
+from kvorum.actors.kvserver.disk_reads import DiskReadMeter
+from kvorum.actors.node.resources import measure
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
 from kvorum.host.gateway_health import GatewayHealth, GatewayState
-from kvorum.host.resources import measure
 from kvorum.jobs.monitoring.metrics import GAUGES as JOB_GAUGES
 from kvorum.raftstore.trace import RaftCounters
 from kvorum.storage.verification import Verification

@@ -9,7 +9,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.actors import disk_watchdog
 from kvorum.messages.local import (
     Defragmented,
     InstallState,
@@ -20,7 +19,7 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.peer import HardState
 from kvorum.platforms import allocated_bytes
-from kvorum.storage import defragmentation, lmdb_env
+from kvorum.storage import defragmentation, disk_watchdog, lmdb_env
 from kvorum.storage.defragmentation import (
     FREE_BYTES_MIN,
     FileDefragmenter,

@@ -17,7 +17,7 @@ from kvorum.cluster.local import handle  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
 handle.LAUNCHER = Path(__file__)
-sys.modules["kvorum.actors.node"] = fake_node
+sys.modules["kvorum.actors.node.wiring"] = fake_node
 
 if __name__ == "__main__":
     # A shell that runs the tests in the background makes them ignore Ctrl-C.

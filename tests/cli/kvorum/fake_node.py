@@ -42,7 +42,7 @@ from kvorum.net.keys import read_key
 
 
 def run(config: Config, name: str, data: Path, *_: object, **__: object) -> int:
-    """Stand in for `kvorum.actors.node.run`."""
+    """Stand in for `kvorum.actors.node.wiring.run`."""
     address, behaviour = config.node(name), read(data / f"{name}.behaviour")
     stopping = threading.Event()
     if behaviour == "ignore SIGTERM":

@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from kvorum.actors.connections.member_key import read_member_keys
 from kvorum.cli.kvorum.screen import lags
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.client.admin.status import NodeReport
@@ -12,7 +13,6 @@ from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember, Status
 from kvorum.net.keys import new_key
-from kvorum.net.member_key import read_member_keys
 from kvorum.storage.damage import check_usable
 from kvorum.storage.errors import Inaccessible
 

@@ -92,7 +92,7 @@ def test_etcd_gateway_without_its_extra_is_one_sentence(sandbox, monkeypatch, ca
 
 
 def test_node_imports_no_client_terminal_ui_or_etcd_extra():
-    imports = "kvorum.cli.kvorum.main, kvorum.cli.kvorum.node, kvorum.actors.node"
+    imports = "kvorum.cli.kvorum.main, kvorum.cli.kvorum.node, kvorum.actors.node.wiring"
     program = f"import sys, {imports}; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", program], text=True).split()
     assert not {"rich", "ngh2", "cryptography", "google.protobuf", "h11"} & set(modules)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.actors.connections.zap import ZapActor
-from kvorum.actors.kvserver import KVServerActor
+from kvorum.actors.kvserver.actor import KVServerActor
 from kvorum.actors.log_writer import LogWriterActor
 from kvorum.actors.raft import RaftActor
 from kvorum.actors.state_writer import StateWriterActor

@@ -18,7 +18,7 @@ from pathlib import Path
 
 _CONTEXT = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload(
-    ["kvorum.actors.node", "kvorum.gateways.web.server", "pkgutil", __name__]
+    ["kvorum.actors.node.wiring", "kvorum.gateways.web.server", "pkgutil", __name__]
 )
 
 

@@ -8,8 +8,8 @@ python -m tests.cluster.harness.one_node NAME CONFIG DATA
 import sys
 from pathlib import Path
 
-from kvorum.actors import node
-from kvorum.actors.ports import StandbyPort
+from kvorum.actors.node import wiring as node
+from kvorum.actors.node.ports import StandbyPort
 from kvorum.config import Config, load
 
 

@@ -6,7 +6,7 @@ python -m tests.cluster.harness.ordinary_node NAME CONFIG DATA
 import sys
 from pathlib import Path
 
-from kvorum.actors.node import run
+from kvorum.actors.node.wiring import run
 from kvorum.config import load
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, PermissionDenied
-from kvorum.actors.bootstrap import AWAITING_BOOTSTRAP
+from kvorum.actors.node.bootstrap import AWAITING_BOOTSTRAP
 from kvorum.cli.kvorum.main import main
 from kvorum.client.admin.status import StatusPoller
 from kvorum.host.audit import AuditReader

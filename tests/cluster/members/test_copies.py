@@ -8,7 +8,7 @@ from select import select
 
 import pytest
 
-from kvorum.actors.moved import LEADER_WAIT_S
+from kvorum.actors.node.moved import LEADER_WAIT_S
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.ports import reserve_base_port
 from tests.waiting import stays, until

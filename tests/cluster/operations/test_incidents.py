@@ -18,8 +18,8 @@ from typing import NamedTuple
 import pytest
 
 from kvorum import DiskFull
-from kvorum.actors.disk_watchdog import LOG_HUNG_S
 from kvorum.jobs import Queue, Scheduler
+from kvorum.storage.disk_watchdog import LOG_HUNG_S
 from tests.cluster.operations import tools
 from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import server_pem

@@ -8,9 +8,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from kvorum.actors.node.limits import DESCRIPTORS_MIN, check_threads
 from kvorum.cli.kvorum.main import main
 from kvorum.config import ConfigError
-from kvorum.host.limits import DESCRIPTORS_MIN, check_threads
 from tests import ROOT
 from tests.ports import reserve_base_port
 

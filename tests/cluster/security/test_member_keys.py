@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 import zmq
 
+from kvorum.actors.connections.member_key import create_member_key, read_member_keys
 from kvorum.messages.envelope import pack_messages
 from kvorum.messages.hello import NODE_IDS, incarnation_of
 from kvorum.messages.peer import (
@@ -21,7 +22,6 @@ from kvorum.messages.peer import (
 )
 from kvorum.messages.regions import peer_id
 from kvorum.net.keys import CurveKeys, make_key
-from kvorum.net.member_key import create_member_key, read_member_keys
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster
 from tests.cluster.harness.raw_clerk import RawClerk

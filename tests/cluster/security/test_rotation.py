@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from kvorum import Clerk
-from kvorum.actors.process import REFUSED
+from kvorum.actors.node.process import REFUSED
 from kvorum.cli.kvorum import main as launcher
 from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, follow_key, read_key

@@ -6,17 +6,16 @@ import random
 import time
 from zlib import crc32
 
-from ..config import Config
-from ..host.audit import AuditLog
-from ..host.internal_errors import InternalErrorLog
-from ..host.members_file import read_members_file
-from ..host.settings import VERSION_COUNTERS
-from ..kv.audit.auditor import Auditor
-from ..kv.audit.records import Action
-from ..kv.containment import Containment
-from ..kv.timers import Timers
-from ..messages.access import OPERATOR, operator_secret
-from ..messages.client import (
+from ...config import Config
+from ...host.audit import AuditLog
+from ...host.internal_errors import InternalErrorLog
+from ...host.members_file import read_members_file
+from ...kv.audit.auditor import Auditor
+from ...kv.audit.records import Action
+from ...kv.containment import Containment
+from ...kv.timers import Timers
+from ...messages.access import OPERATOR, operator_secret
+from ...messages.client import (
     BootstrapRequest,
     ClientReply,
     ClientRequest,
@@ -27,19 +26,20 @@ from ..messages.client import (
     StatusRequest,
     WriteRequest,
 )
-from ..messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
-from ..messages.codec import CodecError
-from ..messages.errors import ErrorCode
-from ..messages.hello import MemberState
-from ..net.curve import port_keys
-from ..net.keys import CurveKeys
-from ..net.local import served_socket
-from ..net.sockets import CLIENT_DOMAIN, Socket
-from ..raftstore.bootstrap import Bootstrap
-from .connections.listener import Listener
-from .connections.peers import PeerTransport
-from .loop import Actor, Handler, send
+from ...messages.client_codec import REQUEST_BYTES_MIN, decode_request, encode
+from ...messages.codec import CodecError
+from ...messages.errors import ErrorCode
+from ...messages.hello import MemberState
+from ...net.curve import port_keys
+from ...net.keys import CurveKeys
+from ...net.local import served_socket
+from ...net.sockets import CLIENT_DOMAIN, Socket
+from ...raftstore.bootstrap import Bootstrap
+from ..connections.listener import Listener
+from ..connections.peers import PeerTransport
+from ..loop import Actor, Handler, send
 from .process import NodeProcess
+from .reported_settings import VERSION_COUNTERS
 
 REASON_TICKS = 10
 """A node reports why it is waiting only after this many ticks, because most waits are shorter."""

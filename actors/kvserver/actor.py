@@ -12,17 +12,17 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from ..host.audit import AuditLog
-from ..host.failed_entry import FailedEntryFile
-from ..host.logging import EventLog
-from ..kv.region.shared import LargeReply
-from ..kv.server.server import Server
-from ..messages import local_codec
-from ..messages.client import ClientReply
-from ..messages.client_codec import encode, request_bytes_max
-from ..messages.local import RoleChanged
-from ..net.keys import ClusterKey
-from ..net.sockets import (
+from ...host.audit import AuditLog
+from ...host.failed_entry import FailedEntryFile
+from ...host.logging import EventLog
+from ...kv.region.shared import LargeReply
+from ...kv.server.server import Server
+from ...messages import local_codec
+from ...messages.client import ClientReply
+from ...messages.client_codec import encode, request_bytes_max
+from ...messages.local import RoleChanged
+from ...net.keys import ClusterKey
+from ...net.sockets import (
     CLIENT_DOMAIN,
     INPROC_KVSERVER,
     INPROC_STATEWRITER,
@@ -30,13 +30,13 @@ from ..net.sockets import (
     Socket,
     local_dealer,
 )
-from .connections.inbox import Inbox
-from .connections.large_responses import SMALL_BYTES, LargeResponses
-from .connections.listener import Listener
+from ..connections.inbox import Inbox
+from ..connections.large_responses import SMALL_BYTES, LargeResponses
+from ..connections.listener import Listener
+from ..loop import Actor, Drain, Handler, send, send_local
 from .disk_reads import DiskReadMeter
 from .health_log import HealthLog
 from .key_follower import KeyFollower
-from .loop import Actor, Drain, Handler, send, send_local
 from .turn_meter import LocalInput, TurnMeter
 
 KVSERVER = b"kvserver"

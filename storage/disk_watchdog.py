@@ -3,7 +3,7 @@
 import threading
 import time
 
-from ..storage.progress import set_progress_listener
+from .progress import set_progress_listener
 
 LOG_HUNG_S = 10.0
 """A disk counts as hung once an operation on the Raft log has made no progress for this long."""

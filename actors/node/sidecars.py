@@ -13,8 +13,8 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 from typing import Any, NamedTuple
 
-from ..host.logging import EventLog
-from ..net.sockets import PortUnavailable, listen
+from ...host.logging import EventLog
+from ...net.sockets import PortUnavailable, listen
 
 RETRY_S = 1.0
 """The delay before binding a port again if it is in use, for example by an exiting process."""

@@ -8,13 +8,13 @@ acknowledge entries.
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from ..config import member_address
-from ..messages.hello import MemberStage, MemberState
-from ..net.curve import ConnectionProbe
-from ..net.keys import DIFFERENT_KEY_ADVICE
-from ..raftstore.bootstrap import Bootstrap
-from .connections.peers import PeerTransport
-from .connections.probe import ClusterProbe
+from ...config import member_address
+from ...messages.hello import MemberStage, MemberState
+from ...net.curve import ConnectionProbe
+from ...net.keys import DIFFERENT_KEY_ADVICE
+from ...raftstore.bootstrap import Bootstrap
+from ..connections.peers import PeerTransport
+from ..connections.probe import ClusterProbe
 from .ports import StandbyActor
 from .process import NodeProcess
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import zmq
 from zmq.utils import z85
 
-from ..messages.hello import INCARNATION_MAX
-from ..platforms import sync
-from ..storage.directory import MEMBER_KEY
-from ..storage.errors import REBUILD_HINT, Inaccessible, StorageUnusable
-from .keys import ClusterKey, CurveKeys, peer_port_keys
+from ...messages.hello import INCARNATION_MAX
+from ...net.keys import ClusterKey, CurveKeys, peer_port_keys
+from ...platforms import sync
+from ...storage.directory import MEMBER_KEY
+from ...storage.errors import REBUILD_HINT, Inaccessible, StorageUnusable
 
 SCRYPT_COST = 2**11
 """The scrypt cost parameter for deriving an incarnation from a key. One hash takes 5 ms.

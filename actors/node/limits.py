@@ -2,8 +2,8 @@
 
 import threading
 
-from ..config import ConfigError
-from ..platforms import (
+from ...config import ConfigError
+from ...platforms import (
     address_space_bytes,
     descriptor_limit,
     file_size_limit,

@@ -6,8 +6,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from ..messages.client import CounterList
-from ..platforms import descriptor_limit, open_descriptors, resident_bytes
+from ...messages.client import CounterList
+from ...platforms import descriptor_limit, open_descriptors, resident_bytes
 
 BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""

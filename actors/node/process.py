@@ -14,27 +14,27 @@ from threading import Event
 
 import zmq
 
-from ..config import Config
-from ..host.key_generation import check_generation, record_generation
-from ..host.last_address import Addressing
-from ..host.logging import EventLog
-from ..host.outdated import describe_outdated, mark_outdated
-from ..host.signals import stop_signals
-from ..host.systemd import Notifier
-from ..kv.region.hash_check import StateMismatch
-from ..messages.client import CounterList
-from ..messages.history import CorruptRecord
-from ..messages.payload import UnsupportedFeatureLevel
-from ..net.curve import Encryption
-from ..net.keys import follow_key
-from ..net.sockets import IO_THREADS, Context, PortUnavailable
-from ..raft.replication import LogRegressionError
-from ..raftstore.outdated import OutdatedCopy
-from ..storage.damage import mark_damaged
-from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
-from ..storage.lmdb_env import ReadFailed
-from .connections.zap import ZapActor
-from .loop import Actor, ActorThread
+from ...config import Config
+from ...host.key_generation import check_generation, record_generation
+from ...host.last_address import Addressing
+from ...host.logging import EventLog
+from ...host.outdated import describe_outdated, mark_outdated
+from ...host.signals import stop_signals
+from ...host.systemd import Notifier
+from ...kv.region.hash_check import StateMismatch
+from ...messages.client import CounterList
+from ...messages.history import CorruptRecord
+from ...messages.payload import UnsupportedFeatureLevel
+from ...net.curve import Encryption
+from ...net.keys import follow_key
+from ...net.sockets import IO_THREADS, Context, PortUnavailable
+from ...raft.replication import LogRegressionError
+from ...raftstore.outdated import OutdatedCopy
+from ...storage.damage import mark_damaged
+from ...storage.errors import LOG, STATE, Damaged, StorageUnusable
+from ...storage.lmdb_env import ReadFailed
+from ..connections.zap import ZapActor
+from ..loop import Actor, ActorThread
 
 CLEAN, FAILED, REFUSED = 0, 1, 2
 """The exit codes of a node's process.

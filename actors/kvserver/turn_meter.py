@@ -3,8 +3,8 @@
 import time
 from typing import Any
 
-from ..kv.server.server import Server
-from ..messages.local import Committed, ProposalRefused, Propose, RoleChanged, ToRaft
+from ...kv.server.server import Server
+from ...messages.local import Committed, ProposalRefused, Propose, RoleChanged, ToRaft
 from .disk_reads import DiskReadMeter
 
 LocalInput = list[tuple[int, int, list[Any]]]

@@ -11,68 +11,68 @@ from pathlib import Path
 from threading import Event
 from zlib import crc32
 
-from ..config import (
+from ...config import (
     CLIENT_REQUESTS_MAX,
     OLDER,
     Config,
     ConfigError,
 )
-from ..config.raft import TRANSFER_TIMEOUT_MS, raft_config
-from ..host.audit import AuditLog
-from ..host.failed_entry import FailedEntry, FailedEntryFile
-from ..host.first_start import end_first_start
-from ..host.internal_errors import InternalErrorLog
-from ..host.last_address import Addressing, record_address
-from ..host.limits import check_process_limits
-from ..host.logging import EventLog
-from ..host.outdated import describe_outdated, is_outdated
-from ..host.resources import measure, sizes, tune_garbage_collector
-from ..host.settings import reported_settings
-from ..host.systemd import Notifier
-from ..kv.placement.peers import StoreSetup
-from ..kv.placement.settings import PlacementSettings
-from ..kv.region.downtime import downtime_command
-from ..kv.region.replica import RegionSetup, load_machine
-from ..kv.region.shared import SLICE_STEPS, Limits
-from ..kv.server.admin import Move, NodeInfo
-from ..kv.server.flush import FlushLimits
-from ..kv.server.metrics import ProcessProbe
-from ..kv.server.server import Server
-from ..kv.state.initial import initial_entries
-from ..kv.state.machine import StateMachine
-from ..messages.client import CounterList
-from ..messages.hello import MemberStage, MemberState, server_of
-from ..messages.payload import Quotas
-from ..messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
-from ..net.keys import ClusterKey
-from ..net.local import served_socket
-from ..net.member_key import create_member_key, read_member_keys
-from ..net.sockets import Context
-from ..raft.core import set_first_command, start
-from ..raft.replication import LogRegressionError
-from ..raft.state.record import PersistentState, Raft
-from ..raftstore.store import Store
-from ..storage.address_space import map_sizes
-from ..storage.boot import load_region
-from ..storage.damage import crash_reports
-from ..storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
-from ..storage.directory import NodeDirectory, lock_node, open_environments, set_aside
-from ..storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
-from ..storage.identity import Identity, MemberFile, check_not_renamed
-from ..storage.lmdb_env import RESERVE, free_bytes
-from ..storage.log import EMPTY_LOG, LogStore
-from ..storage.log_writer import LogWriter
-from ..storage.peers import PeerDirectory, StoredPeer, check_state
-from ..storage.reserve import Reserve
-from ..storage.snapshot import SnapshotReader, SnapshotWriter
-from ..storage.state import StateStore
-from ..storage.state_writer import StateWriter
+from ...config.raft import TRANSFER_TIMEOUT_MS, raft_config
+from ...host.audit import AuditLog
+from ...host.failed_entry import FailedEntry, FailedEntryFile
+from ...host.first_start import end_first_start
+from ...host.internal_errors import InternalErrorLog
+from ...host.last_address import Addressing, record_address
+from ...host.logging import EventLog
+from ...host.outdated import describe_outdated, is_outdated
+from ...host.systemd import Notifier
+from ...kv.placement.peers import StoreSetup
+from ...kv.placement.settings import PlacementSettings
+from ...kv.region.downtime import downtime_command
+from ...kv.region.replica import RegionSetup, load_machine
+from ...kv.region.shared import SLICE_STEPS, Limits
+from ...kv.server.admin import Move, NodeInfo
+from ...kv.server.flush import FlushLimits
+from ...kv.server.metrics import ProcessProbe
+from ...kv.server.server import Server
+from ...kv.state.initial import initial_entries
+from ...kv.state.machine import StateMachine
+from ...messages.client import CounterList
+from ...messages.hello import MemberStage, MemberState, server_of
+from ...messages.payload import Quotas
+from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
+from ...net.keys import ClusterKey
+from ...net.local import served_socket
+from ...net.sockets import Context
+from ...raft.core import set_first_command, start
+from ...raft.replication import LogRegressionError
+from ...raft.state.record import PersistentState, Raft
+from ...raftstore.store import Store
+from ...storage.address_space import map_sizes
+from ...storage.boot import load_region
+from ...storage.damage import crash_reports
+from ...storage.defragmentation import LogDefragmenter, Setup, StateDefragmenter
+from ...storage.directory import NodeDirectory, lock_node, open_environments, set_aside
+from ...storage.disk_watchdog import LOG_HUNG_S, STATE_HUNG_S, DiskWatchdog
+from ...storage.errors import STATE, Damaged, OutOfSpace, StorageUnusable
+from ...storage.identity import Identity, MemberFile, check_not_renamed
+from ...storage.lmdb_env import RESERVE, free_bytes
+from ...storage.log import EMPTY_LOG, LogStore
+from ...storage.log_writer import LogWriter
+from ...storage.peers import PeerDirectory, StoredPeer, check_state
+from ...storage.reserve import Reserve
+from ...storage.snapshot import SnapshotReader, SnapshotWriter
+from ...storage.state import StateStore
+from ...storage.state_writer import StateWriter
+from ..connections.member_key import create_member_key, read_member_keys
+from ..connections.peers import PeerTransport
+from ..kvserver.actor import KVServerActor
+from ..kvserver.disk_reads import DiskReadMeter
+from ..log_writer import LogWriterActor
+from ..raft import RaftActor
+from ..state_writer import StateWriterActor
 from .bootstrap import BootstrapActor, MemberSearch, join_names
-from .connections.peers import PeerTransport
-from .disk_reads import DiskReadMeter
-from .disk_watchdog import LOG_HUNG_S, STATE_HUNG_S, DiskWatchdog
-from .kvserver import KVServerActor
-from .log_writer import LogWriterActor
+from .limits import check_process_limits
 from .ports import new_bootstrap, open_peer_port
 from .process import (
     CLEAN,
@@ -84,9 +84,9 @@ from .process import (
     Plan,
     refusal_code,
 )
-from .raft import RaftActor
 from .repair import repair
-from .state_writer import StateWriterActor
+from .reported_settings import reported_settings
+from .resources import measure, sizes, tune_garbage_collector
 
 JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 

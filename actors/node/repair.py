@@ -11,23 +11,23 @@ from collections.abc import Callable, Collection
 from contextlib import closing
 from functools import partial
 
-from ..config import DAMAGED, member_address
-from ..messages.client import Status
-from ..messages.hello import DAMAGED_ROLE, MemberStage, node_of, server_of
-from ..messages.peer import SYSTEM_REGION, StateChunk, StateRequest
-from ..net.member_key import create_member_key, read_member_keys
-from ..net.sockets import Socket
-from ..raft.membership import memberships_in
-from ..storage.damage import clear_mark
-from ..storage.directory import open_log_of, set_aside
-from ..storage.errors import LOG, STATE, Damaged, StorageUnusable
-from ..storage.identity import MemberFile
-from ..storage.log import LogStore
-from ..storage.repair import DAMAGED_STATE, StateDownload, replacement_state, switch_state
-from ..storage.snapshot import SnapshotWriter
+from ...config import DAMAGED, member_address
+from ...messages.client import Status
+from ...messages.hello import DAMAGED_ROLE, MemberStage, node_of, server_of
+from ...messages.peer import SYSTEM_REGION, StateChunk, StateRequest
+from ...net.sockets import Socket
+from ...raft.membership import memberships_in
+from ...storage.damage import clear_mark
+from ...storage.directory import open_log_of, set_aside
+from ...storage.errors import LOG, STATE, Damaged, StorageUnusable
+from ...storage.identity import MemberFile
+from ...storage.log import LogStore
+from ...storage.repair import DAMAGED_STATE, StateDownload, replacement_state, switch_state
+from ...storage.snapshot import SnapshotWriter
+from ..connections.member_key import create_member_key, read_member_keys
+from ..connections.probe import ClusterProbe
+from ..loop import Actor, Handler
 from .bootstrap import MemberSearch
-from .connections.probe import ClusterProbe
-from .loop import Actor, Handler
 from .ports import StandbyActor, StandbyPort, new_bootstrap, open_peer_port
 from .process import FINISHED, NodeProcess
 

@@ -8,25 +8,25 @@ from contextlib import closing
 from functools import partial
 from threading import Event
 
-from ..config import Config, ConfigError
-from ..host.last_address import LastAddress
-from ..host.logging import EventLog
-from ..host.signals import stop_signals
-from ..host.systemd import Notifier
-from ..kv.region.replica import load_machine
-from ..kv.state.machine import StateMachine
-from ..messages.meta import MemberAddress
-from ..messages.peer import SYSTEM_REGION, AppendEntries, Heartbeat
-from ..net.member_key import create_member_key, read_member_keys
-from ..net.sockets import Socket
-from ..storage.boot import load_region
-from ..storage.directory import lock_node, open_environments
-from ..storage.errors import Damaged, OutOfSpace
-from ..storage.identity import Identity, MemberFile
-from ..storage.log import LogStore
-from ..storage.state import StateStore
-from .connections.peers import PeerTransport
-from .loop import Actor, Handler
+from ...config import Config, ConfigError
+from ...host.last_address import LastAddress
+from ...host.logging import EventLog
+from ...host.signals import stop_signals
+from ...host.systemd import Notifier
+from ...kv.region.replica import load_machine
+from ...kv.state.machine import StateMachine
+from ...messages.meta import MemberAddress
+from ...messages.peer import SYSTEM_REGION, AppendEntries, Heartbeat
+from ...net.sockets import Socket
+from ...storage.boot import load_region
+from ...storage.directory import lock_node, open_environments
+from ...storage.errors import Damaged, OutOfSpace
+from ...storage.identity import Identity, MemberFile
+from ...storage.log import LogStore
+from ...storage.state import StateStore
+from ..connections.member_key import create_member_key, read_member_keys
+from ..connections.peers import PeerTransport
+from ..loop import Actor, Handler
 from .ports import new_bootstrap
 from .process import CORRUPTION_ERRORS, FATAL_ERRORS, FINISHED, NodeProcess, refusal_code
 

@@ -3,9 +3,9 @@
 import math
 import time
 
-from ..messages.client import CounterList
-from ..platforms import major_faults
-from ..storage.page_cache import PageCache
+from ...messages.client import CounterList
+from ...platforms import major_faults
+from ...storage.page_cache import PageCache
 
 COLD_S = 60.0
 """For how long reads are checked after one has missed a page."""

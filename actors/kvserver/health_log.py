@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from ..host.logging import EventLog
-from ..kv.server.server import Server
-from ..messages.hello import node_of
-from ..messages.local import RoleChanged
-from .connections.inbox import Inbox
-from .connections.listener import Listener
+from ...host.logging import EventLog
+from ...kv.server.server import Server
+from ...messages.hello import node_of
+from ...messages.local import RoleChanged
+from ..connections.inbox import Inbox
+from ..connections.listener import Listener
 
 
 class HealthLog:

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from ..host.audit import AuditLog
-from ..kv.audit.records import AuditRecord, Details
-from ..kv.server.server import Server
-from ..messages.access import digest_of, operator_secret
-from ..net.keys import ClusterKey, CurveKeys, client_port_keys
-from .connections.listener import Listener
+from ...host.audit import AuditLog
+from ...kv.audit.records import AuditRecord, Details
+from ...kv.server.server import Server
+from ...messages.access import digest_of, operator_secret
+from ...net.keys import ClusterKey, CurveKeys, client_port_keys
+from ..connections.listener import Listener
 
 
 class KeyFollower:

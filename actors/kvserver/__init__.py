@@ -1,0 +1,1 @@
+"""The KVServer actor, in actor.py, and its helpers."""
