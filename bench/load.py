@@ -40,7 +40,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from .. import AsyncClerk, Clerk, Cluster, KvorumError
 from ..client import Consistency, op
 from ..client.target import resolve_target
-from ..host.signals import raise_on_termination, stop_signals, termination_signals
+from ..platforms.signals import raise_on_termination, stop_signals, termination_signals
 from .support.measurements import LoadResult, Measurement, Recorder, merge, summarize
 
 WATCH_OPS = ("watch", "prefixes")

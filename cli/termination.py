@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
 
-from ..host.signals import raise_terminated, termination_signals
+from ..platforms.signals import raise_terminated, termination_signals
 from .output import warn
 
 

@@ -19,8 +19,8 @@ from ..client.clerk import AsyncClerk
 from ..client.errors import KvorumError, PermissionDenied
 from ..client.target import TIMEOUT_S
 from ..config import Config, ConfigError
-from ..host.processes import ChildState
 from ..kv.clerk.op.values import Duration, to_seconds
+from ..messages.supervisor import ChildState
 from ..net.addresses import is_free
 from ..net.curve import configured_encryption
 from ..net.keys import make_key

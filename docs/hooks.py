@@ -25,7 +25,15 @@ ROOT = Path(__file__).resolve().parent.parent
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 SETTINGS_PAGE = "reference/settings.md"  # config.yaml as a page: the search indexes only pages
 MERMAID = "assets/javascripts/mermaid.js"
-API_SOURCES = ("__init__.py", "config", "platforms.py", "client", "cluster", "kv", "messages")
+API_SOURCES = (
+    "__init__.py",
+    "config",
+    "platforms/__init__.py",
+    "client",
+    "cluster",
+    "kv",
+    "messages",
+)
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
 
 _package_parent = TemporaryDirectory()

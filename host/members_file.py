@@ -15,7 +15,7 @@ from ..config import Config, ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
 from ..net.keys import read_cluster_id, write_private_file
-from .last_address import LastAddress, previous_address
+from .markers.last_address import LastAddress, previous_address
 
 FILE = "members.json"
 

@@ -2,7 +2,7 @@
 
 member       the owner's identity and bootstrap state; locked while the directory is open
 member.key   the node's secret key, from which this directory's ID (its incarnation) is derived
-address      where the node last ran (host/last_address.py)
+address      where the node last ran (host/markers/last_address.py)
 log/         the LMDB environment of the Raft log, shared by all regions (storage/log.py)
 state/       the LMDB environment of the system region's state (storage/state.py)
 regions/     the states of the peers in sharded spaces (storage/peers.py)

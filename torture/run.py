@@ -15,8 +15,8 @@ from tempfile import TemporaryDirectory
 from ..client import Unavailable
 from ..config import PREFIX, TESTING
 from ..host.internal_errors import COPY_VARIABLE
-from ..host.signals import stop_signals
 from ..platforms import raise_descriptor_limit
+from ..platforms.signals import stop_signals
 from .audit import Audit
 from .clients import Client
 from .faults import FAULTS, Nemesis

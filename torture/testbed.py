@@ -20,7 +20,7 @@ from ..cluster.local.handle import ClusterHandle, Selector
 from ..cluster.local.logs import last_reason, log_path
 from ..cluster.testing import PORT_OFFSETS, reserve_ports
 from ..config import local_nodes
-from ..host.processes import ChildState
+from ..messages.supervisor import ChildState
 from .history import Leader, Recorder, Settings
 
 SHARDED_SPACE = "sharded"

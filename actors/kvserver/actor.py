@@ -13,8 +13,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ...host.audit import AuditLog
-from ...host.failed_entry import FailedEntryFile
 from ...host.logging import EventLog
+from ...host.markers.failed_entry import FailedEntryFile
 from ...kv.region.shared import LargeReply
 from ...kv.server.server import Server
 from ...messages import local_codec

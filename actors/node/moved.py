@@ -9,15 +9,15 @@ from functools import partial
 from threading import Event
 
 from ...config import Config, ConfigError
-from ...host.last_address import LastAddress
 from ...host.logging import EventLog
-from ...host.signals import stop_signals
-from ...host.systemd import Notifier
+from ...host.markers.last_address import LastAddress
 from ...kv.region.replica import load_machine
 from ...kv.state.machine import StateMachine
 from ...messages.meta import MemberAddress
 from ...messages.peer import SYSTEM_REGION, AppendEntries, Heartbeat
 from ...net.sockets import Socket
+from ...platforms.signals import stop_signals
+from ...platforms.systemd import Notifier
 from ...storage.boot import load_region
 from ...storage.directory import lock_node, open_environments
 from ...storage.errors import Damaged, OutOfSpace

@@ -15,12 +15,10 @@ from threading import Event
 import zmq
 
 from ...config import Config
-from ...host.key_generation import check_generation, record_generation
-from ...host.last_address import Addressing
 from ...host.logging import EventLog
-from ...host.outdated import describe_outdated, mark_outdated
-from ...host.signals import stop_signals
-from ...host.systemd import Notifier
+from ...host.markers.key_generation import check_generation, record_generation
+from ...host.markers.last_address import Addressing
+from ...host.markers.outdated import describe_outdated, mark_outdated
 from ...kv.region.hash_check import StateMismatch
 from ...messages.client import CounterList
 from ...messages.history import CorruptRecord
@@ -28,6 +26,8 @@ from ...messages.payload import UnsupportedFeatureLevel
 from ...net.curve import Encryption
 from ...net.keys import follow_key
 from ...net.sockets import IO_THREADS, Context, PortUnavailable
+from ...platforms.signals import stop_signals
+from ...platforms.systemd import Notifier
 from ...raft.replication import LogRegressionError
 from ...raftstore.outdated import OutdatedCopy
 from ...storage.damage import mark_damaged

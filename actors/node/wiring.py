@@ -19,13 +19,12 @@ from ...config import (
 )
 from ...config.raft import TRANSFER_TIMEOUT_MS, raft_config
 from ...host.audit import AuditLog
-from ...host.failed_entry import FailedEntry, FailedEntryFile
-from ...host.first_start import end_first_start
 from ...host.internal_errors import InternalErrorLog
-from ...host.last_address import Addressing, record_address
 from ...host.logging import EventLog
-from ...host.outdated import describe_outdated, is_outdated
-from ...host.systemd import Notifier
+from ...host.markers.failed_entry import FailedEntry, FailedEntryFile
+from ...host.markers.first_start import end_first_start
+from ...host.markers.last_address import Addressing, record_address
+from ...host.markers.outdated import describe_outdated, is_outdated
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
 from ...kv.region.downtime import downtime_command
@@ -44,6 +43,7 @@ from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ...net.keys import ClusterKey
 from ...net.local import served_socket
 from ...net.sockets import Context
+from ...platforms.systemd import Notifier
 from ...raft.core import set_first_command, start
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Raft

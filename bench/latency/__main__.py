@@ -16,7 +16,7 @@ from statistics import median
 from subprocess import CalledProcessError
 from typing import NamedTuple
 
-from ...host.signals import raise_on_termination
+from ...platforms.signals import raise_on_termination
 from ..support.machine import describe_machine, git_commit
 from ..support.processes import SystemFailed, run_command
 from ..support.systems.etcd import PROGRAMS

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from ...host.signals import raise_on_termination
+from ...platforms.signals import raise_on_termination
 from ..support.downtime import downtime_ms, kill_leader
 from ..support.machine import describe_machine, git_commit
 from ..support.measurements import LoadResult

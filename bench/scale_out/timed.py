@@ -24,10 +24,10 @@ from ...cluster.launch.bootstrap import bootstrap_new_nodes
 from ...cluster.local.handle import Selector, environment_without_settings
 from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
-from ...host.signals import raise_on_termination
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
 from ...platforms import raise_descriptor_limit
+from ...platforms.signals import raise_on_termination
 from ..support.measurements import Latencies, percentile_ms
 from ..support.processes import SystemFailed, cpu_seconds
 from . import clock

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from ...host.signals import raise_on_termination
+from ...platforms.signals import raise_on_termination
 from ..support.machine import describe_machine, git_commit
 from ..support.measurements import LoadResult
 from ..support.processes import SystemFailed

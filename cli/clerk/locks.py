@@ -11,9 +11,9 @@ import click
 
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
-from ...host.processes import wait_until
-from ...host.signals import Terminated, raise_terminated
+from ...messages.supervisor import wait_until
 from ...platforms import adopting_orphans
+from ...platforms.signals import Terminated, raise_terminated
 from ..commands import Command, CommandError
 from ..output import ExitCode
 from ..termination import on_termination

@@ -9,7 +9,7 @@ from contextlib import suppress
 import click
 
 from ...client import Clerk, KvorumError
-from ...host.signals import Terminated
+from ...platforms.signals import Terminated
 from ..commands import Command, CommandError, describe_error
 from ..output import ExitCode, warn
 from .output import write_line

@@ -19,9 +19,9 @@ import click
 from ...backup.lifetime import Lifetime, Skip
 from ...client import Clerk, Consistency, Item, NotApplied, Request, Unavailable, op
 from ...client.bulk import BulkClerk
-from ...host.signals import raise_terminated
 from ...kv.clerk.op.values import encode_key, to_milliseconds
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
+from ...platforms.signals import raise_terminated
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
 from ..output import ExitCode, print_json, wait_reporter, warn

@@ -7,7 +7,7 @@ from ...cluster.local.handle import ClusterHandle, OperationError
 from ...cluster.local.logs import log_path
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError
-from ...host.processes import ChildState
+from ...messages.supervisor import ChildState
 from ..output import report, warn
 from ..progress import spinner
 from ..termination import if_interrupted

@@ -12,9 +12,9 @@ from ...client.target import operator_target, parse_endpoints
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...gateways.etcd.sidecar import send_health
-from ...host.gateway_health import GatewayHealth, GatewayState
 from ...host.logging import EventLog
 from ...kv.commands.validate import LIST_LENGTH_MAX
+from ...messages.gateway_health import GatewayHealth, GatewayState
 from ...net.local import socket_path
 from ...net.sockets import PortUnavailable, listen
 from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap

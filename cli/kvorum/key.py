@@ -9,7 +9,7 @@ from ...cluster.admin import deployment, rotation
 from ...cluster.admin.operations import check_directory
 from ...cluster.local.handle import ClusterHandle, Selector
 from ...config import ConfigError
-from ...host.first_start import mark_first_start
+from ...host.markers.first_start import mark_first_start
 from ...net.keys import (
     FILE,
     ClusterKey,

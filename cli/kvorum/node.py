@@ -16,12 +16,12 @@ from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.local.parent import listen_to_parent
 from ...gateways.etcd.sidecar import Sidecar
 from ...gateways.web.settings import PageSettings
-from ...host.last_address import Addressing
 from ...host.logging import EventLog
+from ...host.markers.last_address import Addressing
 from ...host.members_file import read_members_file, unexplained_move
-from ...host.systemd import Notifier
 from ...net.resolver import connect_locally
 from ...platforms import exit_with_parent, mark_as_daemon
+from ...platforms.systemd import Notifier
 from ..commands import Group
 from ..imports import importing
 from ..output import ExitCode

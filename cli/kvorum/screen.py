@@ -20,9 +20,9 @@ from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import down_zones, node_names, survival
 from ...config.raft import LAG_MAX
-from ...host.processes import ChildState
 from ...messages.client import ListedMember
 from ...messages.meta import ClosedBy
+from ...messages.supervisor import ChildState
 from . import region_status
 from .trends import Trends, samples_by_node
 

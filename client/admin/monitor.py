@@ -7,11 +7,6 @@ from typing import NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
-from ...host.processes import (
-    SERVING_STATES,
-    ChildState,
-    Processes,
-)
 from ...kv.clerk.login import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.health import (
@@ -19,6 +14,11 @@ from ...messages.health import (
     NodeHealth,
 )
 from ...messages.hello import DAMAGED_ROLE, MemberStage
+from ...messages.supervisor import (
+    SERVING_STATES,
+    ChildState,
+    Processes,
+)
 from ...net.curve import Encryption
 from ...platforms import monotonic
 from ..target import TIMEOUT_S, parse_endpoints

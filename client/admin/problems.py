@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from ...host.failed_entry import FailedEntry
-from ...host.gateway_health import EXPIRY_WARNING_S, GatewayState
+from ...host.markers.failed_entry import FailedEntry
+from ...messages.gateway_health import EXPIRY_WARNING_S, GatewayState
 from ...messages.health import (
     GatewayReport,
     NodeHealth,

@@ -11,8 +11,8 @@ from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
-from ...host.processes import SERVING_STATES, ChildState, ProcessReport
 from ...messages.client import Status
+from ...messages.supervisor import SERVING_STATES, ChildState, ProcessReport
 from ...net.curve import NoPublicKey
 from ...net.keys import read_cluster_id
 from ...platforms import command_line

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
-from ...host.first_start import mark_closed_start
+from ...host.markers.first_start import mark_closed_start
 from ...platforms import make_directory
 from ..local.data_directory import DOWN_MARKER, check_format, is_attached
 from ..local.handle import ClusterHandle

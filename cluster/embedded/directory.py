@@ -22,7 +22,8 @@ from ...config import (
     split_endpoint,
     without_address,
 )
-from ...host import first_start, last_address, members_file
+from ...host import members_file
+from ...host.markers import first_start, last_address
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory

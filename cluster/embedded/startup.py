@@ -11,8 +11,8 @@ from pathlib import Path
 import zmq
 
 from ...config import EMBEDDED_CONFIG, NodeAddress
-from ...host.outdated import describe_outdated, is_outdated
-from ...host.processes import POLL_INTERVAL_S, ChildState, wait_until
+from ...host.markers.outdated import describe_outdated, is_outdated
+from ...messages.supervisor import POLL_INTERVAL_S, ChildState, wait_until
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
 from ..launch.detach import start_daemon

@@ -10,8 +10,8 @@ from ...client import Clerk, KvorumError
 from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config.raft import LAG_MAX
-from ...host.processes import ChildState
 from ...messages.client import ListedMember
+from ...messages.supervisor import ChildState
 from ..launch.supervisor import Observer
 from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
 from ..local.handle import ClusterHandle

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import yaml
 
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
-from ...host.first_start import is_first_start
+from ...host.markers.first_start import is_first_start
 from ...net.keys import FILE as KEY_FILE
 from ...platforms import make_directory
 from ...storage.identity import has_joined

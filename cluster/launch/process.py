@@ -4,8 +4,8 @@ import math
 import signal
 
 from ...config import LAUNCHER_RECORD, ConfigError
-from ...host.signals import stop_signals
-from ...host.systemd import Notifier
+from ...platforms.signals import stop_signals
+from ...platforms.systemd import Notifier
 from ..embedded.steward import Steward
 from ..local import data_directory
 from ..local.handle import ClusterHandle

@@ -11,16 +11,16 @@ from ...client.admin.status import (
     Leadership,
 )
 from ...config import NodeAddress, is_loopback
-from ...host.first_start import is_closed_start, is_first_start
+from ...host.markers.first_start import is_closed_start, is_first_start
 from ...host.members_file import write_members_file
-from ...host.processes import (
+from ...messages.hello import MemberStage
+from ...messages.supervisor import (
     SERVING_STATES,
     ChildState,
     Processes,
     ProcessReport,
     SupervisorResponse,
 )
-from ...messages.hello import MemberStage
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
 from ..local.child import REFUSED_CODE, Child, RestartPolicy

@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...host.processes import SERVING_STATES, ChildState
+from ...messages.supervisor import SERVING_STATES, ChildState
 from ...platforms import child_options
 from .logs import last_reason
 

@@ -11,7 +11,7 @@ import msgspec
 import zmq
 
 from ...actors.loop import send
-from ...host.processes import SupervisorResponse
+from ...messages.supervisor import SupervisorResponse
 from ...net.local import SocketFile
 from ...net.sockets import Context, local_dealer, local_router
 from ...platforms import short_path

@@ -11,8 +11,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
-from ...host import failed_entry, first_start, key_generation, last_address, members_file, outdated
+from ...host import members_file
 from ...host.audit import audit_files
+from ...host.markers import failed_entry, first_start, key_generation, last_address, outdated
 from ...net import keys
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
 from .data_directory import (

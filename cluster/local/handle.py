@@ -18,9 +18,9 @@ from ...config import (
     load,
     setting_variables,
 )
-from ...host.first_start import mark_first_start
+from ...host.markers.first_start import mark_first_start
 from ...host.members_file import KnownMembers, read_known_members
-from ...host.processes import Processes, wait_until
+from ...messages.supervisor import Processes, wait_until
 from ...net.addresses import is_local
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key

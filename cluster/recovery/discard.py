@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ...config import ConfigError
-from ...host.failed_entry import FailedEntry
+from ...host.markers.failed_entry import FailedEntry
 from ...kv.region.replica import load_machine
 from ...kv.state.machine import StateMachine
 from ...messages.history import CorruptRecord

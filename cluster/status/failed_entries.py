@@ -9,7 +9,7 @@ from ...client._sync.link import perform
 from ...client.admin.monitor import NodeStatus
 from ...client.admin.nodes import ask_all
 from ...client.admin.problems import Problem, failed_entry_problem
-from ...host.failed_entry import FailedEntry, FailedEntryFile
+from ...host.markers.failed_entry import FailedEntry, FailedEntryFile
 from ...messages.client import StatusRequest
 from ...messages.peer import SYSTEM_REGION
 from ...net.curve import Encryption

@@ -12,7 +12,7 @@ from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file
-from ...host.processes import ChildState, Processes
+from ...messages.supervisor import ChildState, Processes
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
 from ..local.handle import ClusterHandle

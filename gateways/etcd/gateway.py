@@ -15,8 +15,8 @@ from prometheus_client.core import Metric
 
 from ...client import AsyncClerk, Encryption, Target
 from ...client.admin.monitor import identify
-from ...host.gateway_health import GatewayHealth, GatewayState
-from ...host.signals import stop_signals
+from ...messages.gateway_health import GatewayHealth, GatewayState
+from ...platforms.signals import stop_signals
 from ..connections import ConnectionTracker, DropReporter, connection_limit
 from ..metrics import certificate_metrics
 from .calls import Api

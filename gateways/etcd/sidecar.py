@@ -14,9 +14,9 @@ from contextlib import contextmanager, suppress
 
 import msgspec
 
-from ...host.gateway_health import GatewayHealth, GatewayState
 from ...host.logging import EventLog
 from ...messages.client import CounterList
+from ...messages.gateway_health import GatewayHealth, GatewayState
 from ...net.sockets import PortUnavailable, listen
 
 HEARTBEAT_S = 1.0

@@ -18,7 +18,7 @@ from ...client.admin.region_admin import read_catalog
 from ...client.link import perform
 from ...client.steps import ClientSteps
 from ...host.members_file import KnownMembers, Nodes
-from ...host.processes import Processes
+from ...messages.supervisor import Processes
 from ...version import __version__
 from .model.cluster import ClusterModel
 from .model.history import history

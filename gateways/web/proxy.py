@@ -15,7 +15,7 @@ from functools import partial
 from ...client import AsyncClerk, Target, Unavailable
 from ...client.admin.monitor import identify, monitor_of
 from ...config import Config, WebSettings, join_endpoint
-from ...host.signals import stop_signals
+from ...platforms.signals import stop_signals
 from ..http import HttpRequest, HttpResponse, HttpServer
 from .security import SECURITY_HEADERS, allowed_hosts, check_origin
 from .server import BODY_BYTES_MAX, Page, message

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ...config import Config, NodeAddress
-from ...host.processes import SupervisorResponse
+from ...messages.supervisor import SupervisorResponse
 
 SupervisorRequest = Callable[[str, str, float], SupervisorResponse | None]
 """A blocking function that sends `(action, node, timeout_s)` to the supervisor.

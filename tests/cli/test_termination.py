@@ -35,7 +35,7 @@ def test_sighup_stays_ignored_under_nohup():
 
 
 def test_no_command_chooses_its_own_termination_signals():
-    """It would forget SIGHUP or `nohup`, which host/signals.py takes care of."""
+    """It would forget SIGHUP or `nohup`, which platforms/signals.py takes care of."""
     choice = re.compile(r"(signal\.signal\(|add_signal_handler\(|(in|=) \().*signal\.SIG(TERM|HUP)")
     sources = files("cli", "actors", "gateways", "cluster", "torture")
 

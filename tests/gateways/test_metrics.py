@@ -10,8 +10,8 @@ from kvorum.actors.kvserver.disk_reads import DiskReadMeter
 from kvorum.actors.node.resources import measure
 from kvorum.gateways import metrics
 from kvorum.gateways.metrics import exposition
-from kvorum.host.gateway_health import GatewayHealth, GatewayState
 from kvorum.jobs.monitoring.metrics import GAUGES as JOB_GAUGES
+from kvorum.messages.gateway_health import GatewayHealth, GatewayState
 from kvorum.raftstore.trace import RaftCounters
 from kvorum.storage.verification import Verification
 from tests import ROOT

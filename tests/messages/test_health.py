@@ -3,7 +3,7 @@
 import pytest
 
 import kvorum
-from kvorum.host.gateway_health import GatewayHealth, GatewayState
+from kvorum.messages.gateway_health import GatewayHealth, GatewayState
 from kvorum.messages.health import NOT_REPORTED, health_of
 from kvorum.version import __version__
 from tests.waiting import DEADLINE_S, until

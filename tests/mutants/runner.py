@@ -20,7 +20,7 @@ from tests.mutants.mutant import SIMULATION, Mutant, apply_mutant, mutate
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
     *("actors", "client", "host", "net"),
-    *("__init__.py", "config", "platforms.py", "pyproject.toml", "version.py"),
+    *("__init__.py", "config", "platforms/__init__.py", "pyproject.toml", "version.py"),
 )
 IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 

@@ -105,7 +105,7 @@ def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path)
 @pytest.mark.exhaustive
 def test_different_sources_without_history_get_different_versions(checkout):
     first = built_version(checkout)
-    with (checkout / "platforms.py").open("a") as file:
+    with (checkout / "platforms/__init__.py").open("a") as file:
         file.write("# changed\n")
 
     assert built_version(checkout) != first

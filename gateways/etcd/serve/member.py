@@ -23,10 +23,10 @@ from ....config import (
     join_endpoint,
 )
 from ....host.logging import EventLog
-from ....host.systemd import Notifier
 from ....kv.commands.validate import LIST_LENGTH_MAX
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....net.addresses import bind
+from ....platforms.systemd import Notifier
 
 if TYPE_CHECKING:
     from ..gateway import Listener

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, Self
 
 from cryptography import x509
 
-from ....host.gateway_health import EXPIRY_WARNING_S, GatewayHealth, GatewayState
 from ....host.logging import EventLog
+from ....messages.gateway_health import EXPIRY_WARNING_S, GatewayHealth, GatewayState
 
 
 class LoadedCertificate(NamedTuple):

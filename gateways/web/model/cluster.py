@@ -16,11 +16,11 @@ from ....client.admin.monitor import ClusterStatus, NodeStatus
 from ....client.admin.status import NodeReport, leadership
 from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
-from ....host.processes import ChildState
 from ....messages.health import (
     NOT_REPORTED,
     NodeHealth,
 )
+from ....messages.supervisor import ChildState
 from .events import ClusterEvents, EventTime
 from .history import LagTracker
 from .messages import Message, MessageMatcher

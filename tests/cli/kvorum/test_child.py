@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from kvorum.cluster.local.child import Child, RestartPolicy
-from kvorum.host.processes import ChildState
+from kvorum.messages.supervisor import ChildState
 from tests.waiting import until
 
 POLICY = RestartPolicy(stop_s=5.0, delay_s_min=0.2, delay_s_max=1.0, healthy_s=10.0)

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.cluster.local.control import decode_response, encode_response
-from kvorum.host.processes import ChildState, ProcessReport, SupervisorResponse
+from kvorum.messages.supervisor import ChildState, ProcessReport, SupervisorResponse
 
 RUNNING = ProcessReport(
     state=ChildState.RUNNING, since_ms=5, pid=7, reason="", is_starting_or_stopping=False

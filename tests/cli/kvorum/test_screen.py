@@ -7,11 +7,11 @@ from kvorum.cli.kvorum.screen import headline, overview, table
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
-from kvorum.host.processes import ChildState
 from kvorum.messages.client import Status
 from kvorum.messages.health import (
     health_of,
 )
+from kvorum.messages.supervisor import ChildState
 
 VIEW = ClusterStatus(
     "kvorum",

@@ -11,7 +11,7 @@ from kvorum.cluster.admin.rotation import advance_unchecked
 from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.embedded.attachment import Attachment
 from kvorum.cluster.local.data_directory import is_same_file
-from kvorum.host.first_start import end_first_start, mark_first_start
+from kvorum.host.markers.first_start import end_first_start, mark_first_start
 from kvorum.net.keys import export_key, make_key, read_key
 from tests.ports import reserve_base_port
 

@@ -14,8 +14,8 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.local.handle import LAUNCHER
 from kvorum.cluster.testing import Cluster
 from kvorum.host.logging import EventLog
-from kvorum.host.systemd import Notifier
 from kvorum.net.keys import make_key
+from kvorum.platforms.systemd import Notifier
 from tests.ports import reserve_base_port
 from tests.waiting import DEADLINE_S
 

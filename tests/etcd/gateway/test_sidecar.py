@@ -9,8 +9,8 @@ from contextlib import closing
 import pytest
 
 from kvorum.gateways.etcd import sidecar
-from kvorum.host.gateway_health import GatewayState
 from kvorum.host.logging import EventLog
+from kvorum.messages.gateway_health import GatewayState
 from tests.cluster.harness.cluster import Ports
 from tests.waiting import DEADLINE_S, until
 

@@ -7,13 +7,13 @@ from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.client.admin.status import NodeReport
 from kvorum.config import load, local_nodes
 from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
-from kvorum.host.processes import ChildState
 from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
 from kvorum.messages.codec import TAGS
 from kvorum.messages.health import (
     health_of,
 )
 from kvorum.messages.peer import RequestVote, RequestVoteReply
+from kvorum.messages.supervisor import ChildState
 
 SECOND = 1_000_000
 LEADER, FOLLOWER = 3, 0

@@ -8,8 +8,8 @@ import pytest
 
 from kvorum.gateways.etcd.transport.renewal import RenewingContext
 from kvorum.gateways.etcd.transport.tls import load_tls
-from kvorum.host.gateway_health import GatewayState
 from kvorum.host.logging import EventLog
+from kvorum.messages.gateway_health import GatewayState
 from tests.etcd.certificates import AUTHORITY_PEM, certificate, connect, crl, server_pem
 
 LOG = EventLog("node1", "info", "human")

@@ -7,8 +7,8 @@ was copied from elsewhere, has no marker and so is not mistaken for a new one.
 
 from pathlib import Path
 
-from ..net.keys import write_private_file
-from ..platforms import sync_directory
+from ...net.keys import write_private_file
+from ...platforms import sync_directory
 
 FILE = "first-start"
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import DecodeError, Struct, json
 
-from ..messages.peer import SYSTEM_REGION
+from ...messages.peer import SYSTEM_REGION
 
 FILE = "failed-entry"
 

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ..config import NodeAddress, is_loopback, split_endpoint
-from ..net.keys import write_private_file
+from ...config import NodeAddress, is_loopback, split_endpoint
+from ...net.keys import write_private_file
 
 FILE = "address"
 

@@ -6,8 +6,8 @@ Otherwise a restored file or a rolled-back secret would bring a retired key back
 from contextlib import suppress
 from pathlib import Path
 
-from ..config import ConfigError
-from ..net import keys
+from ...config import ConfigError
+from ...net import keys
 
 FILE = "key-generation"
 

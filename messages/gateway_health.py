@@ -3,7 +3,7 @@
 from enum import IntEnum
 from typing import NamedTuple
 
-from ..messages.client import CounterList
+from .client import CounterList
 
 EXPIRY_WARNING_S = 14 * 86_400
 """How long before a certificate expires the operator is warned."""

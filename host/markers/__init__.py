@@ -1,0 +1,1 @@
+"""Small files in which a node records a fact for its next start."""
