@@ -5,8 +5,8 @@ Each node is a process of its own, which is spawned like this:
 1. `up` in cli/kvorum/up.py reads the configuration, and calls `supervise` in
    cluster/launch/process.py.
 2. The `Supervisor` in cluster/launch/supervisor.py keeps a `Child` for each node on this machine.
-3. `Child` in cluster/local/child.py spawns `kvorum node run NODE`, and does so again after a crash.
-4. In that process, actors/node/wiring.py starts a thread for each actor. actors/__init__.py lists them.
+3. `Child` in cluster/launch/child.py spawns `kvorum node run NODE`, and again after a crash.
+4. In that process, actors/node/wiring.py starts the actors, which actors/__init__.py lists.
 
 An old Python must be able to run this file as far as `require_supported_python`.
 """

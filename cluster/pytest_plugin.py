@@ -111,7 +111,7 @@ def kvorum_etcd() -> Iterator[EtcdServer]:
     from ..platforms import check_platform, child_options  # noqa: PLC0415
 
     check_platform()
-    from .local.handle import Selector  # noqa: PLC0415
+    from .handle import Selector  # noqa: PLC0415
 
     command = Selector().command("etcd", "serve", "--json", "--log-level=warn")
     command += ["--listen-client-urls=http://127.0.0.1:0", f"--supervisor={os.getpid()}"]

@@ -25,10 +25,10 @@ from ..net.addresses import is_free
 from ..net.curve import configured_encryption
 from ..net.keys import make_key
 from ..platforms import check_platform
+from .files.logs import last_reason, log_path
+from .handle import Selector, environment_without_settings
 from .launch.bootstrap import bootstrap_new_nodes
-from .local.child import NEVER_RESTART, Child
-from .local.handle import Selector, environment_without_settings
-from .local.logs import last_reason, log_path
+from .launch.child import NEVER_RESTART, Child
 
 PORT_BLOCK = 10
 PORTS = range(20_000, 32_000, PORT_BLOCK)  # below the ephemeral port range

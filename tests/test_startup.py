@@ -9,8 +9,8 @@ from http.client import HTTPConnection
 import pytest
 
 import kvorum
-from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import startup
+from kvorum.cluster.operations.processes import shut_down
 from kvorum.gateways.web.security import page_token
 from kvorum.net.keys import follow_key
 

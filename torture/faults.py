@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 from ..backup.file import BackupError
 from ..client import KvorumError, set_outage
-from ..cluster.admin.rotation import advance_unchecked, has_key
-from ..cluster.local.data_directory import is_same_file
-from ..cluster.local.logs import LogTail, log_path
+from ..cluster.files.data_directory import is_same_file
+from ..cluster.files.logs import LogTail, log_path
+from ..cluster.operations.rotation import advance_unchecked, has_key
 from .audit import Audit
 from .bank import restore_backup
 from .clients import VALUE_PATTERN, Client

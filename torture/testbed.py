@@ -14,10 +14,10 @@ import yaml
 from ..client import AsyncClerk, Credentials, KvorumError, Target
 from ..client.admin.status import leadership
 from ..client.target import operator_target
+from ..cluster.files.logs import last_reason, log_path
+from ..cluster.handle import ClusterHandle, Selector
 from ..cluster.launch.bootstrap import bootstrap_new_nodes
-from ..cluster.local.child import Child, RestartPolicy
-from ..cluster.local.handle import ClusterHandle, Selector
-from ..cluster.local.logs import last_reason, log_path
+from ..cluster.launch.child import Child, RestartPolicy
 from ..cluster.testing import PORT_OFFSETS, reserve_ports
 from ..config import local_nodes
 from ..messages.supervisor import ChildState

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from ...client.clerk import AsyncClerk
-from ...cluster.admin.operations import shut_down
 from ...cluster.embedded import api
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.operations.processes import shut_down
 from ...net.keys import install_key, make_key
 from ..support.processes import CHECKOUT, run_command, until
 from ..support.systems.etcd import PROGRAMS

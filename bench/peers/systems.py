@@ -18,9 +18,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...cluster.admin.operations import shut_down
 from ...cluster.embedded import api
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.operations.processes import shut_down
 from ...cluster.testing import reserve_ports
 from ...config import local_nodes
 from ...jobs import AsyncQueue, Queue

@@ -20,8 +20,8 @@ from typing import NamedTuple
 from ... import AsyncClerk, Clerk
 from ...actors.node.resources import tune_garbage_collector
 from ...client import op
+from ...cluster.handle import Selector, environment_without_settings
 from ...cluster.launch.bootstrap import bootstrap_new_nodes
-from ...cluster.local.handle import Selector, environment_without_settings
 from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
 from ...kv.clerk.op.admin import list_regions

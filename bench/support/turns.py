@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ...cluster.local.data_directory import read_record
+from ...cluster.files.data_directory import read_record
 from ...platforms import descendants
 
 SETTLE_S = 2.0

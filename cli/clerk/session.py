@@ -230,7 +230,7 @@ def _local_target(config: Path | None, data: Path | None, stack: ExitStack) -> T
         if not was_started_here:
             return load_target(file)
     # Imported on demand, because cluster/ would slow down the start of every command.
-    from ...cluster.local.handle import Selector  # noqa: PLC0415
+    from ...cluster.handle import Selector  # noqa: PLC0415
     from ..kvorum.selection import select_existing  # noqa: PLC0415
 
     cluster = select_existing(Selector(config, data))

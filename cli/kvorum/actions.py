@@ -2,13 +2,13 @@
 
 import os
 
-from ...cluster.admin.operations import (
+from ...cluster.handle import ClusterHandle, OperationError, Selector
+from ...cluster.operations.processes import (
     apply_action,
     apply_checked_action,
     check_directory,
     rolling_restart,
 )
-from ...cluster.local.handle import ClusterHandle, OperationError, Selector
 from ..output import report
 from ..progress import spinner, status_bar
 from ..termination import if_interrupted

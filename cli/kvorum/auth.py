@@ -13,7 +13,7 @@ import click
 from ...client import Access, Admin
 from ...client._sync.clerk import Clerk
 from ...client.admin.auth import ACCESS_BITS
-from ...cluster.local.handle import Selector
+from ...cluster.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op.values import key_range
 from ...messages.access import ADMIN, Permission

@@ -21,7 +21,7 @@ from ...client import Target
 from ...client._sync.clerk import Clerk
 from ...client.bulk import BulkClerk
 from ...client.errors import KvorumError
-from ...cluster.local.handle import OperationError, Selector
+from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error

@@ -14,8 +14,8 @@ from ...client.target import operator_target
 from ...cluster.embedded.commands import create_closed, keep_running
 from ...cluster.embedded.directory import is_empty
 from ...cluster.embedded.opening import attach
+from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.launch.bootstrap import ClusterExistsError, bootstrap_cluster
-from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.status.members import check_identity, query_nodes
 from ...config import ConfigError, seconds
 from ...kv.clerk.op.admin import backup_record

@@ -9,11 +9,11 @@ from typing import NoReturn
 import click
 
 from ...client.admin.monitor import ClusterMonitor
-from ...cluster.admin import operations
-from ...cluster.admin.wipe import wipe_cluster
-from ...cluster.local import data_directory
-from ...cluster.local.handle import ClusterHandle, OperationError, Selector
-from ...cluster.local.logs import LogTail, log_path, merge_tails
+from ...cluster.files import data_directory
+from ...cluster.files.logs import LogTail, log_path, merge_tails
+from ...cluster.handle import ClusterHandle, OperationError, Selector
+from ...cluster.operations import processes
+from ...cluster.operations.wipe import wipe_cluster
 from ...cluster.status.regions import RegionReader
 from ...config import ConfigError, is_loopback
 from ...host.audit import AuditReader, audit_files
@@ -51,7 +51,7 @@ def down(selector: Selector) -> None:
     """
     cluster = select_local(selector)
     with spinner("Stopping the nodes"):
-        was_running = operations.keep_down(cluster)
+        was_running = processes.keep_down(cluster)
     if data_directory.is_attached(cluster.data):
         warn(
             f"an application has {cluster.data} open: its requests fail until a process opens the"

@@ -8,7 +8,7 @@ from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, describe_silent, identify, monitor_of
 from ...client.target import TIMEOUT_S, operator_target
 from ...cluster.embedded.commands import keep_running
-from ...cluster.local.handle import ClusterHandle, OperationError, Selector
+from ...cluster.handle import ClusterHandle, OperationError, Selector
 from ...cluster.status.members import LocalMonitor, check_identity
 from ...config import seconds
 from ..files import STANDARD_STREAM

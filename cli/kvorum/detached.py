@@ -1,10 +1,10 @@
 """`kvorum up --detach`: starts a supervisor in the background, and reports the result."""
 
-from ...cluster.admin import operations
+from ...cluster.files.logs import log_path
+from ...cluster.handle import ClusterHandle, OperationError
 from ...cluster.launch import detach
-from ...cluster.local.child import REFUSED_CODE
-from ...cluster.local.handle import ClusterHandle, OperationError
-from ...cluster.local.logs import log_path
+from ...cluster.launch.child import REFUSED_CODE
+from ...cluster.operations import processes
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError
 from ...messages.supervisor import ChildState
@@ -27,7 +27,7 @@ def start_in_background(cluster: ClusterHandle, addresses: Addresses, timeout: f
     reports = cluster.request("report")
     for name, node in reports.items():
         if node.state is not ChildState.RUNNING:
-            warn(operations.describe_failure(name, node))
+            warn(processes.describe_failure(name, node))
     waiting_reasons = {node.waiting_reason for node in reports.values()}
     for reason in sorted(waiting_reasons - {""}):
         warn(reason)

@@ -8,7 +8,7 @@ from ...client.target import operator_target
 from ...cluster.doctor.checks import Finding, Result, diagnose
 from ...cluster.doctor.jobs import check_jobs
 from ...cluster.doctor.survey import survey_local, survey_remote
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.handle import ClusterHandle, Selector
 from ..commands import Command
 from ..durations import parse_duration
 from ..options import ConnectionOptions, connection_options

@@ -9,7 +9,7 @@ import click
 
 from ...actors.node.resources import tune_garbage_collector
 from ...client.target import operator_target, parse_endpoints
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
 from ...gateways.etcd.sidecar import send_health
 from ...host.logging import EventLog

@@ -2,7 +2,7 @@
 
 import click
 
-from ...cluster.local.handle import Selector
+from ...cluster.handle import Selector
 from ..commands import Group
 from .actions import run_action
 from .selection import cluster_options, node_argument

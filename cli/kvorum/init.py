@@ -9,7 +9,7 @@ import click
 
 from ...backup.catalog import SUFFIX
 from ...backup.location import is_bucket_url
-from ...cluster.admin import deployment, layout
+from ...cluster.deployment import bundle, layout
 from ...config import Config, ConfigError, NodeAddress, bracketed
 from ...messages.codec import MEMBERS_MAX
 from ...messages.domains import fatal_domains
@@ -40,7 +40,7 @@ Keep this directory private, and save a copy at another site: its keys give full
 6. Start Prometheus, or add the job and the rules to your own:
      prometheus --config.file=monitoring/prometheus.yaml"""
 
-ETCD_STEP = f"\netcd clients need {deployment.ETCD_CA}, and a user with a password."
+ETCD_STEP = f"\netcd clients need {bundle.ETCD_CA}, and a user with a password."
 
 BUCKET_NOTE = """\
 Backups go to {url} hourly, so the hosts need kvorum[cloud].
@@ -48,7 +48,7 @@ Before you install their files, put the bucket's credentials in {file},
 and run `kvorum init --update` in that directory.
 """
 
-INSTALL = f"     sh {deployment.INSTALL_HOSTS}"
+INSTALL = f"     sh {bundle.INSTALL_HOSTS}"
 
 
 @click.command(
@@ -92,12 +92,12 @@ INSTALL = f"     sh {deployment.INSTALL_HOSTS}"
     "--backups",
     metavar="URL",
     help="Back up hourly to this s3://, gs:// or az:// location. Default: as before, or else"
-    f" {deployment.LOCAL_BACKUPS}, which means daily on each host.",
+    f" {bundle.LOCAL_BACKUPS}, which means daily on each host.",
 )
 @click.option(
     "--program",
     metavar="PATH",
-    help=f"Where `kvorum` is installed on the hosts. Default: {deployment.PROGRAM}.",
+    help=f"Where `kvorum` is installed on the hosts. Default: {bundle.PROGRAM}.",
 )
 @click.option(
     "-o",
@@ -136,23 +136,23 @@ def init(  # noqa: PLR0913 - one for each option
         _check_backups(backups)
     if etcd:
         require_etcd_extra()
-    directory = output or (Path() if deployment.is_deployment(Path()) else DIRECTORY)
-    previous = deployment.previous_options(directory)
-    options = deployment.UnitOptions(program or previous.program, backups or previous.backups)
+    directory = output or (Path() if bundle.is_deployment(Path()) else DIRECTORY)
+    previous = bundle.previous_options(directory)
+    options = bundle.UnitOptions(program or previous.program, backups or previous.backups)
     if hosts is None:
         new_hosts = [layout.parse_host(host) for host in add]
-        change = deployment.change(directory, new_hosts, remove, nodes_per_host, etcd=etcd)
+        change = bundle.change(directory, new_hosts, remove, nodes_per_host, etcd=etcd)
         config = change.config
         _write_files(directory, config, options)
         steps = _change_steps(directory, change)
     else:
         new_hosts = [layout.parse_host(host) for host in hosts.split(",")]
-        with deployment.create(
+        with bundle.create(
             directory, cluster or "kvorum", new_hosts, nodes_per_host or 1, etcd=etcd
         ) as config:
             _write_files(directory, config, options)
         steps = _new_cluster_steps(directory, config, options)
-    credentials = directory / deployment.CREDENTIALS
+    credentials = directory / bundle.CREDENTIALS
     if backups and options.has_bucket:
         steps = BUCKET_NOTE.format(url=backups, file=credentials) + steps
     elif credentials.exists() and not options.has_bucket:
@@ -169,24 +169,24 @@ def init(  # noqa: PLR0913 - one for each option
 
 
 def _check_backups(location: str) -> None:
-    if location == deployment.LOCAL_BACKUPS:
+    if location == bundle.LOCAL_BACKUPS:
         return
     if not is_bucket_url(location) or location.endswith(SUFFIX):
         raise ConfigError(
             "--backups must be a location in a bucket, such as s3://BUCKET/PATH. To use another"
-            f" disk, mount it at {deployment.LOCAL_BACKUPS}"
+            f" disk, mount it at {bundle.LOCAL_BACKUPS}"
         )
     if not re.fullmatch(r"[\w.:/=+-]+", location):  # systemd would interpret spaces, $ and %
         raise ConfigError("the path in --backups may contain only letters, digits and _.:/=+-")
 
 
-def _write_files(directory: Path, config: Config, options: deployment.UnitOptions) -> None:
-    deployment.write_hosts(directory, config, options)
-    if deployment.needs_certificates(config):
+def _write_files(directory: Path, config: Config, options: bundle.UnitOptions) -> None:
+    bundle.write_hosts(directory, config, options)
+    if bundle.needs_certificates(config):
         require_etcd_extra()
         from ...gateways.etcd import certificates  # noqa: PLC0415 - needs the extra
 
-        deployment.write_certificates(directory, config, certificates)
+        bundle.write_certificates(directory, config, certificates)
 
 
 def _warn_of_layout(nodes: Sequence[NodeAddress], *, is_new: bool) -> None:
@@ -222,7 +222,7 @@ def _describe_ports(config: Config, nodes: Sequence[NodeAddress]) -> str:
     )
 
 
-def _new_cluster_steps(directory: Path, config: Config, options: deployment.UnitOptions) -> str:
+def _new_cluster_steps(directory: Path, config: Config, options: bundle.UnitOptions) -> str:
     nodes = config.nodes
     steps = NEW_CLUSTER_STEPS.format(
         program=options.program,
@@ -236,7 +236,7 @@ def _new_cluster_steps(directory: Path, config: Config, options: deployment.Unit
     return steps + ETCD_STEP if config.etcd.port else steps
 
 
-def _change_steps(directory: Path, change: deployment.Change) -> str:
+def _change_steps(directory: Path, change: bundle.Change) -> str:
     config = change.config
     install = INSTALL
     if not directory.samefile(Path()):

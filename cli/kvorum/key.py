@@ -5,9 +5,10 @@ from typing import BinaryIO
 import click
 
 from ...client import KvorumError
-from ...cluster.admin import deployment, rotation
-from ...cluster.admin.operations import check_directory
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.deployment import bundle
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.operations import rotation
+from ...cluster.operations.processes import check_directory
 from ...config import ConfigError
 from ...host.markers.first_start import mark_first_start
 from ...net.keys import (
@@ -203,7 +204,7 @@ def _take_step(
     rotation.install(cluster, current)
     public_key = format_public_keys(current.public_keys)
     copying = "Copy it to every other host, and run `kvorum key install FILE` there."
-    if deployment.is_deployment(cluster.data):
+    if bundle.is_deployment(cluster.data):
         copying = "Install the files in hosts/ on every host again."
     report(
         f"{cluster.data / FILE} is at generation {current.generation}: {stage.name.lower()}\n"

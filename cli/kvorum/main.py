@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import click
 
-from ...cluster.local.handle import OperationError
+from ...cluster.handle import OperationError
 from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt

@@ -8,9 +8,14 @@ import click
 
 from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus
 from ...client.target import operator_target
-from ...cluster.admin.changes import ChangeListener, ChangeResult, MemberChanges, change_members
-from ...cluster.admin.operations import check_directory
-from ...cluster.local.handle import OperationError, Selector
+from ...cluster.handle import OperationError, Selector
+from ...cluster.operations.members import (
+    ChangeListener,
+    ChangeResult,
+    MemberChanges,
+    change_members,
+)
+from ...cluster.operations.processes import check_directory
 from ...config import ConfigError
 from ..commands import Group
 from ..options import ConnectionOptions, connection_options, login_options

@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from ...client import AsyncClerk, Clerk, KvorumError, Target
-from ...cluster.local.handle import OperationError, Selector
+from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...gateways.etcd.migration import MigrationError
 from ...messages.access import USERS

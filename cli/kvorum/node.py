@@ -10,10 +10,10 @@ from functools import partial
 import click
 
 from ...actors.node.sidecars import Gateway, run_sidecars
-from ...cluster.local.control import send_request
-from ...cluster.local.data_directory import is_detached
-from ...cluster.local.handle import ClusterHandle, Selector
-from ...cluster.local.parent import listen_to_parent
+from ...cluster.control import send_request
+from ...cluster.files.data_directory import is_detached
+from ...cluster.handle import ClusterHandle, Selector
+from ...cluster.launch.parent import listen_to_parent
 from ...gateways.etcd.sidecar import Sidecar
 from ...gateways.web.settings import PageSettings
 from ...host.logging import EventLog

@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from ...cluster.local.data_directory import has_running_node
-from ...cluster.local.handle import ClusterHandle
+from ...cluster.files.data_directory import has_running_node
+from ...cluster.handle import ClusterHandle
 from ...config import ConfigError, NodeAddress, is_loopback
 from ...net.addresses import is_in_use
 from ..output import warn

@@ -9,8 +9,8 @@ from pathlib import Path
 import click
 
 from ...client.admin.status import leadership
-from ...cluster.local.data_directory import has_running_node
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.files.data_directory import has_running_node
+from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.recovery.rebuild import Recovery, recover_cluster
 from ...cluster.recovery.salvage import RegionPlan
 from ...cluster.recovery.target import check_recovery_target

@@ -12,7 +12,7 @@ from ...client import Clerk
 from ...client.admin.monitor import SILENT, ClusterMonitor, describe_silence
 from ...client.admin.region_info import PeerInfo, RegionInfo
 from ...client.target import TIMEOUT_S
-from ...cluster.local.handle import OperationError, Selector
+from ...cluster.handle import OperationError, Selector
 from ...cluster.recovery.region import AlreadyRecovered, plan_recovery, wait_for_successor
 from ...cluster.status.regions import (
     LOST_QUORUM_ADVICE,

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
-from ...cluster.local.data_directory import check_format
-from ...cluster.local.handle import ClusterHandle, Selector
+from ...cluster.files.data_directory import check_format
+from ...cluster.handle import ClusterHandle, Selector
 from ...config import BASE_PORT, CONFIG_FILE, ConfigError, NodeAddress, variable_warnings
 from ...net.keys import FILE as KEY_FILE
 from ..files import STANDARD_STREAM, config_option, data_option

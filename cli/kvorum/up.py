@@ -12,11 +12,11 @@ import click
 
 from ...actors.node.limits import check_process_limits, check_threads
 from ...client.admin.monitor import ClusterStatus
+from ...cluster.files import data_directory
+from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.launch import detach
 from ...cluster.launch.process import supervise
 from ...cluster.launch.supervisor import StartupWaiter
-from ...cluster.local import data_directory
-from ...cluster.local.handle import ClusterHandle, Selector
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError, seconds
 from ...host.logging import stamp

@@ -4,7 +4,7 @@ import asyncio
 
 import click
 
-from ...cluster.local.handle import Selector
+from ...cluster.handle import Selector
 from ...config import PORT_MAX, ConfigError
 from ...gateways.web.proxy import serve
 from ...net.sockets import PortUnavailable, listen

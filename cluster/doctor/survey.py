@@ -28,7 +28,7 @@ from ...platforms import (
     is_slowed_by_avx512,
     sodium_without_avx512,
 )
-from ..local.handle import ClusterHandle
+from ..handle import ClusterHandle
 from ..status.failed_entries import FailedEntries
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms
 

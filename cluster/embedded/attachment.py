@@ -15,8 +15,8 @@ from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...net.local import local_sockets
 from ...platforms import reap_daemons
-from ..local.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
-from ..local.handle import OperationError
+from ..files.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
+from ..handle import OperationError
 from . import directory, leaving, startup
 from .errors import OpenError
 

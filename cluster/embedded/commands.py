@@ -5,8 +5,8 @@ from pathlib import Path
 
 from ...host.markers.first_start import mark_closed_start
 from ...platforms import make_directory
-from ..local.data_directory import DOWN_MARKER, check_format, is_attached
-from ..local.handle import ClusterHandle
+from ..files.data_directory import DOWN_MARKER, check_format, is_attached
+from ..handle import ClusterHandle
 from . import directory
 from .attachment import Attachment
 from .errors import OpenError

@@ -27,7 +27,7 @@ from ...host.markers import first_start, last_address
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
-from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, check_format, has_supervisor
+from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, check_format, has_supervisor
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
 DEBIAN_OWN_HOST = "127.0.1.1"

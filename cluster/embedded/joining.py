@@ -14,7 +14,7 @@ from ...config import NodeAddress, is_loopback, member_address
 from ...net.addresses import is_local
 from ...net.curve import ALWAYS, Encryption, configured_encryption
 from ...net.keys import ClusterKey, KeySource
-from ..local.handle import ClusterHandle
+from ..handle import ClusterHandle
 from ..status.members import GRACE_S, LocalMonitor
 from .directory import node_at
 from .errors import ClusterUnreachable, ForeignDirectory, OpenError, WrongKey

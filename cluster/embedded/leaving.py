@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from ..local.data_directory import has_supervisor, is_detached, read_record
+from ..files.data_directory import has_supervisor, is_detached, read_record
 from . import startup
 
 

@@ -8,8 +8,8 @@ from ...client.target import parse_endpoints
 from ...config import ConfigError
 from ...net.keys import ClusterKey, import_key, read_key
 from ...platforms import make_directory
-from ..local.data_directory import has_supervisor, is_attached
-from ..local.handle import ClusterHandle, OperationError
+from ..files.data_directory import has_supervisor, is_attached
+from ..handle import ClusterHandle, OperationError
 from . import directory, joining, startup
 from .attachment import Attachment
 from .errors import ClusterUnreachable, DirectoryLocked, DirectoryUnwritable, OpenError, WrongKey

@@ -15,14 +15,14 @@ from ...host.markers.outdated import describe_outdated, is_outdated
 from ...messages.supervisor import POLL_INTERVAL_S, ChildState, wait_until
 from ...net.addresses import is_local
 from ...platforms import reap_daemons
-from ..launch.detach import start_daemon
-from ..local.data_directory import (
+from ..files.data_directory import (
     UNINSTALLED_MARKER,
     has_running_node,
     has_supervisor,
     try_lock,
 )
-from ..local.handle import (
+from ..files.logs import log_path
+from ..handle import (
     LAUNCHER,
     ClusterHandle,
     NoSupervisorError,
@@ -30,7 +30,7 @@ from ..local.handle import (
     environment_without_settings,
     interpreter,
 )
-from ..local.logs import log_path
+from ..launch.detach import start_daemon
 from . import directory
 from .errors import DirectoryLocked, ForeignDirectory, OpenError
 

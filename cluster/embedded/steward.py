@@ -12,9 +12,9 @@ from ...client.target import operator_target
 from ...config.raft import LAG_MAX
 from ...messages.client import ListedMember
 from ...messages.supervisor import ChildState
+from ..files.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
+from ..handle import ClusterHandle
 from ..launch.supervisor import Observer
-from ..local.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
-from ..local.handle import ClusterHandle
 from .joining import VOTERS_MIN
 from .startup import is_installed
 

@@ -18,7 +18,7 @@ from ...net.curve import configured_encryption
 from ...net.keys import DIFFERENT_KEY_ADVICE, KeySource, client_port_keys, read_key
 from ...net.keys import FILE as KEY_FILE
 from ...storage.identity import has_joined, node_directories
-from ..local.handle import OperationError
+from ..handle import OperationError
 
 POLL_INTERVAL_S = 0.05
 

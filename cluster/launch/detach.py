@@ -11,8 +11,8 @@ from typing import Any
 
 from ...concurrency.threads import new_poll
 from ...platforms import mark_as_daemon
-from ..local.child import REFUSED_CODE
-from ..local.logs import last_reason
+from ..files.logs import last_reason
+from .child import REFUSED_CODE
 
 ARGUMENT = "--result-fd"
 """The command-line option that gives a supervisor a pipe for reporting its startup result."""

@@ -15,16 +15,16 @@ from ...host.markers.first_start import is_first_start
 from ...net.keys import FILE as KEY_FILE
 from ...platforms import make_directory
 from ...storage.identity import has_joined
-from ..local.child import NEVER_RESTART, Child
-from ..local.data_directory import (
+from ..files.data_directory import (
     GITIGNORE,
     GITIGNORE_TEXT,
     LOCK,
     acquire_supervisor_lock,
     read_record,
 )
-from ..local.handle import ClusterHandle, OperationError, Selector, environment_without_settings
+from ..handle import ClusterHandle, OperationError, Selector, environment_without_settings
 from .bootstrap import bootstrap_new_nodes
+from .child import NEVER_RESTART, Child
 
 SUBDIRECTORY = "kvorum"
 

@@ -7,8 +7,8 @@ from ...config import LAUNCHER_RECORD, ConfigError
 from ...platforms.signals import stop_signals
 from ...platforms.systemd import Notifier
 from ..embedded.steward import Steward
-from ..local import data_directory
-from ..local.handle import ClusterHandle
+from ..files import data_directory
+from ..handle import ClusterHandle
 from .supervisor import Observer, StartupWaiter, Supervisor
 
 

@@ -23,10 +23,10 @@ from ...messages.supervisor import (
 )
 from ...net.curve import configured_encryption
 from ...net.keys import follow_key
-from ..local.child import REFUSED_CODE, Child, RestartPolicy
-from ..local.control import ControlSocket
-from ..local.handle import ClusterHandle
-from ..local.logs import log_path, rotate_log
+from ..control import ControlSocket
+from ..files.logs import log_path, rotate_log
+from ..handle import ClusterHandle
+from .child import REFUSED_CODE, Child, RestartPolicy
 
 STATUS_INTERVAL_S = 0.2
 LOG_ROTATION_INTERVAL_S = 2.0

@@ -16,7 +16,7 @@ from ...client.admin.region_admin import REGION_TIMEOUT_S
 from ...client.admin.region_info import RegionInfo, copy_milestones, is_running
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError
-from ..local.handle import OperationError
+from ..handle import OperationError
 from ..status.members import GRACE_S
 from ..status.regions import READ_INTERVAL_S, RegionMap, name_regions, show_range
 

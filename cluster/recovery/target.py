@@ -14,8 +14,8 @@ from ...host import members_file
 from ...host.audit import audit_files
 from ...net import keys
 from ...platforms import make_directory, sync, sync_directory
-from ..local import deletion
-from ..local.data_directory import GITIGNORE, GITIGNORE_TEXT, RECOVERY_MARKER, try_lock
+from ..files import deletion
+from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, RECOVERY_MARKER, try_lock
 
 
 def check_recovery_target(data: Path) -> None:

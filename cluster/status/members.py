@@ -15,7 +15,7 @@ from ...host.members_file import write_members_file
 from ...messages.supervisor import ChildState, Processes
 from ...net.addresses import is_local
 from ...net.curve import configured_encryption
-from ..local.handle import ClusterHandle
+from ..handle import ClusterHandle
 from .failed_entries import FailedEntries
 
 GRACE_S = 3.0

@@ -191,7 +191,7 @@ class Thread:
 
 
 class Node:
-    """A node's four actors, connected as in actors/node/wiring.py. It flushes only when it is told to."""
+    """A node's four actors, connected as in actors/node/wiring.py. It flushes only on request."""
 
     def __init__(self, world: World, node: int, directory: Path) -> None:
         self._world = world

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.cluster.local.data_directory import ATTACH_LOCK
+from kvorum.cluster.files.data_directory import ATTACH_LOCK
 from tests.waiting import until
 
 pytest.importorskip("gevent")

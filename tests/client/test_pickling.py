@@ -8,7 +8,7 @@ import pytest
 
 import kvorum
 from kvorum import Codec
-from kvorum.cluster.local.data_directory import ATTACH_LOCK, is_attached
+from kvorum.cluster.files.data_directory import ATTACH_LOCK, is_attached
 from kvorum.jobs import Queue, Scheduler
 from kvorum.kv.clerk.op.values import BYTES
 

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from kvorum.cluster.local.data_directory import ATTACH_LOCK
+from kvorum.cluster.files.data_directory import ATTACH_LOCK
 
 pytestmark = pytest.mark.slow
 

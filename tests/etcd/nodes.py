@@ -11,8 +11,8 @@ from pathlib import Path
 
 import kvorum.actors.node.wiring
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.files.logs import log_path
 from kvorum.cluster.launch.bootstrap import bootstrap_new_nodes
-from kvorum.cluster.local.logs import log_path
 from kvorum.config import NodeAddress, load, local_nodes
 from kvorum.kv.clerk.login import Credentials
 from kvorum.messages.access import operator_secret

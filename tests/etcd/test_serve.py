@@ -15,7 +15,7 @@ import pytest
 from kvorum import Clerk
 from kvorum.cli.kvorum import serve as serve_command
 from kvorum.cli.kvorum.main import main
-from kvorum.cluster.local.data_directory import has_running_node
+from kvorum.cluster.files.data_directory import has_running_node
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.serve.flags import TLS, read_flags
 from kvorum.gateways.etcd.services.errors import INVALID_TOKEN

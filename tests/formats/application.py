@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 import kvorum
 from kvorum import Clerk, op
 from kvorum.backup.create import Backup
-from kvorum.cluster.admin.operations import shut_down
-from kvorum.cluster.local.handle import ClusterHandle, Selector
+from kvorum.cluster.handle import ClusterHandle, Selector
+from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import NodeAddress
 from kvorum.host.members_file import read_members_file, write_members_file
 from kvorum.jobs import Queue, Scheduler

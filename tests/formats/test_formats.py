@@ -12,7 +12,7 @@ import pytest
 import kvorum
 from kvorum.backup.file import BackupReader
 from kvorum.backup.merge import merge_backup
-from kvorum.cluster.local.data_directory import ATTACH_LOCK, has_supervisor
+from kvorum.cluster.files.data_directory import ATTACH_LOCK, has_supervisor
 from kvorum.host.members_file import read_members_file
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.messages import client_codec, codec

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum.cluster.local import handle
-from kvorum.cluster.local.data_directory import has_supervisor
+from kvorum.cluster import handle
+from kvorum.cluster.files.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
 from tests.waiting import until
 

@@ -13,7 +13,7 @@ fcntl.flock(os.open(pid_file, os.O_CREAT | os.O_WRONLY), fcntl.LOCK_EX)
 sys.path[:0] = [str(Path(__file__).parents[3] / place) for place in ("build/editable", "")]
 
 from kvorum.cli.kvorum import main as launcher  # noqa: E402 - needs the path above
-from kvorum.cluster.local import handle  # noqa: E402
+from kvorum.cluster import handle  # noqa: E402
 from tests.cli.kvorum import fake_node  # noqa: E402
 
 handle.LAUNCHER = Path(__file__)

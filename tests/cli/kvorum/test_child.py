@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from kvorum.cluster.local.child import Child, RestartPolicy
+from kvorum.cluster.launch.child import Child, RestartPolicy
 from kvorum.messages.supervisor import ChildState
 from tests.waiting import until
 

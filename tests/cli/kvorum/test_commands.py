@@ -16,7 +16,7 @@ import pytest
 
 from kvorum.cli.clerk import main as command_line
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.data_directory import read_record
+from kvorum.cluster.files.data_directory import read_record
 from tests import ROOT
 from tests.cli.kvorum.sandbox import FAKE, Sandbox, status
 from tests.waiting import DEADLINE_S, until

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.cluster.local.control import decode_response, encode_response
+from kvorum.cluster.control import decode_response, encode_response
 from kvorum.messages.supervisor import ChildState, ProcessReport, SupervisorResponse
 
 RUNNING = ProcessReport(

@@ -9,8 +9,8 @@ import pytest
 import zmq
 
 from kvorum.cli.kvorum import main as launcher
+from kvorum.cluster.handle import ClusterHandle, Selector
 from kvorum.cluster.launch.detach import start_detached
-from kvorum.cluster.local.handle import ClusterHandle, Selector
 from kvorum.cluster.status.members import LocalMonitor
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember

@@ -78,7 +78,7 @@ def test_a_full_disk_is_reported_and_the_same_command_works_later(file, monkeypa
         write_private_file(path, text, mode=mode)
 
     with monkeypatch.context() as patch:
-        patch.setattr("kvorum.cluster.admin.deployment.write_private_file", fail)
+        patch.setattr("kvorum.cluster.deployment.bundle.write_private_file", fail)
         assert main(["init", "--hosts", "a,b,c"]) == 2
     assert f"{file}: No space left on device" in capsys.readouterr().err
     assert main(["init", "--hosts", "a,b,c"]) == 0

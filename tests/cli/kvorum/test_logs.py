@@ -2,7 +2,7 @@
 
 import json
 
-from kvorum.cluster.local.logs import LogTail, merge_tails, rotate_log
+from kvorum.cluster.files.logs import LogTail, merge_tails, rotate_log
 from kvorum.host.logging import EventLog
 
 

@@ -13,7 +13,7 @@ import pytest
 from kvorum import Clerk, Cluster, PermissionDenied, op
 from kvorum.cli.files import atomic_output
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 
 
 def kvorum(cluster, *words: str, typed: tuple[str, ...] = ()) -> str:

@@ -14,7 +14,7 @@ from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupReader, BackupWriter, Entry
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.backup.command import interrupt_restore, run

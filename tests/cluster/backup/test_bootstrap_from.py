@@ -10,8 +10,8 @@ import kvorum
 from kvorum import Clerk, PermissionDenied, Unavailable, op
 from kvorum.cli.kvorum.main import main
 from kvorum.client import Target
-from kvorum.cluster.local.data_directory import has_supervisor
-from kvorum.cluster.local.handle import OperationError
+from kvorum.cluster.files.data_directory import has_supervisor
+from kvorum.cluster.handle import OperationError
 from kvorum.net.keys import FILE, KeySource, read_key
 from tests import ROOT
 from tests.cluster.backup.command import run

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum import Clerk, PermissionDenied
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.kv.clerk.op.admin import backup_record, record_backup
 from tests.cluster.backup.command import run
 from tests.needs import needs_prlimit

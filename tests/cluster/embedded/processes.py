@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.local.data_directory import read_record
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.files.data_directory import read_record
+from kvorum.cluster.handle import LAUNCHER
 from tests.needs import HAS_PROC
 
 

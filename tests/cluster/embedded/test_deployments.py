@@ -14,15 +14,15 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import attachment, startup
-from kvorum.cluster.local.data_directory import (
+from kvorum.cluster.files.data_directory import (
     ATTACH_LOCK,
     SOCKET,
     UNINSTALLED_MARKER,
     has_supervisor,
     read_record,
 )
+from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.platforms import command_line
 from tests import ROOT, smalldisk

@@ -7,10 +7,10 @@ import pytest
 
 import kvorum
 from kvorum import op
-from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import startup
 from kvorum.cluster.embedded.steward import LINGER_S
-from kvorum.cluster.local.data_directory import has_running_node, has_supervisor
+from kvorum.cluster.files.data_directory import has_running_node, has_supervisor
+from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG
 from kvorum.jobs import Queue
 from kvorum.kv.state.machine import EXPIRED_KEYS_MAX

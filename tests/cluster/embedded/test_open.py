@@ -20,17 +20,17 @@ import pytest
 
 import kvorum
 from kvorum.client.target import operator_target
-from kvorum.cluster.admin.operations import shut_down
 from kvorum.cluster.embedded import joining, startup
-from kvorum.cluster.launch.detach import start_daemon
-from kvorum.cluster.local.data_directory import (
+from kvorum.cluster.files.data_directory import (
     ATTACH_LOCK,
     LOCK,
     has_running_node,
     has_supervisor,
     is_attached,
 )
-from kvorum.cluster.local.logs import last_reason
+from kvorum.cluster.files.logs import last_reason
+from kvorum.cluster.launch.detach import start_daemon
+from kvorum.cluster.operations.processes import shut_down
 from tests.cluster.embedded.processes import run, supervisor_pid, tcp_sockets
 from tests.ports import reserve_base_port
 from tests.waiting import until
@@ -39,7 +39,7 @@ OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
 
 APP = """
 import os, pathlib, kvorum
-from kvorum.cluster.local.data_directory import has_supervisor, wait_until
+from kvorum.cluster.files.data_directory import has_supervisor, wait_until
 data = pathlib.Path("data")
 if os.path.exists("reloading"):  # an import that takes until the old workers have stopped the node
     assert wait_until(lambda: os.path.exists("stopped") or not has_supervisor(data), 60)
@@ -410,7 +410,7 @@ def test_an_exit_stops_neither_kvorum_up_nor_a_node_with_an_address(data):
 def test_a_daemon_that_has_closed_its_descriptors_attaches_again(data):
     program = """if True:
         import kvorum, os, pathlib, sys
-        from kvorum.cluster.local.data_directory import is_attached, wait_until
+        from kvorum.cluster.files.data_directory import is_attached, wait_until
         data = pathlib.Path(sys.argv[1])
         db = kvorum.open(data, timeout=60)
         parent = os.getpid()

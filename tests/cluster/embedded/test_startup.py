@@ -7,10 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 import kvorum
-from kvorum.cluster.admin.rotation import advance_unchecked
 from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.embedded.attachment import Attachment
-from kvorum.cluster.local.data_directory import is_same_file
+from kvorum.cluster.files.data_directory import is_same_file
+from kvorum.cluster.operations.rotation import advance_unchecked
 from kvorum.host.markers.first_start import end_first_start, mark_first_start
 from kvorum.net.keys import export_key, make_key, read_key
 from tests.ports import reserve_base_port

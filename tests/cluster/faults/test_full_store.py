@@ -17,8 +17,8 @@ from kvorum import Clerk, Compacted, DiskFull, OutcomeUnknown, op
 from kvorum.backup.create import Backup
 from kvorum.backup.cut import retaining
 from kvorum.backup.file import BackupError, BackupReader
-from kvorum.cluster.local.data_directory import has_supervisor
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.files.data_directory import has_supervisor
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.jobs import Queue
 from tests.smalldisk import mounted
 from tests.waiting import until

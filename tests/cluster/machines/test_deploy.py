@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from tests import ROOT
 from tests.waiting import until
 

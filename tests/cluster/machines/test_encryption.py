@@ -13,7 +13,7 @@ from typing import Self
 
 import pytest
 
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.gateways.web.security import page_token
 from kvorum.net.keys import read_key
 

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, Compacted, MembershipRejected, PermissionDenied, op
-from kvorum.cluster.admin import changes
+from kvorum.cluster.operations import members
 from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
@@ -159,7 +159,7 @@ def test_a_rebuild_that_outlasts_its_reservation_does_not_wipe_the_node(deployme
     deployment.wait_for_voters(3)
 
     with monkeypatch.context() as patch:
-        patch.setattr(changes, "OUTAGE_MS", 0)
+        patch.setattr(members, "OUTAGE_MS", 0)
         assert "stopped but not wiped" in deployment.run("member", "rebuild", "node2", code=2)
     assert not (deployment.directory / "data/node2.damaged").exists()
 

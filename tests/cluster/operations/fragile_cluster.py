@@ -14,7 +14,7 @@ import yaml
 
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.handle import Selector
+from kvorum.cluster.handle import Selector
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.etcd.certificates import server_pem
 from tests.ports import reserve_base_port

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvorum import Clerk
-from kvorum.cluster.local.data_directory import has_running_node, read_record
+from kvorum.cluster.files.data_directory import has_running_node, read_record
 from kvorum.net.addresses import is_free
 from kvorum.storage.lmdb_env import BLOCK_BYTES, RESERVE, RESERVE_BYTES
 from tests import ROOT

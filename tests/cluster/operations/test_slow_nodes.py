@@ -21,7 +21,7 @@ from kvorum import Clerk, KvorumError, op
 from kvorum.client import Target
 from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
-from kvorum.cluster.local.handle import ClusterHandle, Selector
+from kvorum.cluster.handle import ClusterHandle, Selector
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.needs import needs_proc
 from tests.waiting import pause, until

@@ -11,7 +11,7 @@ from uuid import uuid4
 import pytest
 
 from kvorum.cli.kvorum import main as launcher
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.cluster.testing import Cluster
 from kvorum.host.logging import EventLog
 from kvorum.net.keys import make_key

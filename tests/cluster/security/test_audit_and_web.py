@@ -21,7 +21,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client import Credentials
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.auth import add_user
-from kvorum.cluster.local.handle import LAUNCHER
+from kvorum.cluster.handle import LAUNCHER
 from kvorum.gateways.etcd.services.passwords import etcd_hash
 from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret

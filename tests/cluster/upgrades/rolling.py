@@ -15,7 +15,7 @@ newer.become_newer()
 
 from kvorum import AsyncClerk, OutcomeUnknown, WrongVersion, op  # noqa: E402
 from kvorum.cli.kvorum.main import main  # noqa: E402
-from kvorum.cluster.local.child import Child  # noqa: E402
+from kvorum.cluster.launch.child import Child  # noqa: E402
 from kvorum.kv.commands.command import Key  # noqa: E402
 from kvorum.kv.region.feature_level import REPORT_TTL_MS  # noqa: E402
 from kvorum.torture.faults import FAULTS, FaultKind, Nemesis, _make_leader  # noqa: E402

@@ -28,8 +28,8 @@ import yaml
 from kvorum.cli.commands import run
 from kvorum.cli.kvorum.serve import serve, serve_member
 from kvorum.client.admin.status import StatusPoller, latest_members
+from kvorum.cluster.handle import OperationError
 from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_node
-from kvorum.cluster.local.handle import OperationError
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load
 from kvorum.gateways.etcd.serve.member import Options
 from kvorum.gateways.etcd.version import SERVER_VERSION

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from kvorum import AsyncClerk
-from kvorum.cluster.admin.rotation import advance_unchecked, has_key
+from kvorum.cluster.operations.rotation import advance_unchecked, has_key
 from kvorum.gateways.etcd.kv import service
 from kvorum.gateways.etcd.protobuf import authpb_pb2
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb

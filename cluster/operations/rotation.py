@@ -18,9 +18,9 @@ from ...client.target import operator_target
 from ...config import ConfigError, NodeAddress
 from ...messages.client import ListedMember, Status
 from ...net.keys import FILE, ClusterKey, Stage, client_port_keys, read_key, replace_key
-from ..local.handle import ClusterHandle
+from ..deployment import bundle
+from ..handle import ClusterHandle
 from ..status.members import GRACE_S, LocalMonitor
-from . import deployment
 
 FOLLOW_S = 5.0
 """How long a running node gets to notice a new cluster.key. It normally takes a second."""
@@ -104,8 +104,8 @@ def review(cluster: ClusterHandle, key: ClusterKey) -> Review:
 def install(cluster: ClusterHandle, key: ClusterKey) -> None:
     """Replace cluster.key, and give this directory's nodes time to follow. It is idempotent."""
     replace_key(cluster.data, key)
-    if deployment.is_deployment(cluster.data):
-        deployment.update_keys(cluster.data)
+    if bundle.is_deployment(cluster.data):
+        bundle.update_keys(cluster.data)
     if local := {node.name for node in cluster.config.nodes if (cluster.data / node.name).exists()}:
         poll_nodes(cluster, key, local)
 

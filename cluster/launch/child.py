@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ...messages.supervisor import SERVING_STATES, ChildState
 from ...platforms import child_options
-from .logs import last_reason
+from ..files.logs import last_reason
 
 REFUSED_CODE = 2
 """The exit code of a node that needs an operator's help, for example because its port is in use."""
@@ -246,7 +246,7 @@ class Child:
             with self._log.open("ab") if self._log else nullcontext() as log:
                 self._process = subprocess.Popen(  # noqa: S603 - our own command
                     self._command,
-                    stdin=subprocess.PIPE,  # cluster/local/parent.py reads it
+                    stdin=subprocess.PIPE,  # cluster/launch/parent.py reads it
                     stdout=log,
                     stderr=log,
                     **child_options(),

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from ...config import (
+from ..config import (
     EMBEDDED_CONFIG,
     PREFIX,
     Config,
@@ -18,16 +18,21 @@ from ...config import (
     load,
     setting_variables,
 )
-from ...host.markers.first_start import mark_first_start
-from ...host.members_file import KnownMembers, read_known_members
-from ...messages.supervisor import Processes, wait_until
-from ...net.addresses import is_local
-from ...net.keys import FILE as KEY_FILE
-from ...net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
-from ...platforms import pid_namespace
-from ...storage.identity import node_directories
+from ..host.markers.first_start import mark_first_start
+from ..host.members_file import KnownMembers, read_known_members
+from ..messages.supervisor import Processes, wait_until
+from ..net.addresses import is_local
+from ..net.keys import FILE as KEY_FILE
+from ..net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
+from ..platforms import pid_namespace
+from ..storage.identity import node_directories
 from .control import send_request
-from .data_directory import LauncherRecord, check_recovery_finished, has_supervisor, read_record
+from .files.data_directory import (
+    LauncherRecord,
+    check_recovery_finished,
+    has_supervisor,
+    read_record,
+)
 
 LAUNCHER = Path(__file__).parents[2] / "launcher.py"
 """The script that supervisors, nodes and gateways are started with."""

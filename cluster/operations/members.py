@@ -36,13 +36,13 @@ from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
 from ...platforms import make_directory, sync_directory
-from ..local.data_directory import has_running_node, has_supervisor
-from ..local.deletion import check_cluster, is_node_directory
-from ..local.handle import ClusterHandle, OperationError
+from ..files.data_directory import has_running_node, has_supervisor
+from ..files.deletion import check_cluster, is_node_directory
+from ..handle import ClusterHandle, OperationError
+from ..status import safety
 from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
-from . import safety
-from .operations import apply_action
+from .processes import apply_action
 
 TRANSFER_TIMEOUT_S = 5.0
 REMOVAL_TIMEOUT_S = 60.0

@@ -6,10 +6,10 @@ from pathlib import Path
 from ...config import ConfigError
 from ...net.keys import read_cluster_id
 from ...storage.identity import node_directories
-from ..local import deletion
-from ..local.data_directory import read_record
-from ..local.handle import ClusterHandle
-from .deployment import is_deployment
+from ..deployment.bundle import is_deployment
+from ..files import deletion
+from ..files.data_directory import read_record
+from ..handle import ClusterHandle
 
 
 def wipe_cluster(

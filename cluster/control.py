@@ -10,12 +10,12 @@ from pathlib import Path
 import msgspec
 import zmq
 
-from ...actors.loop import send
-from ...messages.supervisor import SupervisorResponse
-from ...net.local import SocketFile
-from ...net.sockets import Context, local_dealer, local_router
-from ...platforms import short_path
-from .data_directory import SOCKET, has_supervisor
+from ..actors.loop import send
+from ..messages.supervisor import SupervisorResponse
+from ..net.local import SocketFile
+from ..net.sockets import Context, local_dealer, local_router
+from ..platforms import short_path
+from .files.data_directory import SOCKET, has_supervisor
 
 REQUESTS_PER_TURN_MAX = 64
 LIVENESS_CHECK_MS = 100

@@ -1,0 +1,1 @@
+"""Generates the files that install a cluster on other hosts, for `kvorum init`."""
