@@ -1,5 +1,5 @@
 # Requires only make and Python 3.11 or newer with its venv module.
-# venv.sh searches for an interpreter, unless PYTHON names one.
+# tools/venv.sh searches for an interpreter, unless PYTHON names one.
 export PYTHON
 WORKERS ?= auto
 SEEDS ?= 300
@@ -14,7 +14,7 @@ TOOLS := .venv/.tools
 TOOZ := build/compat/tooz
 # Without Go, the gateway is compared only with the installed etcd, which may be older than 3.7.
 REFERENCE := $(if $(shell command -v go),etcd-reference)
-INSTALL := sh venv.sh install
+INSTALL := sh tools/venv.sh install
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 SERIAL_TESTS := $(BIN)/python -m pytest --tier=serial
 
@@ -44,7 +44,7 @@ env: $(TOOLS)
 
 # This always runs, but it replaces the file only if another interpreter is chosen.
 $(VENV): always
-	@sh venv.sh create
+	@sh tools/venv.sh create
 
 # Separate steps, so that `make up`, `make test` and `make bench` wait only for what they need.
 $(NODES): $(VENV) pyproject.toml
@@ -70,7 +70,7 @@ test: $(TESTERS)
 	@$(PYTEST)
 
 test-without-linux: $(TESTERS)
-	@$(BIN)/python -m tests.without_linux $(PYTEST)
+	@$(BIN)/python -m tests.support.without_linux $(PYTEST)
 
 bench: $(CHARTS)
 	@$(BIN)/python -m kvorum.bench.quick
@@ -80,9 +80,9 @@ sim: $(NODES)
 
 # The blocking client comes first, because the list of the API imports it.
 generate: env
-	@$(BIN)/python -m tests.unasync
-	@$(BIN)/python -m tests.client.surface
-	@$(BIN)/python -m tests.tour
+	@$(BIN)/python -m tools.unasync
+	@$(BIN)/python -m tools.surface
+	@$(BIN)/python -m tools.tour
 
 lint: env
 	@$(BIN)/ruff format --check .

@@ -1,4 +1,4 @@
-"""The version of this build, which hatch_build.py writes into a file beside this one."""
+"""The version of this build, which tools/hatch_build.py writes into a file beside this one."""
 
 from pathlib import Path
 

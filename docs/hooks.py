@@ -28,7 +28,7 @@ MERMAID = "assets/javascripts/mermaid.js"
 API_SOURCES = (
     "__init__.py",
     "config",
-    "platforms/__init__.py",
+    "platforms",
     "client",
     "cluster",
     "kv",

@@ -30,7 +30,7 @@ from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
 from kvorum.platforms import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
-from tests.workers import worker_count  # noqa: E402
+from tests.support.workers import worker_count  # noqa: E402
 
 # The processes that tests start import `kvorum` and `tests` from this checkout.
 search_path = [str(ROOT / "build/editable"), str(ROOT), os.environ.get("PYTHONPATH")]
@@ -94,7 +94,7 @@ def _forbid_default_ports() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(zmq.Socket, "connect", guarded_connect)
         yield
-    assert not attempts, "the test connected to a default port: use tests/ports.py"
+    assert not attempts, "the test connected to a default port: use tests/support/ports.py"
 
 
 @pytest.fixture

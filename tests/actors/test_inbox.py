@@ -18,8 +18,8 @@ from kvorum.host.logging import EventLog
 from kvorum.net.local import short_name
 from kvorum.net.sockets import CLIENT_DOMAIN, FIRST_THREAD, IO_THREADS, PEER_DOMAIN, SECOND_THREAD
 from tests.cluster.harness.flooder import GREETING, READY, encode_frame
-from tests.needs import needs_socket_counters
-from tests.waiting import DEADLINE_S
+from tests.support.needs import needs_socket_counters
+from tests.support.waiting import DEADLINE_S
 
 FRAME_BYTES_MAX = 1_000
 

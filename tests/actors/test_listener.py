@@ -10,7 +10,7 @@ from kvorum.actors.connections.listener import GROWTH_BYTES_MAX, Listener
 from kvorum.actors.connections.zap import ZapActor
 from kvorum.host.logging import EventLog
 from kvorum.net.sockets import CLIENT_DOMAIN
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 RESEND_MS = 50
 

@@ -14,7 +14,7 @@ from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
 from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
 from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
 APPEND = AppendEntries(0, 1, 2, 3, 0, 0, 0, ())

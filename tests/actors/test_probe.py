@@ -8,7 +8,7 @@ from kvorum.actors.connections.probe import ClusterProbe
 from kvorum.messages.client import ListedMember, MemberList, MembersRequest, Status
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.net.curve import WITHOUT_KEY
-from tests.waiting import until
+from tests.support.waiting import until
 
 NODES = {"behind": ("ours", 5), "latest": ("ours", 9), "foreign": ("theirs", 99)}
 """The cluster ID and applied index of each fake node."""

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.actors.node import resources
 from kvorum.actors.node.resources import measure
-from tests.needs import HAS_PROC
+from tests.support.needs import HAS_PROC
 
 
 @pytest.fixture

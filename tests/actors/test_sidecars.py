@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.actors.node.sidecars import Gateway, run_sidecars
 from kvorum.host.logging import EventLog
-from tests.waiting import until
+from tests.support.waiting import until
 
 HOST = "127.0.0.1"
 

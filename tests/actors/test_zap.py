@@ -13,7 +13,7 @@ from kvorum.actors.loop import send
 from kvorum.actors.node.resources import DESCRIPTORS_RESERVED
 from kvorum.host.logging import EventLog
 from kvorum.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
-from tests.waiting import until
+from tests.support.waiting import until
 
 PUBLIC_KEY = z85.decode(zmq.curve_keypair()[0])
 

@@ -11,8 +11,8 @@ import pytest
 
 import kvorum
 from kvorum import AsyncClerk, Clerk, op
-from tests import ROOT, unasync
-from tests.client import surface
+from tests import ROOT
+from tools import surface, unasync
 
 TWINS = ["Admin", "Clerk", "Pipeline", "Transaction"]
 

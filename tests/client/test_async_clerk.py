@@ -13,7 +13,7 @@ from kvorum.actors.clerk.aio import Batcher
 from kvorum.actors.clerk.connections import Connections
 from kvorum.kv.clerk.op import Consistency, Item, TxnResult
 from tests.client.conftest import async_runner_of, results_kept, run_in_fork
-from tests.waiting import until
+from tests.support.waiting import until
 
 NO_SERVER = "127.0.0.1:1"
 LEVELS: tuple[Consistency, ...] = ("linearizable", "stale")

@@ -34,7 +34,7 @@ from kvorum import (
 from kvorum.kv.clerk.op import Item
 from kvorum.kv.commands.noop import Noop
 from tests.client.conftest import actor_of, results_kept, run_in_fork
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 NO_SERVER = ["127.0.0.1:1"]
 

@@ -15,7 +15,7 @@ from kvorum.kv.commands.command import Key
 from kvorum.kv.commands.get import Get
 from kvorum.messages.client import LINEARIZABLE
 from kvorum.messages.errors import ErrorCode
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 NO_SERVER = "127.0.0.1:1"
 CLERKS = 1_100

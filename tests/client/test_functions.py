@@ -7,7 +7,7 @@ import pytest
 
 from kvorum import Codec, NoSuchSpace, op
 from kvorum.jobs import AsyncQueue, Queue
-from tests.waiting import until
+from tests.support.waiting import until
 
 JOBS = ["done", "fail", "requeue"]
 

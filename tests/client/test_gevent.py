@@ -11,7 +11,7 @@ import pytest
 
 import kvorum
 from kvorum.cluster.files.data_directory import ATTACH_LOCK
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytest.importorskip("gevent")
 pytestmark = pytest.mark.exhaustive

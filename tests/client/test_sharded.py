@@ -15,7 +15,7 @@ from kvorum import (
     op,
 )
 from kvorum.client.admin import region_admin
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import Codec
-from tests.ports import reserve_base_port
-from tests.waiting import DEADLINE_S, until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import DEADLINE_S, until
 
 EXIT_HANDLER = """
 import atexit

@@ -25,7 +25,7 @@ from kvorum import (
 from kvorum.client.errors import EXCEPTIONS
 from kvorum.sim.nodes.rejections import REJECTED
 from tests.client.conftest import operator_clerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ import pytest
 from kvorum import Cluster, ClusterFailed
 from kvorum.cluster import testing
 from kvorum.platforms import command_line
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

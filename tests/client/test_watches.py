@@ -16,7 +16,7 @@ from kvorum.client.watch import THREAD_NAME
 from kvorum.kv.clerk.outcomes import NEVER
 from kvorum.kv.clerk.stream import CREDIT_BYTES
 from tests.client.conftest import run_in_fork
-from tests.waiting import until
+from tests.support.waiting import until
 
 DEADLINE_S = 30.0
 

@@ -43,7 +43,7 @@ from kvorum.bench.support.processes import (
 from kvorum.bench.support.systems.etcd import Etcd
 from kvorum.bench.support.systems.gateway import EtcdGateway
 from kvorum.cluster.testing import reserve_ports
-from tests.waiting import pause
+from tests.support.waiting import pause
 
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WRITERS = 16

@@ -19,7 +19,7 @@ from kvorum.messages.access import operator_secret
 from kvorum.net.keys import make_key
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 assert kvorum.actors.node.wiring, "imported once here, so that forked nodes start quickly"
 

@@ -11,8 +11,8 @@ from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.services.errors import USER_EMPTY
 from tests import ROOT
 from tests.etcd.differential.client import EtcdConnection
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 REFERENCE = ROOT / "build" / "reference"
 """Where `make etcd-reference` puts etcd 3.7, etcdctl and etcdutl."""

@@ -8,8 +8,8 @@ import pytest
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from tests.etcd.compat import adapter
 from tests.etcd.differential.client import EtcdConnection
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

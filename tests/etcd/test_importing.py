@@ -35,8 +35,8 @@ from kvorum.kv.clerk.op.values import TTL_S_MAX
 from kvorum.messages import access
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.servers import REFERENCE, is_up, needs_reference, running_etcd
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

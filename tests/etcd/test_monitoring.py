@@ -11,7 +11,7 @@ import pytest
 from kvorum import Cluster
 from tests.cluster.harness.cluster import Ports
 from tests.etcd.gateway.process import call
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.exhaustive,

@@ -23,7 +23,7 @@ from tests.cluster.embedded.processes import tcp_sockets
 from tests.etcd.certificates import certificate, crl
 from tests.etcd.differential.client import EtcdConnection
 from tests.etcd.gateway.process import COMMAND, call, free_port
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

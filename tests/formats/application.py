@@ -13,7 +13,7 @@ from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import NodeAddress
 from kvorum.host.members_file import read_members_file, write_members_file
 from kvorum.jobs import Queue, Scheduler
-from tests.waiting import until
+from tests.support.waiting import until
 
 SPACES = "", "sharded"
 DAY_S, CENTURY_S = 86_400, 36_500 * 86_400

@@ -28,7 +28,7 @@ from tests.formats import application
 from tests.formats.contents import contents_of, opened_node
 from tests.formats.records import CODECS, describe, restricted
 from tests.storage.fakes import IDENTITY, pairs
-from tests.waiting import until
+from tests.support.waiting import until
 
 LEVELS = [Path(__file__).with_name(f"level{level}") for level in range(1, FEATURE_LEVEL + 1)]
 

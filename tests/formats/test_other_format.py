@@ -12,7 +12,7 @@ from kvorum.net.keys import make_key, read_key
 from kvorum.storage.directory import open_node
 from kvorum.storage.identity import FORMAT, Identity
 from tests.cluster.embedded.processes import run
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 ADVICE = "back it up with the previous version"
 

@@ -16,7 +16,7 @@ from kvorum.kv.commands.regions import MovePeer
 from tests.gateways.browser import BrowserCluster, chromium, needs_chromium
 from tests.gateways.prometheus import REGION_NAMES
 from tests.gateways.web.page import Page
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, needs_chromium]
 

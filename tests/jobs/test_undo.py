@@ -10,7 +10,7 @@ import pytest
 from kvorum import Clerk, Item, op
 from kvorum.jobs import Queue, Scheduler
 from kvorum.jobs.queue import surveys
-from tests.waiting import DEADLINE_S, pause, stays, until
+from tests.support.waiting import DEADLINE_S, pause, stays, until
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from kvorum import Cluster, op
 from kvorum.cluster.doctor.jobs import SEARCH_S, check_jobs
 from kvorum.jobs import Queue, Scheduler, common
 from kvorum.jobs.queue import claims
-from tests.waiting import until
+from tests.support.waiting import until
 
 YEAR_MS = 365 * 86_400_000
 

@@ -12,7 +12,7 @@ from kvorum.raft import core
 from kvorum.raft.election import campaign
 from kvorum.raft.replication import LogRegressionError
 from kvorum.raft.state.record import Raft, RaftConfig
-from tests.network import Server
+from tests.support.network import Server
 
 EVENTS = 400
 MEMBERSHIPS = (

@@ -6,7 +6,7 @@ import kvorum
 from kvorum.messages.gateway_health import GatewayHealth, GatewayState
 from kvorum.messages.health import NOT_REPORTED, health_of
 from kvorum.version import __version__
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 
 def test_a_missing_counter_differs_from_zero():

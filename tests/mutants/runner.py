@@ -14,13 +14,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from tests import ROOT, preloaded
+from tests import ROOT
 from tests.mutants.mutant import SIMULATION, Mutant, apply_mutant, mutate
+from tests.support import preloaded
 
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
     *("actors", "client", "host", "net"),
-    *("__init__.py", "config", "platforms/__init__.py", "pyproject.toml", "version.py"),
+    *("__init__.py", "config", "platforms", "pyproject.toml", "version.py"),
 )
 IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
 
@@ -117,7 +118,7 @@ def _other_catcher(original: Path, tree: Path, seeds: int) -> str | None:
 
 
 class PreloadedPytest(threading.local):
-    """One pytest fork server (tests/preloaded.py) per thread. It exits with this process."""
+    """One pytest fork server (`preloaded`) per thread. It exits with this process."""
 
     def __init__(self) -> None:
         command = [sys.executable, "-P", preloaded.__file__]

@@ -21,7 +21,7 @@ from kvorum.messages.peer import (
 from kvorum.raft.core import propose
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Role
-from tests.network import Server, commands
+from tests.support.network import Server, commands
 
 
 def test_follower_adopts_a_higher_term():

@@ -15,7 +15,7 @@ from kvorum.messages.peer import (
 from kvorum.raft import core, roles
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Role
-from tests.network import PAPER, Server, trio
+from tests.support.network import PAPER, Server, trio
 
 
 def test_server_starts_as_a_follower():

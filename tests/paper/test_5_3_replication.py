@@ -7,7 +7,7 @@ import pytest
 from kvorum.messages.peer import AppendEntries, AppendEntriesReply, Heartbeat, HeartbeatReply
 from kvorum.raft.core import applied, propose
 from kvorum.raft.replication import LogRegressionError
-from tests.network import PAPER, Network, Server, commands, trio
+from tests.support.network import PAPER, Network, Server, commands, trio
 
 FIGURE_7_LEADER = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
 FIGURE_7_FOLLOWERS = {

@@ -6,7 +6,7 @@ from kvorum.messages.peer import RequestVote, RequestVoteReply
 from kvorum.raft.core import propose
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Role
-from tests.network import PAPER, Network, Server
+from tests.support.network import PAPER, Network, Server
 
 
 @pytest.mark.parametrize("log", [(1,), (1, 2), (1, 1, 4)])

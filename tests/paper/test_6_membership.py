@@ -13,7 +13,7 @@ from kvorum.messages.peer import (
 from kvorum.raft.core import Action, Change, propose, propose_membership
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server, commands, membership_entry, trio
+from tests.support.network import PAPER, Network, Server, commands, membership_entry, trio
 
 FOUR = Membership(voters=(1, 2, 3, 4))
 

@@ -12,7 +12,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.core import propose, state_saved, step
 from kvorum.raft.state.record import Refusal
-from tests.network import PAPER, Server, commands, trio
+from tests.support.network import PAPER, Server, commands, trio
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0)
 """Settings that compact the whole log up to each saved state."""

@@ -5,7 +5,7 @@ import pytest
 from kvorum.messages.peer import AppendEntries, Heartbeat, ReadIndex, ReadIndexReply
 from kvorum.raft.core import propose, read
 from kvorum.raft.state.record import ReadState, Refusal, Role
-from tests.network import PAPER, Server, trio
+from tests.support.network import PAPER, Server, trio
 
 
 def test_read_waits_for_the_terms_first_commit():

@@ -11,7 +11,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.core import propose
 from kvorum.raft.state.record import Role
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.core import Action, Change, propose, propose_membership, read, transfer_leader
 from kvorum.raft.state.record import RaftConfig, Refusal, Role
-from tests.network import PAPER, Server, trio
+from tests.support.network import PAPER, Server, trio
 
 
 def test_leader_transfers_leadership_within_a_round_trip():

@@ -14,7 +14,7 @@ from kvorum.messages.peer import (
 from kvorum.raft.core import Action, Change, propose, propose_membership, read
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Refusal, Role
-from tests.network import Network, Server
+from tests.support.network import Network, Server
 
 JOINT = Membership(voters=(1, 4, 5), outgoing=(1, 2, 3), removed=(2, 3))
 NEW = Membership(voters=(1, 4, 5), removed=(2, 3))

@@ -13,7 +13,7 @@ from kvorum.raft.core import (
 )
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import RaftConfig, ReadState, Refusal, Role
-from tests.network import Server
+from tests.support.network import Server
 
 LEASES = RaftConfig(lease_reads=True)
 

@@ -6,7 +6,7 @@ from kvorum.messages.peer import AppendEntries, PreVote, PreVoteReply, RequestVo
 from kvorum.raft.core import forget_leader
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import RaftConfig, Role
-from tests.network import Network, Server, trio
+from tests.support.network import Network, Server, trio
 
 CONFIG = RaftConfig()
 

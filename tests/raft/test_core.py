@@ -24,7 +24,7 @@ from kvorum.raft.core import Action, Change
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import PersistentState, ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 TRIO = Membership((1, 2, 3))
 SNAPSHOT = Snapshot(4, 2, TRIO)

@@ -14,7 +14,7 @@ from kvorum.messages.peer import (
 )
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import RaftConfig, Role
-from tests.network import PAPER, Network, Server, membership_entry
+from tests.support.network import PAPER, Network, Server, membership_entry
 
 DEFAULTS = RaftConfig()
 

@@ -7,7 +7,7 @@ from kvorum.raft import core
 from kvorum.raft.invariants import check
 from kvorum.raft.state.progress import Progress
 from kvorum.raft.state.record import Raft, ReadRound, Role
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 
 @pytest.mark.parametrize(

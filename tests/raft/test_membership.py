@@ -18,7 +18,7 @@ from kvorum.raft.core import Action, Change
 from kvorum.raft.membership import after_joint, apply_changes, memberships_in
 from kvorum.raft.state.quorum import majority
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server, commands, membership_entry
+from tests.support.network import PAPER, Network, Server, commands, membership_entry
 
 TRIO = Membership((1, 2, 3))
 change_lists = st.lists(st.builds(Change, st.sampled_from(Action), st.integers(1, 6)), max_size=5)

@@ -6,7 +6,7 @@ from kvorum.messages.peer import Heartbeat, HeartbeatReply, ReadIndex, ReadIndex
 from kvorum.raft import core
 from kvorum.raft.reads import has_lease
 from kvorum.raft.state.record import RaftConfig, ReadState, Refusal
-from tests.network import PAPER, Network, Server
+from tests.support.network import PAPER, Network, Server
 
 LEASES = RaftConfig(lease_reads=True)
 

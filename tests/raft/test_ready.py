@@ -16,7 +16,7 @@ from kvorum.raft import core
 from kvorum.raft.election import campaign
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.record import CommittedEntries, Ready, Role, SoftState
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 NOTHING = Ready(None, (), None, (), (), None, ())
 SNAPSHOT = Snapshot(5, 1, Membership((1, 2, 3)))

@@ -17,7 +17,7 @@ from kvorum.raft.replication import PROBE_BYTES_MAX
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import ProgressState
 from kvorum.raft.state.record import RaftConfig
-from tests.network import PAPER, Network, Server, commands, trio
+from tests.support.network import PAPER, Network, Server, commands, trio
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0)
 

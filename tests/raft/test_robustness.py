@@ -17,7 +17,7 @@ from kvorum.raft import core
 from kvorum.raft.core import Action, Change, propose, propose_membership
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
 from tests.messages.bogus import FAKE_MEMBERSHIP, bogus_message
-from tests.network import PAPER, Network, Server
+from tests.support.network import PAPER, Network, Server
 
 EVENTS = 2_000
 HEAL_TICKS = 200

@@ -6,7 +6,7 @@ from kvorum.messages.peer import NOBODY, Heartbeat, RequestVoteReply
 from kvorum.raft import core, roles
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Raft, RaftConfig, Role
-from tests.network import PAPER, Server
+from tests.support.network import PAPER, Server
 
 BECOME = {
     Role.FOLLOWER: lambda raft: roles.become_follower(raft, raft.current_term, NOBODY),

@@ -18,7 +18,7 @@ from kvorum.raft import core
 from kvorum.raft.state.log import ENTRY_OVERHEAD_BYTES
 from kvorum.raft.state.progress import OutgoingSnapshot
 from kvorum.raft.state.record import RaftConfig
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 SHORT_LOG = PAPER._replace(log_trailing_entries=0, log_behind_bytes_max=0, snapshot_retry_ticks=5)
 

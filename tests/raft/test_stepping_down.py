@@ -15,7 +15,7 @@ from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.election import campaign
 from kvorum.raft.state.record import Delays, RaftConfig, Refusal, Role
-from tests.network import PAPER, Network, Server, membership_entry
+from tests.support.network import PAPER, Network, Server, membership_entry
 
 DEFAULTS = RaftConfig()
 LEASES = RaftConfig(lease_reads=True)

@@ -6,7 +6,7 @@ from kvorum.messages.peer import NOBODY, Heartbeat, RequestVote, TimeoutNow, Tra
 from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.state.record import ProposedAt, RaftConfig, Refusal, Role
-from tests.network import PAPER, Server, trio
+from tests.support.network import PAPER, Server, trio
 
 
 def test_up_to_date_transferee_gets_timeout_now_immediately():

@@ -6,7 +6,7 @@ from kvorum.messages.peer import AppendEntries, Heartbeat, Membership, ReadIndex
 from kvorum.raft.core import propose
 from kvorum.raft.state.record import RaftConfig, ReadRound
 from kvorum.raftstore.delayed_sends import DelayedSends
-from tests.network import PAPER, Server, commands
+from tests.support.network import PAPER, Server, commands
 
 FIVE = (1, 2, 3, 4, 5)
 

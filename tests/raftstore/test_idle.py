@@ -6,7 +6,7 @@ from kvorum.messages.peer import Heartbeat, ReadIndex, ReadIndexReply
 from kvorum.raft import core, snapshot
 from kvorum.raft.state.record import RaftConfig, Role
 from kvorum.raftstore.store import idle_ticks
-from tests.network import PAPER, Server
+from tests.support.network import PAPER, Server
 
 QUORUM = PAPER._replace(check_quorum=True)
 

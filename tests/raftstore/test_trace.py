@@ -22,7 +22,7 @@ from kvorum.raft import core
 from kvorum.raft.core import Action, Change
 from kvorum.raft.state.record import Role
 from kvorum.raftstore.trace import WATCHED_TICKS, MemberTimes, MessageTrace
-from tests.network import PAPER, Network, Server
+from tests.support.network import PAPER, Network, Server
 
 ALL = 1  # the sampling rate that records every append and read round
 LEADER = 3

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk, Cluster
-from tests.eager import eager_tasks
+from tests.support.eager import eager_tasks
 
 
 class Program:

@@ -8,7 +8,7 @@ import pytest
 from kvorum import ClerkClosed, Cluster, UsageError, op
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.clients import fails
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def test_cache_follows_changes_under_its_prefix(clerk):

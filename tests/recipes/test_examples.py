@@ -17,7 +17,7 @@ import pytest
 from kvorum import Cluster, op
 from kvorum.jobs import Queue
 from tests import ROOT
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -28,7 +28,7 @@ from kvorum.jobs import AsyncQueue, Queue
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.platforms import continuous_time
 from tests.client.faults.harness import Fault, Trial
-from tests.waiting import async_until, until
+from tests.support.waiting import async_until, until
 
 FAULT_POINTS = range(1, 6)
 """The `report` program makes five requests."""

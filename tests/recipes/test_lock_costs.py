@@ -11,7 +11,7 @@ from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.op import Request
 from kvorum.kv.commands import decode
 from kvorum.kv.commands.backups import ReissueLeases
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

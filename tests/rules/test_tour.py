@@ -1,6 +1,6 @@
 """The tour shows the code as it is."""
 
-from tests.tour import TOUR, updated
+from tools.tour import TOUR, updated
 
 
 def test_the_excerpts_and_links_of_the_tour_are_current():

@@ -17,7 +17,9 @@ from tests import ROOT
 pytestmark = pytest.mark.exhaustive
 
 OLDEST = "3.11"
-(NEWEST,) = re.findall(r"^NEWEST_WITH_WHEELS=(\d+)$", (ROOT / "venv.sh").read_text(), re.MULTILINE)
+(NEWEST,) = re.findall(
+    r"^NEWEST_WITH_WHEELS=(\d+)$", (ROOT / "tools/venv.sh").read_text(), re.MULTILINE
+)
 
 GLIBC = ("manylinux_2_28", "manylinux2014")
 PLATFORMS = {

@@ -13,9 +13,9 @@ from kvorum.storage import lmdb_file
 from kvorum.storage.directory import NodeDirectory, open_node
 from kvorum.storage.lmdb_env import free_bytes, open_environment
 from kvorum.storage.state import StateStore
-from tests.smalldisk import mounted
 from tests.storage.fakes import DISK_BYTES, IDENTITY
 from tests.storage.pages import ENGINE
+from tests.support.smalldisk import mounted
 
 MEMORY = Path("/dev/shm")
 ENOUGH_BYTES = 1 << 30

@@ -29,7 +29,7 @@ from kvorum.storage.page_cache import CHECKS_MAX, PageCache
 from kvorum.storage.saved import database_name
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill
 from tests.storage.pages import needs_known_layout
-from tests.waiting import pause, until
+from tests.support.waiting import pause, until
 
 pytestmark = needs_known_layout
 

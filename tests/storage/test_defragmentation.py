@@ -31,9 +31,9 @@ from kvorum.storage.defragmentation import (
 from kvorum.storage.errors import DiskFailed
 from kvorum.storage.lmdb_env import COPY, Usage, open_environment, open_log
 from kvorum.storage.log import LogStore
-from tests.needs import needs_heap_size
 from tests.storage.fakes import IDENTITY, commands, fill, pairs, position, put
 from tests.storage.writer_node import Node
+from tests.support.needs import needs_heap_size
 
 MB = 1_000_000
 DELAY_S = 60

@@ -8,8 +8,8 @@ from kvorum.storage import reserve as reserve_module
 from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
 from kvorum.storage.reserve import Reserve
-from tests.smalldisk import fill_disk
 from tests.storage.fakes import HARD_STATE, NO_RESERVE, commands
+from tests.support.smalldisk import fill_disk
 
 SIZE = 4 << 20
 

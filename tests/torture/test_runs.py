@@ -11,9 +11,9 @@ import pytest
 
 from kvorum.torture.faults import FAULTS
 from kvorum.torture.history import read_history
-from tests.needs import needs_proc
+from tests.support.needs import needs_proc
+from tests.support.waiting import until
 from tests.torture.command import TIMEOUT_S, start_torture, torture, wait_for_verdict
-from tests.waiting import until
 
 pytestmark = [pytest.mark.exhaustive, needs_proc]
 

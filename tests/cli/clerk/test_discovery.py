@@ -5,7 +5,7 @@ import pytest
 from kvorum import Clerk
 from kvorum.cli.clerk.main import main as clerk_main
 from kvorum.cli.kvorum.main import main as kvorum_main
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 
 @pytest.mark.slow

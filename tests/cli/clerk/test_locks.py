@@ -11,8 +11,8 @@ import pytest
 from kvorum import Election
 from kvorum.cli.clerk.locks import GRACE_S
 from kvorum.cli.output import ExitCode
-from tests.needs import needs_proc
-from tests.waiting import stays, until
+from tests.support.needs import needs_proc
+from tests.support.waiting import stays, until
 
 
 def test_lock_runs_a_command_and_passes_on_its_exit_code(run, clerk):

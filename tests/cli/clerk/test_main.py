@@ -15,7 +15,7 @@ from kvorum.cli.clerk.main import main
 from kvorum.cli.clerk.repl import GREETING, _completer
 from kvorum.cli.output import ExitCode
 from kvorum.messages.client import VALUE_BYTES_LIMIT
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 def test_values_are_printed_unchanged(run, stdin):

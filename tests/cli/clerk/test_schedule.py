@@ -5,7 +5,7 @@ import os
 
 from kvorum.cli.output import ExitCode
 from kvorum.jobs import Scheduler
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def test_a_job_is_listed_triggered_and_removed(cluster, run):

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum import Clerk
 from kvorum.cli.output import ExitCode
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

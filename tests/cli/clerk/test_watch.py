@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from kvorum.cli.output import ExitCode
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from kvorum.cluster import handle
 from kvorum.cluster.files.data_directory import has_supervisor
 from tests.cli.kvorum.sandbox import FAKE, Sandbox
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from kvorum.cli.kvorum import main as launcher
 from kvorum.messages.client import ListedMember
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 FAKE = Path(__file__).with_name("fake_launcher.py")
 

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.cluster.launch.child import Child, RestartPolicy
 from kvorum.messages.supervisor import ChildState
-from tests.waiting import until
+from tests.support.waiting import until
 
 POLICY = RestartPolicy(stop_s=5.0, delay_s_min=0.2, delay_s_max=1.0, healthy_s=10.0)
 

@@ -19,7 +19,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.files.data_directory import read_record
 from tests import ROOT
 from tests.cli.kvorum.sandbox import FAKE, Sandbox, status
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 COLUMNS = 80
 

@@ -17,7 +17,7 @@ from kvorum.messages.client import ListedMember
 from kvorum.net.keys import FILE, read_key
 from tests.cli.kvorum.sandbox import set_members, status
 from tests.cli.kvorum.statuses import listed
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -13,7 +13,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.config import load
 from kvorum.gateways.etcd.transport.tls import tls_context
 from kvorum.net.keys import write_private_file
-from tests.needs import needs_program
+from tests.support.needs import needs_program
 
 OUTPUT = Path("kvorum-deploy")
 

@@ -18,7 +18,7 @@ from kvorum.messages.client import ListedMember
 from kvorum.net.keys import make_key
 from tests.cli.kvorum.sandbox import set_members
 from tests.cli.kvorum.statuses import listed, snapshot, with_statuses
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.kvorum.sandbox import status
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -10,7 +10,7 @@ from kvorum.client.admin.nodes import read_clients, read_raft_view, read_samples
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture

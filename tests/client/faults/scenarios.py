@@ -12,7 +12,7 @@ from kvorum.jobs import AsyncQueue, AsyncScheduler, Queue, Scheduler
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
 from tests.jobs.handlers import fail_once_and_count
-from tests.waiting import async_until
+from tests.support.waiting import async_until
 
 Scenario = Callable[[AsyncClerk, Trial], Any]
 

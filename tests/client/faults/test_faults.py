@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from kvorum import Cluster
-from tests import unasync
 from tests.client.faults import scenarios
 from tests.client.faults.harness import FAULTS, WAIT_S, Fault, Trial
-from tests.eager import eager_tasks
-from tests.waiting import async_until, until
+from tests.support.eager import eager_tasks
+from tests.support.waiting import async_until, until
+from tools import unasync
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("patient_cleanup")]
 

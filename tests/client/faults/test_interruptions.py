@@ -16,7 +16,7 @@ import pytest
 
 from kvorum import Clerk, Cluster, UsageError, op
 from kvorum.jobs import Queue, Scheduler
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.usefixtures("patient_cleanup")]
 

@@ -10,7 +10,7 @@ from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.cli.kvorum import main as launcher
 from kvorum.client import Clerk, Target
 from tests.cluster.harness.cluster import Cluster
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 
 def run(command: str, cluster: Cluster, directory: Path, *options: str) -> int:

@@ -18,7 +18,7 @@ from kvorum.cluster.handle import LAUNCHER
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.messages.access import USERS
 from tests.cluster.backup.command import interrupt_restore, run
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -15,7 +15,7 @@ from kvorum.cluster.handle import OperationError
 from kvorum.net.keys import FILE, KeySource, read_key
 from tests import ROOT
 from tests.cluster.backup.command import run
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 
 def interrupt(command: list[str], *, before: str) -> None:

@@ -16,7 +16,7 @@ from kvorum.backup.location import open_location
 from kvorum.cli.kvorum.main import main
 from tests.backup.files import add, header, names_in
 from tests.cluster.harness.s3 import ADMIN, READER, SECRET
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 

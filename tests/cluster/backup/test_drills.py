@@ -20,7 +20,7 @@ from kvorum.net.keys import FILE, KeySource
 from tests import ROOT
 from tests.backup.files import add, names_in
 from tests.cluster.backup.midway import suspended_midway
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

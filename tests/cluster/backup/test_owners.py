@@ -12,7 +12,7 @@ from kvorum.jobs import Queue, Scheduler
 from kvorum.kv.clerk.op.requests import renew_leases
 from kvorum.kv.commands.two_phase import GetEpoch
 from tests.cluster.backup.command import interrupt_restore, run
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 TTL_S, DAY_S = 3, 86_400
 SPACES = "", "sharded"

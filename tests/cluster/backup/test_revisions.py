@@ -12,7 +12,7 @@ from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.net.keys import read_key
 from tests.cluster.backup.command import run
 from tests.formats.contents import opened_node
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

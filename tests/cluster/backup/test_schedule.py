@@ -12,8 +12,8 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.handle import LAUNCHER
 from kvorum.kv.clerk.op.admin import backup_record, record_backup
 from tests.cluster.backup.command import run
-from tests.needs import needs_prlimit
-from tests.waiting import DEADLINE_S, until
+from tests.support.needs import needs_prlimit
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

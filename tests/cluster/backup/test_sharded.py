@@ -13,7 +13,7 @@ from kvorum.client.admin.revisions import REVISION_GAP
 from kvorum.kv.commands.scan import PAGE_KEYS
 from tests.cluster.backup.command import interrupt_restore, run
 from tests.cluster.harness.regions import ShardedSpace, shard
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -17,7 +17,7 @@ import pytest
 from kvorum import Clerk
 from tests import ROOT
 from tests.cluster.backup.command import run
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

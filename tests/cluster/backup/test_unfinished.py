@@ -22,7 +22,7 @@ from kvorum.messages.health import (
     NOT_REPORTED,
 )
 from tests.cluster.backup.command import interrupt_restore, run
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 ADVICE = "kvorum backup restore FILE"
 

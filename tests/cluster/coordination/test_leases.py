@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum import Clerk, LeaseExpired, op
-from tests.waiting import stays, until
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -9,7 +9,7 @@ from kvorum.sim.invariants.watches import check_watch
 from tests.cluster.coordination.watchers import Watcher, Writer, poll_nodes, poll_with_clerk
 from tests.cluster.harness.generic import SNAPSHOTS
 from tests.cluster.harness.lagging import INSTALLED
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.cluster.files.data_directory import read_record
 from kvorum.cluster.handle import LAUNCHER
-from tests.needs import HAS_PROC
+from tests.support.needs import HAS_PROC
 
 
 def run(data: Path, *words: str, code: int = 0) -> str:

@@ -25,11 +25,12 @@ from kvorum.cluster.files.data_directory import (
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.platforms import command_line
-from tests import ROOT, smalldisk
+from tests import ROOT
 from tests.cluster.embedded.processes import run, supervisor_pid
-from tests.ports import reserve_base_port
 from tests.rules.packages import SHIPPED
-from tests.waiting import until
+from tests.support import smalldisk
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

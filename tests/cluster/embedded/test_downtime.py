@@ -15,8 +15,8 @@ from kvorum.config import EMBEDDED_CONFIG
 from kvorum.jobs import Queue
 from kvorum.kv.state.machine import EXPIRED_KEYS_MAX
 from tests.cluster.embedded.processes import run, supervisor_pid
-from tests.ports import reserve_base_port
-from tests.waiting import stays, until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

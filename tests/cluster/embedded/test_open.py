@@ -32,8 +32,8 @@ from kvorum.cluster.files.logs import last_reason
 from kvorum.cluster.launch.detach import start_daemon
 from kvorum.cluster.operations.processes import shut_down
 from tests.cluster.embedded.processes import run, supervisor_pid, tcp_sockets
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 OTHER_KEY = f"{12 * 'a'}-{64 * 'b'}"
 

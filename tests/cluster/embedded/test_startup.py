@@ -13,7 +13,7 @@ from kvorum.cluster.files.data_directory import is_same_file
 from kvorum.cluster.operations.rotation import advance_unchecked
 from kvorum.host.markers.first_start import end_first_start, mark_first_start
 from kvorum.net.keys import export_key, make_key, read_key
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ import pytest
 
 from kvorum import Cluster
 from tests import ROOT
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from kvorum.cluster.testing import PORT_OFFSETS, reserve_ports
 from kvorum.config import local_nodes
 from kvorum.net.keys import make_key
 from tests.cluster.harness.buggy_node import FILE as BUGS
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from kvorum.storage.state import LAYOUT, LmdbDatabase, StateStore
 from tests.cluster.harness.clients import TIMEOUT_S, get, put
 from tests.storage import fakes
 from tests.storage.pages import PAGE_BYTES, hide_rows
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

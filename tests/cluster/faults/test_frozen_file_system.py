@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Clerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

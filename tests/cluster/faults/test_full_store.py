@@ -20,8 +20,8 @@ from kvorum.backup.file import BackupError, BackupReader
 from kvorum.cluster.files.data_directory import has_supervisor
 from kvorum.cluster.handle import LAUNCHER
 from kvorum.jobs import Queue
-from tests.smalldisk import mounted
-from tests.waiting import until
+from tests.support.smalldisk import mounted
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -15,7 +15,7 @@ from tests.cluster.harness.clients import (
     assert_nothing_lost,
     replicas,
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -30,9 +30,9 @@ from tests.cluster.harness.clients import (
 from tests.cluster.harness.cluster import HOST
 from tests.cluster.harness.dying_node import ACTORS
 from tests.cluster.harness.raw_clerk import RawClerk
-from tests.needs import needs_proc
-from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, fill_disk, mounted
-from tests.waiting import until
+from tests.support.needs import needs_proc
+from tests.support.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, fill_disk, mounted
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

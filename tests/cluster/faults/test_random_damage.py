@@ -20,7 +20,7 @@ from kvorum.client.admin.status import poll_once
 from kvorum.cluster.testing import Cluster
 from kvorum.messages.client import Status
 from kvorum.storage.errors import LOG, STATE
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -19,7 +19,7 @@ from kvorum.storage.address_space import divide
 from tests.cluster.harness import one_node
 from tests.cluster.harness.cluster import Cluster
 from tests.storage.pages import needs_both_engines
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

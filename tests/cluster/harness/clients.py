@@ -21,7 +21,7 @@ from kvorum.net.keys import client_port_keys
 from kvorum.sim.invariants.linearizable import NEVER, ObservedOperation, Verdict, check
 from tests.cluster.harness.cluster import Cluster
 from tests.cluster.harness.raw_clerk import RawClerk
-from tests.waiting import pause, until
+from tests.support.waiting import pause, until
 
 TIMEOUT_S = 30.0
 """Long enough that most calls have a known outcome even on a busy machine."""

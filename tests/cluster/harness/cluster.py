@@ -25,8 +25,8 @@ from kvorum.net.curve import Encryption
 from kvorum.net.keys import KeySource, make_key
 from tests.cluster.harness.forked import ForkedProcess
 from tests.cluster.harness.links import Links, client_link, peer_link
-from tests.needs import HAS_PROC
-from tests.waiting import DEADLINE_S, until
+from tests.support.needs import HAS_PROC
+from tests.support.waiting import DEADLINE_S, until
 
 HOST = "127.0.0.1"
 

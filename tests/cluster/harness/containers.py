@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests import ROOT
-from tests.waiting import until
+from tests.support.waiting import until
 
 GATEWAY = "10.78.0.1"
 """The address of the test process, which is also the DNS server."""

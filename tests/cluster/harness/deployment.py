@@ -12,8 +12,8 @@ import yaml
 
 from kvorum import Clerk
 from kvorum.cli.kvorum import main as launcher
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 COMMAND_S = 120.0
 

@@ -25,7 +25,7 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import Cluster
 from tests.cluster.harness.links import UNRELIABLE
-from tests.waiting import until
+from tests.support.waiting import until
 
 TRAILING = 20
 SNAPSHOTS: dict[str, Any] = {

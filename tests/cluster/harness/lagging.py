@@ -5,7 +5,7 @@ from typing import Self
 from kvorum import Clerk
 from tests.cluster.harness.cluster import Cluster
 from tests.cluster.harness.generic import TRAILING
-from tests.waiting import until
+from tests.support.waiting import until
 
 INSTALLED = "snapshot installed"
 """The event that a node logs after installing a snapshot."""

@@ -8,7 +8,7 @@ python -m tests.cluster.harness.one_node NAME CONFIG DATA
 import sys
 from pathlib import Path
 
-from kvorum.actors.node import wiring as node
+from kvorum.actors.node import wiring
 from kvorum.actors.node.ports import StandbyPort
 from kvorum.config import Config, load
 
@@ -16,7 +16,7 @@ from kvorum.config import Config, load
 def run(config: Config, name: str, data: Path) -> int:
     """Run a node as if `kvorum bootstrap` were running all the time."""
     setattr(StandbyPort, "is_bootstrap_permitted", True)  # noqa: B010 - it replaces a property
-    return node.run(config, name, data)
+    return wiring.run(config, name, data)
 
 
 if __name__ == "__main__":

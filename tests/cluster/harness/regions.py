@@ -22,7 +22,7 @@ from tests.cluster.harness.clients import (
     assert_linearizable,
 )
 from tests.cluster.harness.cluster import Cluster
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 SHARDS = 8
 """The number of shard keys that `spread_over_shards` uses."""

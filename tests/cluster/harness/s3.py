@@ -4,8 +4,8 @@ import json
 import subprocess
 from pathlib import Path
 
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 BUCKET = "backups"
 ADMIN, READER, SECRET = "admin-key-id", "reader-key-id", "only-for-tests"

@@ -13,7 +13,7 @@ import lmdb
 from kvorum.config import load
 from kvorum.storage.lmdb_env import Disk
 from tests.cluster.harness.one_node import run
-from tests.waiting import pause
+from tests.support.waiting import pause
 
 
 def slow_down_on_command(file: Path) -> None:

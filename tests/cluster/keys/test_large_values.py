@@ -10,7 +10,7 @@ from kvorum.cli.clerk import main as clerk_cli
 from kvorum.messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from tests.cluster.backup.command import run as run_backup
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

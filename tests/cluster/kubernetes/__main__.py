@@ -22,8 +22,8 @@ from tests import ROOT
 from tests.cluster.kubernetes import stale_dns, writer
 from tests.cluster.kubernetes.namespace import Namespace, temporary_namespace
 from tests.cluster.kubernetes.prometheus import Prometheus, running_prometheus
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 PAUSE_S_MAX = 2.0
 TIMEOUT_S = 300

@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any
 
 from tests import ROOT
-from tests.waiting import until
+from tests.support.waiting import until
 
 COMMAND_TIMEOUT_S = 900
 

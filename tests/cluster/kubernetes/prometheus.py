@@ -10,7 +10,7 @@ from urllib.request import urlopen
 from tests import ROOT
 from tests.cluster.kubernetes.chart import render
 from tests.cluster.kubernetes.namespace import Namespace
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 FIELDS = {"sourceLabels": "source_labels", "targetLabel": "target_label"}
 POD = "__meta_kubernetes_pod_"

@@ -27,7 +27,7 @@ from kvorum.net.curve import ConnectionAttempt, connection_keys
 from kvorum.net.keys import CurveKeys, client_port_keys, peer_port_keys, read_key
 from kvorum.net.sockets import Context, Socket, tcp_dealer
 from tests.cluster.harness.raw_clerk import RawClerk
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 HOSTS, THIEF = ["10.0.0.1", "10.0.0.2", "10.0.0.4"], "10.0.0.100"
 PUT = {"key": b64encode(b"shop/etcd").decode()}

@@ -18,7 +18,7 @@ from tests.cluster.harness.containers import (
     get,
     wait_for,
 )
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -28,7 +28,7 @@ from tests.cluster.harness.containers import (
     wait_for,
 )
 from tests.cluster.kubernetes.chart import needs_helm, render
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

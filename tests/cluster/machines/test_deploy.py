@@ -17,7 +17,7 @@ import yaml
 
 from kvorum.cluster.handle import LAUNCHER
 from tests import ROOT
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -11,7 +11,7 @@ from kvorum.kv.server.admin import JOINING_NO_LEADER
 from kvorum.net.keys import DIFFERENT_KEY_ADVICE, FILE, make_key
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS
-from tests.waiting import stays, until
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -12,8 +12,8 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client.admin.status import StatusPoller
 from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, KeySource, install_key
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

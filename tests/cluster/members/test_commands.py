@@ -15,8 +15,8 @@ from kvorum.cluster.status import members as members_module
 from kvorum.kv.clerk.op.admin import raise_revision, remove_member, set_outage
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.cluster.harness.turnover import TurnoverLoad
-from tests.smalldisk import RESERVE_BYTES, fill, mounted
-from tests.waiting import until
+from tests.support.smalldisk import RESERVE_BYTES, fill, mounted
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

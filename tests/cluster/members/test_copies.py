@@ -10,8 +10,8 @@ import pytest
 
 from kvorum.actors.node.moved import LEADER_WAIT_S
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
-from tests.ports import reserve_base_port
-from tests.waiting import stays, until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

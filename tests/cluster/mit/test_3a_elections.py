@@ -6,7 +6,7 @@ import pytest
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
-from tests.waiting import pause, stays, until
+from tests.support.waiting import pause, stays, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -17,7 +17,7 @@ from tests.cluster.harness.clients import (
     replicas,
 )
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

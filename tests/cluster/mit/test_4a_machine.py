@@ -20,7 +20,7 @@ from tests.cluster.harness.clients import (
 )
 from tests.cluster.harness.cluster import resident_bytes
 from tests.cluster.harness.raw_clerk import RawClerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

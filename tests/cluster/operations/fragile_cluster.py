@@ -17,9 +17,9 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.handle import Selector
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.etcd.certificates import server_pem
-from tests.ports import reserve_base_port
-from tests.smalldisk import mounted
-from tests.waiting import DEADLINE_S, until
+from tests.support.ports import reserve_base_port
+from tests.support.smalldisk import mounted
+from tests.support.waiting import DEADLINE_S, until
 
 NODES = 3
 

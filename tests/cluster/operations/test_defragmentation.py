@@ -11,7 +11,7 @@ import pytest
 from kvorum import Clerk
 from kvorum.client._sync.link import perform
 from kvorum.client.admin.nodes import defragment
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

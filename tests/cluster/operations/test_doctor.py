@@ -19,8 +19,8 @@ from kvorum.messages.health import (
     health_of,
 )
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
-from tests.needs import needs_prlimit
-from tests.waiting import DEADLINE_S, pause
+from tests.support.needs import needs_prlimit
+from tests.support.waiting import DEADLINE_S, pause
 
 pytestmark = pytest.mark.exhaustive
 

@@ -23,7 +23,7 @@ from kvorum.storage.disk_watchdog import LOG_HUNG_S
 from tests.cluster.operations import tools
 from tests.cluster.operations.fragile_cluster import FragileCluster
 from tests.etcd.certificates import server_pem
-from tests.waiting import pause, until
+from tests.support.waiting import pause, until
 
 pytestmark = [
     pytest.mark.exhaustive,

@@ -10,7 +10,7 @@ import pytest
 from kvorum.net.sockets import PortUnavailable, listen
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

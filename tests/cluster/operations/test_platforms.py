@@ -14,9 +14,9 @@ from kvorum.cluster.files.data_directory import has_running_node, read_record
 from kvorum.net.addresses import is_free
 from kvorum.storage.lmdb_env import BLOCK_BYTES, RESERVE, RESERVE_BYTES
 from tests import ROOT
-from tests.ports import reserve_base_port
-from tests.waiting import until
-from tests.without_linux import without_calls, without_proc
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
+from tests.support.without_linux import without_calls, without_proc
 
 pytestmark = pytest.mark.slow
 
@@ -52,7 +52,7 @@ def python():
 
 
 def test_every_test_module_can_be_imported():
-    command = [sys.executable, "-m", "tests.without_linux", sys.executable, "-m", "pytest"]
+    command = [sys.executable, "-m", "tests.support.without_linux", sys.executable, "-m", "pytest"]
     command += ["--collect-only", "--quiet", "--quiet", "-p", "no:cacheprovider"]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout[-4_000:]

@@ -9,8 +9,8 @@ import pytest
 
 from kvorum import Clerk
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -23,8 +23,8 @@ from kvorum.client.target import TIMEOUT_S
 from kvorum.cluster.doctor.probes import PROBE_S, heartbeat_times_ms
 from kvorum.cluster.handle import ClusterHandle, Selector
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
-from tests.needs import needs_proc
-from tests.waiting import pause, until
+from tests.support.needs import needs_proc
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.exhaustive
 

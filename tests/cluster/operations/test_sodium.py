@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import Cluster, platforms
-from tests.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 

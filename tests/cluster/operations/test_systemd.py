@@ -16,8 +16,8 @@ from kvorum.cluster.testing import Cluster
 from kvorum.host.logging import EventLog
 from kvorum.net.keys import make_key
 from kvorum.platforms.systemd import Notifier
-from tests.ports import reserve_base_port
-from tests.waiting import DEADLINE_S
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from kvorum.actors.node.limits import DESCRIPTORS_MIN, check_threads
 from kvorum.cli.kvorum.main import main
 from kvorum.config import ConfigError
 from tests import ROOT
-from tests.ports import reserve_base_port
+from tests.support.ports import reserve_base_port
 
 pytestmark = pytest.mark.slow
 

@@ -7,7 +7,7 @@ import pytest
 from kvorum import AsyncClerk, Clerk, Compacted, CrossShard, NotApplied, op
 from kvorum.kv.clerk.op.admin import compact
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

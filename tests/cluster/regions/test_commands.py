@@ -22,7 +22,7 @@ from kvorum.messages.client import LINEARIZABLE, STALE, ErrorResponse, ReadReque
 from kvorum.messages.errors import ErrorCode
 from tests.cluster.harness.deployment import COMMAND_S, Deployment
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -8,7 +8,7 @@ from kvorum import Clerk, NotApplied, OutcomeUnknown, PermissionDenied, op
 from kvorum.client import Credentials
 from tests.cluster.harness.regions import ShardedSpace, nodes_of, shard
 from tests.storage.pages import hide_rows
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum import Clerk, KeyNotFound, LeaseExpired, op
 from kvorum.jobs import Queue, Scheduler
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -8,8 +8,8 @@ import pytest
 from kvorum import QuotaExceeded, op
 from kvorum.client import ErrorCode
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, shard, spread_over_shards
-from tests.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
-from tests.waiting import pause, until
+from tests.support.smalldisk import RESERVE_BYTES, SMALL_DISK, fill, mounted
+from tests.support.waiting import pause, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -12,7 +12,7 @@ from kvorum import Clerk, op
 from kvorum.client import Credentials
 from tests.cluster.harness.deployment import Deployment
 from tests.cluster.harness.regions import POLL_S, nodes_of, shard
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

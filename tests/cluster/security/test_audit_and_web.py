@@ -27,9 +27,9 @@ from kvorum.host.audit import AuditReader
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import client_port_keys, read_key
 from tests.gateways.browser import chromium, needs_chromium
-from tests.needs import needs_loopback_range
-from tests.ports import reserve_base_port
-from tests.waiting import DEADLINE_S, until
+from tests.support.needs import needs_loopback_range
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.slow, needs_loopback_range]
 

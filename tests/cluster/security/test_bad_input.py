@@ -33,7 +33,7 @@ from kvorum.net.keys import peer_port_keys
 from tests.cluster.harness.clients import ACKNOWLEDGED, Client, Workload, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster, resident_bytes
 from tests.cluster.harness.raw_clerk import GET, PUT, RawClerk
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -10,8 +10,8 @@ import pytest
 from kvorum.actors.node.resources import DESCRIPTORS_RESERVED
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST
-from tests.needs import needs_prlimit
-from tests.waiting import until
+from tests.support.needs import needs_prlimit
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -26,7 +26,7 @@ from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, put
 from tests.cluster.harness.cluster import HOST, SLOW_ELECTIONS, Cluster
 from tests.cluster.harness.raw_clerk import RawClerk
 from tests.cluster.harness.regions import ShardedSpace
-from tests.waiting import stays, until
+from tests.support.waiting import stays, until
 
 pytestmark = pytest.mark.exhaustive
 

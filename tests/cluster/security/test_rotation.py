@@ -11,7 +11,7 @@ from kvorum.actors.node.process import REFUSED
 from kvorum.cli.kvorum import main as launcher
 from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, follow_key, read_key
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.net.curve import ConnectionAttempt
 from kvorum.net.keys import KeySource
 from kvorum.net.sockets import Context
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.slow
 

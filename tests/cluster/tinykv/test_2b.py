@@ -10,7 +10,7 @@ import pytest
 from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.cluster import Cluster
-from tests.waiting import stays
+from tests.support.waiting import stays
 
 pytestmark = pytest.mark.exhaustive
 

@@ -10,7 +10,7 @@ from kvorum import Clerk
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.generic import SNAPSHOTS, assert_log_is_short
 from tests.cluster.harness.lagging import INSTALLED
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.cluster.harness.clients import ACKNOWLEDGED, assert_agreed, get, put
 from tests.cluster.harness.generic import MemberChanges, generic
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

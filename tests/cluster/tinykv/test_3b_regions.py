@@ -11,7 +11,7 @@ from kvorum.client.admin.nodes import read_peers
 from tests.cluster.harness.generic import PARTITION_S_MAX, SNAPSHOTS
 from tests.cluster.harness.links import UNRELIABLE
 from tests.cluster.harness.regions import SHARDS, ShardedSpace, nodes_of, shard
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -8,7 +8,7 @@ from kvorum.gateways.etcd.protobuf import v3electionpb_pb2 as election
 from kvorum.gateways.etcd.protobuf import v3lockpb_pb2 as lock
 from tests.etcd.differential.client import Call, EtcdConnection, normalize, shifted
 from tests.etcd.differential.scenarios import EVERYTHING, assert_same, reset
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from kvorum.gateways.etcd.services.tokens import IDLE_S, TokenLifetime, Tokens
 from kvorum.messages.access import operator_secret
 from kvorum.net.keys import read_key
 from tests.etcd.gateway.in_process import Gateway, run, with_gateway
-from tests.waiting import POLL_INTERVAL_S, pause
+from tests.support.waiting import POLL_INTERVAL_S, pause
 
 pytestmark = pytest.mark.slow
 

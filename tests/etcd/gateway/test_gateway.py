@@ -21,8 +21,8 @@ from kvorum.net.local import listen_locally
 from kvorum.platforms import raise_descriptor_limit
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
 from tests.etcd.gateway.process import COMMAND, call, free_port, standalone
-from tests.needs import needs_proc
-from tests.waiting import until
+from tests.support.needs import needs_proc
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

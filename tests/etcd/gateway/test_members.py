@@ -16,7 +16,7 @@ from kvorum.gateways.etcd.services.cluster import register_node
 from tests import ROOT
 from tests.etcd.gateway.in_process import Gateway, with_gateway
 from tests.etcd.gateway.process import call, free_port
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from kvorum.gateways.etcd import sidecar
 from kvorum.host.logging import EventLog
 from kvorum.messages.gateway_health import GatewayState
 from tests.cluster.harness.cluster import Ports
-from tests.waiting import DEADLINE_S, until
+from tests.support.waiting import DEADLINE_S, until
 
 Address = tuple[str, int]
 

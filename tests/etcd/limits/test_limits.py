@@ -9,7 +9,7 @@ import pytest
 
 from tests import ROOT
 from tests.etcd.servers import running_etcd
-from tests.needs import needs_program
+from tests.support.needs import needs_program
 
 pytestmark = [pytest.mark.exhaustive, needs_program("go")]
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.harness.deployment import Deployment
 from tests.gateways.web.page import Page
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -22,7 +22,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 
 from kvorum import Compacted, Unavailable, Watch
 from kvorum.jobs.apscheduler import KvorumJobStore
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import Cluster
-from tests.ports import reserve_base_port
-from tests.waiting import until
+from tests.support.ports import reserve_base_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -22,7 +22,7 @@ from kvorum.jobs.monitoring.discovery import Search
 from kvorum.jobs.monitoring.queues import QueueReader
 from kvorum.jobs.monitoring.schedules import RECENT_ATTEMPTS, read_schedules
 from tests.gateways.prometheus import promtool
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

@@ -10,7 +10,7 @@ from kvorum.jobs import AsyncQueue, Queue
 from kvorum.jobs.error_text import describe_error, describe_failure
 from tests.client.faults.harness import Fault, Trial
 from tests.jobs import handlers
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def test_the_log_names_the_queue_and_the_dead_letter(clerk, caplog):

@@ -14,7 +14,7 @@ from kvorum.jobs.monitoring.queues import QueueReader
 from kvorum.jobs.queue.claims import ClaimedJob, Demand, Ending
 from kvorum.jobs.queue.keys import Ticket
 from tests.client.conftest import run_in_fork
-from tests.waiting import until
+from tests.support.waiting import until
 
 FAULT_POINTS = range(1, 5)
 """A worker begins with a read, and then makes two writes for each job."""

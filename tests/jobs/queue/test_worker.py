@@ -16,7 +16,7 @@ from kvorum.jobs.queue.claims import Demand
 from kvorum.jobs.queue.surveys import Surveys
 from kvorum.jobs.wakeups import Wakeups
 from tests.jobs import handlers
-from tests.waiting import async_until, until
+from tests.support.waiting import async_until, until
 
 
 def count_requests(clerk: Clerk, counts: Counter[str]) -> Clerk:

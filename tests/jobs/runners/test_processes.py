@@ -14,7 +14,7 @@ import pytest
 from kvorum.jobs import AsyncQueue, Queue, Scheduler
 from kvorum.platforms import command_line
 from tests.jobs import handlers
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.exhaustive
 

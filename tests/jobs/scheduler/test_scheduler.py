@@ -14,7 +14,7 @@ from kvorum import QuotaExceeded, UsageError
 from kvorum.jobs import AsyncScheduler, Run, Scheduler
 from kvorum.jobs.scheduler.keys import JobStore
 from tests.client.conftest import run_in_fork
-from tests.waiting import until
+from tests.support.waiting import until
 
 WAIT_S = 30
 

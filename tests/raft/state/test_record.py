@@ -13,7 +13,7 @@ from kvorum.messages.peer import (
     RequestVoteReply,
 )
 from kvorum.raft.state.record import CommittedEntries, RaftConfig, Write
-from tests.network import Server, commands
+from tests.support.network import Server, commands
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,6 @@ from kvorum.storage.lmdb_env import free_bytes
 from kvorum.storage.log import LogStore
 from kvorum.storage.snapshot import SnapshotWriter
 from kvorum.storage.state import StateStore
-from tests.smalldisk import fill_disk
 from tests.storage.chunks import read, stage
 from tests.storage.fakes import (
     DISK_BYTES,
@@ -22,6 +21,7 @@ from tests.storage.fakes import (
     pairs,
     position,
 )
+from tests.support.smalldisk import fill_disk
 
 pytestmark = pytest.mark.exhaustive
 

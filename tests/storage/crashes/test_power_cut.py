@@ -17,9 +17,9 @@ from kvorum.storage.errors import LOG, Damaged, DiskFailed, OutOfSpace
 from kvorum.storage.lmdb_env import copy_environment, open_log
 from kvorum.storage.log import LogStore
 from kvorum.storage.redo import DATA_BYTES_MAX
-from tests.smalldisk import fill_disk
 from tests.storage.fakes import IDENTITY, MemoryLog, commands, next_write, position
 from tests.storage.pages import PAGE_BYTES, needs_known_layout
+from tests.support.smalldisk import fill_disk
 
 pytestmark = [pytest.mark.exhaustive, needs_known_layout]
 

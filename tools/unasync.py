@@ -11,7 +11,7 @@ import sys
 from importlib.util import resolve_name
 from pathlib import Path
 
-from tests import ROOT
+from tools import ROOT
 
 SOURCES = [
     "client/admin/admin.py",

@@ -13,8 +13,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum import Cluster, UnsupportedPlatform, platforms
-from tests.needs import needs_heap_size
-from tests.waiting import until
+from tests.support.needs import needs_heap_size
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.workers import worker_count
+from tests.support.workers import worker_count
 
 GIB = 2**30
 VERSION_1 = "4:memory:/pod/box\n1:cpu,cpuacct:/pod/box\n0::/\n"

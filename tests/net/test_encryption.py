@@ -19,7 +19,7 @@ from kvorum.net.curve import (
 )
 from kvorum.net.keys import client_port_keys, make_key
 from kvorum.net.sockets import CLIENT_DOMAIN, IO_THREADS, PEER_DOMAIN, listen, tcp_router
-from tests.waiting import until
+from tests.support.waiting import until
 
 LOOPBACK, REMOTE = "127.0.0.1:7101", "192.0.2.1:7101"
 CONFIG = """

@@ -38,7 +38,7 @@ FAILED_BUILD = """Collecting lmdb
 
 
 class Machine:
-    """A directory with venv.sh, on a machine whose only Pythons are fakes."""
+    """A directory with a copy of venv.sh, on a machine whose only Pythons are fakes."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -46,7 +46,7 @@ class Machine:
         self._programs.mkdir()
         for name in ("sh", "tr", "sed", "grep", "paste", "tail", "mv"):
             (self._programs / name).symlink_to(str(shutil.which(name)))
-        script = (ROOT / "venv.sh").read_text()
+        script = (ROOT / "tools/venv.sh").read_text()
         (directory / "venv.sh").write_text(script.replace("/usr/bin/python3", "/missing"))
 
     def install_python(self, name: str, minor: int) -> None:
@@ -131,7 +131,7 @@ def test_only_an_environment_that_make_created_is_cleared(machine):
 @pytest.mark.slow
 def test_an_environment_is_replaced_after_an_upgrade_of_its_python(tmp_path):
     """The upgraded Python looks for its packages in a directory that does not exist."""
-    command = ["sh", str(ROOT / "venv.sh"), "create"]
+    command = ["sh", str(ROOT / "tools/venv.sh"), "create"]
     environment = os.environ | {"PYTHON": sys.executable}
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / ".venv"], check=True)
     (library,) = tmp_path.glob(".venv/lib/python*")

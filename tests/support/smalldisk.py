@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.storage.lmdb_env import free_bytes
-from tests.needs import HAS_PROC
+from tests.support.needs import HAS_PROC
 
 RESERVE_BYTES = 16 << 20
 SMALL_DISK = {

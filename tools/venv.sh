@@ -1,8 +1,8 @@
 #!/bin/sh
 # Sets up .venv for the Makefile.
 #
-#   sh venv.sh create           Choose a Python, or use $PYTHON, and create .venv from it.
-#   sh venv.sh install EXTRAS   Install Kvorum and these extras into .venv.
+#   sh tools/venv.sh create           Choose a Python, or use $PYTHON, and create .venv from it.
+#   sh tools/venv.sh install EXTRAS   Install Kvorum and these extras into .venv.
 set -eu
 
 # The newest Python 3.x for which every dependency has a wheel. tests/rules/test_wheels.py checks it.

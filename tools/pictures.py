@@ -1,4 +1,4 @@
-"""Regenerates docs/pictures: python -m tests.gateways.pictures.
+"""Regenerates docs/pictures: python -m tools.pictures.
 
 It starts a real cluster and kills the leader through the page. The animation replays the recorded
 frames on a fake clock that waits for each screenshot, so it is smooth on any machine.
@@ -22,7 +22,7 @@ from kvorum.jobs import Job, Queue, Scheduler
 from tests import ROOT
 from tests.cluster.harness.deployment import Deployment
 from tests.gateways.browser import chromium
-from tests.waiting import pause
+from tests.support.waiting import pause
 
 PICTURES = ROOT / "docs/pictures"
 WIDTH = 1240

@@ -1,4 +1,4 @@
-"""Lists the stable API in surface.txt: `make generate`.
+"""Lists the stable API in tests/client/surface.txt: `make generate`.
 
 docs/reference/api/stability.md explains what belongs there. Type annotations are left to
 typing_cases.py, because their text differs between versions of Python.
@@ -14,7 +14,7 @@ from typing import Any
 import kvorum
 from kvorum import client, jobs, op
 
-RECORD = Path(__file__).with_suffix(".txt")
+RECORD = Path(__file__).parents[1] / "tests/client/surface.txt"
 
 CONSTRUCTED = {"AsyncClerk", "Clerk", "Cluster", "Codec", "Credentials"}
 CONSTRUCTED |= {"jobs.AsyncQueue", "jobs.AsyncScheduler", "jobs.Queue", "jobs.Scheduler"}

@@ -1,9 +1,9 @@
-"""Runs a command as if on macOS: `python -m tests.without_linux COMMAND...`."""
+"""Runs a command as if on macOS: `python -m tests.support.without_linux COMMAND...`."""
 
 import os
 import sys
 
-from tests.without_linux import without_calls, without_proc
+from tests.support.without_linux import without_calls, without_proc
 
 prefix = without_proc()
 if prefix is None:

@@ -9,7 +9,7 @@ import ast
 import re
 from textwrap import dedent
 
-from tests import ROOT
+from tools import ROOT
 
 TOUR = ROOT / "docs/internals/tour.md"
 

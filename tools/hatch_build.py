@@ -16,7 +16,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 SERIES = "0.1"
 
-ROOT = Path(__file__).parent
+ROOT = Path(__file__).parents[1]
 
 
 def describe() -> str:
@@ -40,7 +40,7 @@ def _git(*arguments: str) -> str:
     # Naming the directory keeps git from using an enclosing repository, or checking the owner.
     command = ["git", f"--git-dir={ROOT / '.git'}", "--no-optional-locks", *arguments]
     try:
-        result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)  # noqa: S603
+        result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     except (OSError, subprocess.CalledProcessError):
         return ""
     return result.stdout.strip()
@@ -76,6 +76,6 @@ class BuildHook(BuildHookInterface):
             return
         link.parent.mkdir(parents=True, exist_ok=True)
         if sys.platform == "win32":  # unlike a symlink, a junction needs no privileges
-            subprocess.run(["cmd", "/c", "mklink", "/J", link, ROOT], check=True)  # noqa: S603, S607
+            subprocess.run(["cmd", "/c", "mklink", "/J", link, ROOT], check=True)  # noqa: S607
         else:
             link.symlink_to("../..")

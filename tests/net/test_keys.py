@@ -20,7 +20,7 @@ from kvorum.messages.errors import ErrorCode
 from kvorum.net import keys
 from kvorum.net.curve import ALWAYS, Encryption
 from kvorum.net.keys import FILE, follow_key, import_key, make_key, read_key, replace_key
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.fixture
