@@ -71,7 +71,7 @@ def main() -> int:
     imports.own_process()
     try:
         with imports.importing():
-            from kvorum.platforms import avoid_slow_encryption  # noqa: PLC0415
+            from kvorum.platforms.sodium import avoid_slow_encryption  # noqa: PLC0415
 
             avoid_slow_encryption()  # before anything imports ZeroMQ
             from kvorum.cli.kvorum.main import main as run  # noqa: PLC0415

@@ -20,7 +20,7 @@ from ..net.sockets import (
     local_dealer,
     local_router,
 )
-from ..platforms import continuous_clock
+from ..platforms.clocks import continuous_clock
 from ..raftstore.store import Store
 from .connections.peers import PeerTransport
 from .loop import Actor, Handler, send_local

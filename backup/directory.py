@@ -7,8 +7,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from ..host.partial_files import partial_file
-from ..platforms import drop_cached_pages, make_directory, sync, sync_directory
+from ..platforms.files import drop_cached_pages, make_directory, partial_file, sync, sync_directory
 from .file import BackupError, BackupReader, Verify
 
 

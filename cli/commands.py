@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from ..config import ConfigError
-from ..platforms.journal import with_priority
+from ..platforms.systemd import with_priority
 from .completion import complete, completion_script, completion_variable
 from .global_options import global_options_end
 from .imports import importing

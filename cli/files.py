@@ -13,8 +13,7 @@ from typing import BinaryIO
 
 import click
 
-from ..host.partial_files import partial_file
-from ..platforms import sync, sync_directory
+from ..platforms.files import partial_file, sync, sync_directory
 
 STANDARD_STREAM = Path("-")
 

@@ -12,7 +12,7 @@ from enum import IntEnum
 
 import click
 
-from ..platforms.journal import with_priority
+from ..platforms.systemd import with_priority
 
 JSON_FLAG = "kvorum.json"
 """The key in `click.Context.meta` that records whether --json was given."""

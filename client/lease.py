@@ -25,7 +25,7 @@ from ..concurrency.threads import (
 )
 from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
-from ..platforms import continuous_time
+from ..platforms.clocks import continuous_time
 from .errors import KvorumError, LeaseExpired
 from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
 from .opening import Opening

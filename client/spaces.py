@@ -9,7 +9,7 @@ from ..kv.clerk.op.values import Duration, to_seconds
 from ..kv.commands.regions import CreateShardedSpace
 from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
-from ..platforms import monotonic
+from ..platforms.clocks import monotonic
 from .errors import InvalidRequest, OutcomeUnknown
 from .steps import POLL_S, ClientSteps, Sleep, call, current_transport
 

@@ -33,7 +33,7 @@ from ..kv.clerk.op.results import Event, WatchResponse, decode_event
 from ..kv.clerk.op.values import BYTES, Codec, Duration, V, to_seconds
 from ..kv.clerk.stream import Stream
 from ..kv.clerk.watch import Position, WatchCall, WatchLoop
-from ..platforms import monotonic
+from ..platforms.clocks import monotonic
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal

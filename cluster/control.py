@@ -14,7 +14,7 @@ from ..actors.loop import send
 from ..messages.supervisor import SupervisorResponse
 from ..net.local import SocketFile
 from ..net.sockets import Context, local_dealer, local_router
-from ..platforms import short_path
+from ..platforms.sockets import short_path
 from .files.data_directory import SOCKET, has_supervisor
 
 REQUESTS_PER_TURN_MAX = 64

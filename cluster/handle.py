@@ -20,11 +20,12 @@ from ..config import (
 )
 from ..host.markers.first_start import mark_first_start
 from ..host.members_file import KnownMembers, read_known_members
-from ..messages.supervisor import Processes, wait_until
+from ..messages.supervisor import Processes
 from ..net.addresses import is_local
 from ..net.keys import FILE as KEY_FILE
 from ..net.keys import LOST_KEY_ADVICE, make_key, read_cluster_id, read_key
-from ..platforms import pid_namespace
+from ..platforms.clocks import wait_until
+from ..platforms.processes import pid_namespace
 from ..storage.identity import node_directories
 from .control import send_request
 from .files.data_directory import (

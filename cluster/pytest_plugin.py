@@ -108,9 +108,10 @@ def kvorum_async_clerk(kvorum_cluster: "Cluster") -> Iterator["AsyncClerk"]:
 @pytest.fixture
 def kvorum_etcd() -> Iterator[EtcdServer]:
     """A new, empty server for etcd clients, with the attributes host, port, endpoint and url."""
-    from ..platforms import check_platform, child_options  # noqa: PLC0415
+    from ..platforms import check_platform  # noqa: PLC0415
 
     check_platform()
+    from ..platforms.processes import child_options  # noqa: PLC0415
     from .handle import Selector  # noqa: PLC0415
 
     command = Selector().command("etcd", "serve", "--json", "--log-level=warn")

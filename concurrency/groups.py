@@ -6,7 +6,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from ..platforms import monotonic
+from ..platforms.clocks import monotonic
 from .tasks import start_task
 from .threads import start_thread
 

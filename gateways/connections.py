@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
 
-from ..platforms import descriptor_limit
+from ..platforms.descriptors import descriptor_limit
 
 CONNECTIONS_MAX = 65_536
 """The upper bound on a port's connections, however high the file descriptor limit is."""

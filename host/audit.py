@@ -13,7 +13,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ..platforms import sync, sync_directory
+from ..platforms.files import sync, sync_directory
 from .logging import EventLog, stamp
 
 if TYPE_CHECKING:  # the supervisor lists the files, and must not load the commands

@@ -14,7 +14,8 @@ from zlib import crc32
 from ..config import Config, ConfigError, NodeAddress, member_address
 from ..messages.client import ListedMember
 from ..messages.codec import MEMBERS_MAX
-from ..net.keys import read_cluster_id, write_private_file
+from ..net.keys import read_cluster_id
+from ..platforms.files import write_private_file
 from .markers.last_address import LastAddress, previous_address
 
 FILE = "members.json"

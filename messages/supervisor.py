@@ -1,11 +1,8 @@
-"""What a supervisor reports about its nodes' processes, and waiting for a process."""
+"""What a supervisor reports about its nodes' processes."""
 
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-
-POLL_INTERVAL_S = 0.02
 
 
 class ChildState(Enum):
@@ -51,13 +48,3 @@ class SupervisorResponse:
 
     error: str = ""
     nodes: Processes = field(default_factory=dict)
-
-
-def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    """Poll a condition, such as the release of a lock. Return False if it stays false."""
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_INTERVAL_S)
-    return True

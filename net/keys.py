@@ -10,7 +10,6 @@ import json
 import os
 import re
 import secrets
-import tempfile
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -25,7 +24,7 @@ from zmq.utils import z85
 from ..config import ConfigError
 from ..kv.clerk.login import Credentials
 from ..messages.access import operator_secret
-from ..platforms import sync, sync_directory
+from ..platforms.files import write_private_file
 
 FILE = "cluster.key"
 
@@ -303,26 +302,6 @@ def import_key(text: str) -> ClusterKey:
         return _parse(text)
     except _MALFORMED:
         raise ConfigError("the key is malformed: pass the output of `kvorum key export`") from None
-
-
-def write_private_file(
-    path: Path, text: str, publish: Callable[[str, Path], None] = os.replace, mode: int = 0o600
-) -> None:
-    """Write a file atomically and durably. By default, only its owner can read it.
-
-    `publish` gives a temporary file its final name. Pass `os.link` to fail if the file exists.
-    """
-    descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
-    try:
-        with os.fdopen(descriptor, "w") as file:
-            file.write(text)
-            file.flush()
-            os.fchmod(descriptor, mode)
-            sync(descriptor)
-        publish(temporary, path)
-    finally:
-        Path(temporary).unlink(missing_ok=True)
-    sync_directory(path.parent)
 
 
 def _new_secret() -> bytes:

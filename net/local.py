@@ -8,7 +8,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..config import EMBEDDED_CONFIG, SOCKETS, Config, NodeAddress
-from ..platforms import SOCKET_PATH_MAX, make_directory, short_path
+from ..platforms.files import make_directory
+from ..platforms.sockets import SOCKET_PATH_MAX, short_path
 from .sockets import BACKLOG, PortUnavailable
 
 DELETED_S = 1.0

@@ -14,7 +14,7 @@ import threading
 from contextlib import suppress
 
 from ..config import ALL_INTERFACES, Config, NodeAddress, join_endpoint, split_endpoint
-from ..platforms import monotonic
+from ..platforms.clocks import monotonic
 from .addresses import is_local, look_up
 
 REFRESH_S = 1.0

@@ -1,12 +1,15 @@
-"""Reports a process's state to systemd, with the protocol described in sd_notify(3)."""
+"""Tells systemd a process's state (sd_notify(3)), and its journal the priority of each line."""
 
 import os
 import socket
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Self
 
 VARIABLE = "NOTIFY_SOCKET"
+
+_PRIORITIES = {"debug": 7, "info": 6, "warning": 4, "error": 3}
 
 
 class Notifier:
@@ -53,3 +56,22 @@ class Notifier:
         if self._address:
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
                 sender.sendto(message.encode(errors="replace"), socket.MSG_DONTWAIT, self._address)
+
+
+def is_journal() -> bool:
+    """Return whether standard error goes to the journal, as described in systemd.exec(5)."""
+    stream = os.environ.get("JOURNAL_STREAM")
+    if not stream:
+        return False
+    try:  # a child inherits the variable, even if it writes to a file
+        status = os.fstat(sys.stderr.fileno())
+    except (OSError, ValueError):
+        return False
+    return stream == f"{status.st_dev}:{status.st_ino}"
+
+
+def with_priority(level: str, text: str) -> str:
+    """Mark each line with a log level, if standard error goes to the journal."""
+    if not is_journal():
+        return text
+    return "\n".join(f"<{_PRIORITIES[level]}>{line}" for line in text.split("\n"))

@@ -10,7 +10,7 @@ import sys
 from functools import cache
 from typing import NamedTuple
 
-from ..platforms import address_space_bytes
+from ..platforms.memory import address_space_bytes
 from .errors import StorageUnusable
 
 MIB = 1 << 20

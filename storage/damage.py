@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TextIO
 
-from ..platforms import sync, sync_directory
+from ..platforms.files import sync, sync_directory
 from .errors import LOG, REGIONS, STATE, Damaged, Inaccessible
 
 MARKER = "damaged"

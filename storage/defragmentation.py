@@ -14,7 +14,7 @@ from typing import BinaryIO, NamedTuple
 
 from ..messages.local import Defragmented, ReopenState, StateCopied
 from ..messages.peer import SYSTEM_REGION
-from ..platforms import trim_heap
+from ..platforms.memory import trim_heap
 from .errors import CopyFailed, OutOfSpace
 from .lmdb_env import Disk, ReadFailed, Usage, free_bytes
 from .log import LogStore

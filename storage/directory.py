@@ -20,7 +20,7 @@ from typing import NamedTuple
 import lmdb
 
 from ..messages.hello import INCARNATION_MAX, MemberStage, MemberState
-from ..platforms import make_directory, sync_directory
+from ..platforms.files import make_directory, sync_directory
 from .damage import check_usable
 from .errors import LOG, REBUILD_HINT, REGIONS, STATE, Inaccessible, StorageUnusable
 from .identity import MEMBER_FILE, Identity, MemberFile

@@ -13,7 +13,7 @@ from zlib import crc32
 
 from ..messages.codec import CodecError
 from ..messages.hello import MemberStage, MemberState, parse_initial_members
-from ..platforms import sync
+from ..platforms.files import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
 FORMAT = 11

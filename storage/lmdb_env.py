@@ -14,7 +14,8 @@ from typing import Any, NamedTuple
 import lmdb
 
 from ..messages.meta import DATABASES
-from ..platforms import allocate, mapped_addresses, sync, sync_directory, unmap
+from ..platforms.files import allocate, sync, sync_directory
+from ..platforms.pages import mapped_addresses, unmap
 from . import lmdb_file
 from .address_space import RAISE_LIMIT_HINT, REGION_MAP_BYTES_MIN, map_sizes
 from .errors import Damaged, DiskFailed, OutOfAddressSpace, OutOfSpace, StorageUnusable

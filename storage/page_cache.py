@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol, TypeVar
 
 from ..messages.history import NotInMemory
-from ..platforms import is_in_memory, start_reading, wait_for_reading
+from ..platforms.pages import is_in_memory, start_reading, wait_for_reading
 from .mvcc.database import Database, RawRow
 from .page_finder import PageFinder
 

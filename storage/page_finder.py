@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from ..messages.history import NotInMemory
-from ..platforms import is_in_memory, read_memory
+from ..platforms.pages import is_in_memory, read_memory
 from .lmdb_file import (
     DECODE_ERRORS,
     PAGE_HEADER_BYTES,

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from ..messages.history import CorruptRecord
 from ..messages.meta import ALL_DATABASES, SHARD_DATABASES
 from ..messages.peer import SYSTEM_REGION
-from ..platforms import make_directory, sync_directory
+from ..platforms.files import make_directory, sync_directory
 from .address_space import RAISE_LIMIT_HINT, map_sizes
 from .boot import RecoveredState, load_region
 from .damage import check_usable

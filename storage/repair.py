@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager
 
 from ..messages.hello import node_of
 from ..messages.peer import NOBODY, SYSTEM_REGION, Snapshot, StateChunk, StateRequest
-from ..platforms import sync_directory
+from ..platforms.files import sync_directory
 from .errors import STATE, OutOfSpace
 from .identity import MemberFile
 from .lmdb_env import open_environment

@@ -11,7 +11,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ..platforms import allocate
+from ..platforms.files import allocate
 from .lmdb_env import free_bytes
 
 

@@ -17,7 +17,7 @@ import lmdb
 
 from ..messages.meta import ALL_DATABASES
 from ..messages.peer import Snapshot
-from ..platforms import trim_heap
+from ..platforms.memory import trim_heap
 from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
 from .mvcc.database import RawRow

@@ -28,7 +28,7 @@ from hypothesis import settings  # noqa: E402
 from kvorum.concurrency.relay import logger  # noqa: E402
 from kvorum.config import PREFIX, TESTING, Config  # noqa: E402
 from kvorum.host.internal_errors import COPY_VARIABLE  # noqa: E402
-from kvorum.platforms import raise_descriptor_limit  # noqa: E402
+from kvorum.platforms.descriptors import raise_descriptor_limit  # noqa: E402
 from tests import RESERVATIONS, ROOT  # noqa: E402
 from tests.support.workers import worker_count  # noqa: E402
 

@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from ..client import Unavailable
 from ..config import PREFIX, TESTING
 from ..host.internal_errors import COPY_VARIABLE
-from ..platforms import raise_descriptor_limit
+from ..platforms.descriptors import raise_descriptor_limit
 from ..platforms.signals import stop_signals
 from .audit import Audit
 from .clients import Client

@@ -22,7 +22,7 @@ from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.stream import Stream
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .connections import AnyRequest, Connections, ErrorFactory, Target, check_public_key
 
 TIMER_S_MIN = 0.001

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from ...kv.clerk.outcomes import Completion, Ok
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .connections import ErrorFactory, Target
 from .threaded import ClerkActor
 

@@ -60,7 +60,7 @@ from ...net.sockets import (
     send_frame,
     tcp_dealer,
 )
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .acceptance import AcceptanceMonitor
 from .diagnosis import NO_DIRECTORY, Diagnosis
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of

@@ -12,7 +12,7 @@ from ...kv.clerk.op.values import to_seconds
 from ...kv.clerk.outcomes import NEVER, Failed, Unknown
 from ...messages.errors import ErrorCode
 from ...net.curve import Encryption
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .versions import OWN_VERSION
 
 RECENT_S = 2.0

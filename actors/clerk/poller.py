@@ -35,7 +35,7 @@ from ...messages.health import (
     health_of,
 )
 from ...net.curve import WITHOUT_KEY, Encryption
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .connections import Connections, Target
 
 STALE_S = 1.5

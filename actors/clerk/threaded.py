@@ -34,7 +34,7 @@ from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.stream import Stream
 from ...kv.commands.validate import SizeLimits
 from ...messages.errors import ErrorCode
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .calls import Call, FutureCall, ObservedCall
 from .calls import PendingCall as PendingCall  # noqa: PLC0414 - the twin of `AsyncPendingCall`
 from .connections import (

@@ -15,13 +15,9 @@ from typing import NamedTuple
 import zmq
 
 from ...net.sockets import get_option, receive_frame, skip_message
-from ...platforms import (
-    allocated_bytes,
-    bytes_received,
-    open_descriptors,
-    start_counting,
-    trim_heap,
-)
+from ...platforms.descriptors import open_descriptors
+from ...platforms.memory import allocated_bytes, trim_heap
+from ...platforms.sockets import bytes_received, start_counting
 from ..loop import DRAIN_BYTES_MAX, MESSAGE_BYTES
 from .listener import Listener
 

@@ -21,8 +21,8 @@ import zmq
 from ...net.keys import CurveKeys
 from ...net.local import SocketFile, listen_locally
 from ...net.sockets import PEER_DOMAIN, Context, Socket, listen, tcp_router
-from ...platforms import allocated_bytes, trim_heap
-from ..node.resources import DESCRIPTORS_RESERVED, has_descriptors_for_clients
+from ...platforms.descriptors import DESCRIPTORS_RESERVED, has_descriptors_for_clients
+from ...platforms.memory import allocated_bytes, trim_heap
 
 GROWTH_BYTES_MAX = 536_870_912
 """All clients are disconnected each time the node's memory use grows by this many bytes."""

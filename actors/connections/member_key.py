@@ -15,7 +15,7 @@ from zmq.utils import z85
 
 from ...messages.hello import INCARNATION_MAX
 from ...net.keys import ClusterKey, CurveKeys, peer_port_keys
-from ...platforms import sync
+from ...platforms.files import sync
 from ...storage.directory import MEMBER_KEY
 from ...storage.errors import REBUILD_HINT, Inaccessible, StorageUnusable
 

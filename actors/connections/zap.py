@@ -17,8 +17,8 @@ descriptors run low, so that other nodes can always connect.
 
 from ...host.logging import EventLog
 from ...net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT, Context, Socket, local_router
+from ...platforms.descriptors import has_descriptors_for_clients
 from ..loop import IDLE_TICK_MS, Actor, Handler, send
-from ..node.resources import has_descriptors_for_clients
 from .member_key import derive_incarnation
 
 VERSION = b"1.0"

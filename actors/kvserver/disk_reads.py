@@ -4,7 +4,7 @@ import math
 import time
 
 from ...messages.client import CounterList
-from ...platforms import major_faults
+from ...platforms.pages import major_faults
 from ...storage.page_cache import PageCache
 
 COLD_S = 60.0

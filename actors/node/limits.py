@@ -3,13 +3,9 @@
 import threading
 
 from ...config import ConfigError
-from ...platforms import (
-    address_space_bytes,
-    descriptor_limit,
-    file_size_limit,
-    raise_descriptor_limit,
-)
-from .resources import DESCRIPTORS_RESERVED
+from ...platforms.descriptors import DESCRIPTORS_RESERVED, descriptor_limit, raise_descriptor_limit
+from ...platforms.files import file_size_limit
+from ...platforms.memory import address_space_bytes
 
 DESCRIPTORS_MIN = 2 * DESCRIPTORS_RESERVED
 """Leaves as many descriptors for clients as the node reserves for itself."""

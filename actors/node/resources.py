@@ -1,46 +1,16 @@
 """Measures the node process's use of memory, CPU time, file descriptors and disk."""
 
-import gc
 import os
 import time
 from contextlib import suppress
 from pathlib import Path
 
 from ...messages.client import CounterList
-from ...platforms import descriptor_limit, open_descriptors, resident_bytes
+from ...platforms.descriptors import descriptor_limit, open_descriptors
+from ...platforms.memory import resident_bytes
 
 BLOCK_BYTES = 512
 """The unit of st_blocks, on every file system."""
-
-GC_ALLOCATIONS = 20_000
-"""The number of net allocations that triggers a garbage collection of the youngest generation.
-
-At Python's default of 700, the objects of a batch of requests survive several collections and are
-promoted to the older generations.
-"""
-
-DESCRIPTORS_RESERVED = 256
-"""The number of file descriptors reserved for peers and disk files. Clients cannot use them."""
-
-
-def tune_garbage_collector() -> None:
-    """Make Python's garbage collections rare and cheap. Call this after importing all modules."""
-    gc.freeze()
-    gc.set_threshold(GC_ALLOCATIONS)
-
-
-def has_descriptors_for_clients(reserved: int = DESCRIPTORS_RESERVED) -> bool:
-    """Return whether this process has enough free file descriptors to accept more clients.
-
-    More than `reserved` must be free. The kernel always assigns the lowest free descriptor, so the
-    number of a newly opened one gives an estimate of how many are in use.
-    """
-    try:
-        lowest = os.open(os.devnull, os.O_RDONLY)
-    except OSError:
-        return False
-    os.close(lowest)
-    return lowest < descriptor_limit() - reserved
 
 
 def measure(data: Path, started_s: int) -> CounterList:

@@ -43,6 +43,7 @@ from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ...net.keys import ClusterKey
 from ...net.local import served_socket
 from ...net.sockets import Context
+from ...platforms.memory import tune_garbage_collector
 from ...platforms.systemd import Notifier
 from ...raft.core import set_first_command, start
 from ...raft.replication import LogRegressionError
@@ -86,7 +87,7 @@ from .process import (
 )
 from .repair import repair
 from .reported_settings import reported_settings
-from .resources import measure, sizes, tune_garbage_collector
+from .resources import measure, sizes
 
 JOINING_EMPTY = "the node has no data, so it joins as a new member and syncs from the leader"
 

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ... import AsyncClerk, Clerk
-from ...actors.node.resources import tune_garbage_collector
 from ...client import op
 from ...cluster.handle import Selector, environment_without_settings
 from ...cluster.launch.bootstrap import bootstrap_new_nodes
@@ -26,7 +25,8 @@ from ...cluster.testing import reserve_ports
 from ...config import TESTING, Config
 from ...kv.clerk.op.admin import list_regions
 from ...net.keys import make_key
-from ...platforms import raise_descriptor_limit
+from ...platforms.descriptors import raise_descriptor_limit
+from ...platforms.memory import tune_garbage_collector
 from ...platforms.signals import raise_on_termination
 from ..support.measurements import Latencies, percentile_ms
 from ..support.processes import SystemFailed, cpu_seconds

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Self
 
 from ...cluster.files.data_directory import read_record
-from ...platforms import descendants
+from ...platforms.processes import descendants
 
 SETTLE_S = 2.0
 """How long a resumed cluster gets for its overdue timers, and for an election."""

@@ -11,8 +11,8 @@ import click
 
 from ...client import KvorumError
 from ...client.recipes._sync.lock import Lock
-from ...messages.supervisor import wait_until
-from ...platforms import adopting_orphans
+from ...platforms.clocks import wait_until
+from ...platforms.processes import adopting_orphans
 from ...platforms.signals import Terminated, raise_terminated
 from ..commands import Command, CommandError
 from ..output import ExitCode

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from ...platforms import descendants, reap_orphans
+from ...platforms.processes import descendants, reap_orphans
 
 
 class ProcessTree:

@@ -17,7 +17,7 @@ from ...cluster.handle import Selector
 from ...config import ConfigError
 from ...kv.clerk.op.values import key_range
 from ...messages.access import ADMIN, Permission
-from ...platforms import sync, sync_directory
+from ...platforms.files import sync, sync_directory
 from ..commands import Group, as_invalid_input
 from ..files import FILE, STANDARD_STREAM
 from ..options import ConnectionOptions, connection_options, read_new_password

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from ...actors.node.resources import tune_garbage_collector
 from ...client.target import operator_target, parse_endpoints
 from ...cluster.handle import ClusterHandle, Selector
 from ...config import ALL_INTERFACES, ConfigError, split_endpoint
@@ -17,7 +16,9 @@ from ...kv.commands.validate import LIST_LENGTH_MAX
 from ...messages.gateway_health import GatewayHealth, GatewayState
 from ...net.local import socket_path
 from ...net.sockets import PortUnavailable, listen
-from ...platforms import mark_as_daemon, raise_descriptor_limit, retain_heap
+from ...platforms.descriptors import raise_descriptor_limit
+from ...platforms.memory import retain_heap, tune_garbage_collector
+from ...platforms.processes import mark_as_daemon
 from ..commands import Group, as_invalid_input
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, report

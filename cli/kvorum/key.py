@@ -21,7 +21,7 @@ from ...net.keys import (
     make_key,
     read_key,
 )
-from ...platforms import make_directory
+from ...platforms.files import make_directory
 from ..commands import Group
 from ..output import format_table, report, wants_json, warn
 from ..termination import if_interrupted

@@ -20,7 +20,7 @@ from ...host.logging import EventLog
 from ...host.markers.last_address import Addressing
 from ...host.members_file import read_members_file, unexplained_move
 from ...net.resolver import connect_locally
-from ...platforms import exit_with_parent, mark_as_daemon
+from ...platforms.processes import exit_with_parent, mark_as_daemon
 from ...platforms.systemd import Notifier
 from ..commands import Group
 from ..imports import importing

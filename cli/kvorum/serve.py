@@ -26,7 +26,7 @@ from ...gateways.etcd.serve.member import (
     run_member,
 )
 from ...gateways.etcd.version import SERVER_VERSION
-from ...platforms import exit_with_parent
+from ...platforms.processes import exit_with_parent
 from ...version import __version__
 from ..commands import Command
 from ..output import ExitCode, report, warn

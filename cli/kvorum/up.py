@@ -20,7 +20,7 @@ from ...cluster.launch.supervisor import StartupWaiter
 from ...cluster.status.members import LocalMonitor
 from ...config import ConfigError, seconds
 from ...host.logging import stamp
-from ...platforms import make_directory
+from ...platforms.files import make_directory
 from ..commands import Command
 from ..output import ExitCode, wants_json
 from .ports import check_ports

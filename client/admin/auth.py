@@ -19,7 +19,7 @@ from ...messages import access as records
 from ...messages.access import AUTH_ENABLED, ROLE_PREFIX, USER_PREFIX, USERS, Permission, User
 from ...messages.client import ListedMember, Status
 from ...messages.codec import INTEGER_MAX
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, OutcomeUnknown
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import known_members, read_statuses

@@ -20,7 +20,7 @@ from ...messages.supervisor import (
     Processes,
 )
 from ...net.curve import Encryption
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
 from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, node_problems
 from .status import (

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Iterable
 
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 
 
 class ProgressWait:

@@ -16,7 +16,7 @@ from ...kv.commands.regions import (
 )
 from ...messages.errors import ErrorCode
 from ...messages.regions import Boundary, RegionRecord, ShardedSpace
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
 from ..steps import POLL_S, ClientSteps, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses

@@ -11,7 +11,7 @@ from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import Codec, V
 from ...kv.commands.transaction import Compare
 from ...messages.regions import Sharding
-from ...platforms import continuous_time
+from ...platforms.clocks import continuous_time
 from ..base import BaseClerk
 from ..errors import Compacted, LeaseExpired
 from ..lease import BaseLease, state_of

@@ -8,7 +8,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
 from ...kv.clerk.op.values import to_bytes, to_seconds
 from ...kv.commands.transaction import Compare
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..errors import UsageError
 from ..hints import ProcessLocal
 from ..lease import BaseLease

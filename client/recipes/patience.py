@@ -6,7 +6,7 @@ from typing import TypeVar
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
 from ...kv.clerk.op.values import to_seconds
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 
 REQUEST_S_MIN = 2.0
 """A request gets this long even near the deadline, so that a short timeout can get a free lock."""

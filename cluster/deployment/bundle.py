@@ -29,14 +29,8 @@ from ...config import (
 from ...config.file import read_file
 from ...messages.access import INITIAL_ADMIN, digest_of
 from ...net.keys import FILE as KEY_FILE
-from ...net.keys import (
-    client_port_keys,
-    format_public_keys,
-    make_key,
-    read_key,
-    write_private_file,
-)
-from ...platforms import make_directory
+from ...net.keys import client_port_keys, format_public_keys, make_key, read_key
+from ...platforms.files import make_directory, write_private_file
 from . import layout
 
 TEMPLATES = Path(__file__).parents[2] / "deploy"

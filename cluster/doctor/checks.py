@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from ...actors.node.limits import DESCRIPTORS_MIN
-from ...actors.node.resources import DESCRIPTORS_RESERVED
 from ...client import Status
 from ...client.admin.monitor import SILENT
 from ...client.admin.problems import (
@@ -35,6 +34,7 @@ from ...messages.health import (
 )
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
+from ...platforms.descriptors import DESCRIPTORS_RESERVED
 from ...version import __version__
 from ..status.regions import LOST_QUORUM_ADVICE
 from ..status.survival import survival

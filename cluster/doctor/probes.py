@@ -19,7 +19,7 @@ from ...messages.codec import TAGS
 from ...messages.hello import node_of
 from ...messages.peer import Heartbeat, HeartbeatReply
 from ...net.addresses import look_up
-from ...platforms import sync
+from ...platforms.files import sync
 
 T = TypeVar("T")
 

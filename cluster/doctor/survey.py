@@ -21,13 +21,9 @@ from ...messages.health import (
 )
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
-from ...platforms import (
-    command_line,
-    descriptor_limit_of,
-    hard_descriptor_limit,
-    is_slowed_by_avx512,
-    sodium_without_avx512,
-)
+from ...platforms.descriptors import descriptor_limit_of, hard_descriptor_limit
+from ...platforms.processes import command_line
+from ...platforms.sodium import is_slowed_by_avx512, sodium_without_avx512
 from ..handle import ClusterHandle
 from ..status.failed_entries import FailedEntries
 from .probes import PROBE_S, connect_time_ms, heartbeat_times_ms, in_background, sync_times_ms

@@ -14,7 +14,7 @@ from ...concurrency.threads import start_thread
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...net.local import local_sockets
-from ...platforms import reap_daemons
+from ...platforms.processes import reap_daemons
 from ..files.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
 from ..handle import OperationError
 from . import directory, leaving, startup

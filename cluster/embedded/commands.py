@@ -4,7 +4,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
 from ...host.markers.first_start import mark_closed_start
-from ...platforms import make_directory
+from ...platforms.files import make_directory
 from ..files.data_directory import DOWN_MARKER, check_format, is_attached
 from ..handle import ClusterHandle
 from . import directory

@@ -7,7 +7,7 @@ from pathlib import Path
 from ...client.target import parse_endpoints
 from ...config import ConfigError
 from ...net.keys import ClusterKey, import_key, read_key
-from ...platforms import make_directory
+from ...platforms.files import make_directory
 from ..files.data_directory import has_supervisor, is_attached
 from ..handle import ClusterHandle, OperationError
 from . import directory, joining, startup

@@ -12,9 +12,10 @@ import zmq
 
 from ...config import EMBEDDED_CONFIG, NodeAddress
 from ...host.markers.outdated import describe_outdated, is_outdated
-from ...messages.supervisor import POLL_INTERVAL_S, ChildState, wait_until
+from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
-from ...platforms import reap_daemons
+from ...platforms.clocks import POLL_INTERVAL_S, wait_until
+from ...platforms.processes import reap_daemons
 from ..files.data_directory import (
     UNINSTALLED_MARKER,
     has_running_node,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...config import LAUNCHER_RECORD, ConfigError
-from ...messages.supervisor import POLL_INTERVAL_S, wait_until
+from ...platforms.clocks import POLL_INTERVAL_S, wait_until
 from ...storage.identity import (
     FORMAT,
     MEMBER_FILE,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...messages.supervisor import SERVING_STATES, ChildState
-from ...platforms import child_options
+from ...platforms.processes import child_options
 from ..files.logs import last_reason
 
 REFUSED_CODE = 2

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from ...concurrency.threads import new_poll
-from ...platforms import mark_as_daemon
+from ...platforms.processes import mark_as_daemon
 from ..files.logs import last_reason
 from .child import REFUSED_CODE
 

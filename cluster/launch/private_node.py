@@ -13,7 +13,7 @@ import yaml
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
 from ...host.markers.first_start import is_first_start
 from ...net.keys import FILE as KEY_FILE
-from ...platforms import make_directory
+from ...platforms.files import make_directory
 from ...storage.identity import has_joined
 from ..files.data_directory import (
     GITIGNORE,

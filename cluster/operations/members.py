@@ -35,7 +35,7 @@ from ...config.raft import LAG_MAX
 from ...kv.clerk.op.admin import remove_member, set_member, set_outage, set_zone
 from ...messages.meta import OUTAGE_MS
 from ...net.addresses import is_free, is_local
-from ...platforms import make_directory, sync_directory
+from ...platforms.files import make_directory, sync_directory
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
 from ..handle import ClusterHandle, OperationError

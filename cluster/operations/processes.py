@@ -15,7 +15,7 @@ from ...messages.client import Status
 from ...messages.supervisor import SERVING_STATES, ChildState, ProcessReport
 from ...net.curve import NoPublicKey
 from ...net.keys import read_cluster_id
-from ...platforms import command_line
+from ...platforms.processes import command_line
 from ..embedded import startup
 from ..files import data_directory
 from ..handle import ClusterHandle, OperationError

@@ -33,8 +33,8 @@ from ...messages.payload import (
     encode_payload,
 )
 from ...messages.peer import COMMAND, MEMBERSHIP, SYSTEM_REGION, Entry, Membership
-from ...net.keys import read_cluster_id, read_key, write_private_file
-from ...platforms import sync
+from ...net.keys import read_cluster_id, read_key
+from ...platforms.files import sync, write_private_file
 from ...raft.membership import memberships_in
 from ...storage.boot import RecoveredState, load_region
 from ...storage.directory import NodeDirectory, copy_node, lock_node, open_environments

@@ -13,7 +13,7 @@ from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
 from ...host.audit import audit_files
 from ...net import keys
-from ...platforms import make_directory, sync, sync_directory
+from ...platforms.files import make_directory, sync, sync_directory
 from ..files import deletion
 from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, RECOVERY_MARKER, try_lock
 

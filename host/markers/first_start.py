@@ -7,8 +7,7 @@ was copied from elsewhere, has no marker and so is not mistaken for a new one.
 
 from pathlib import Path
 
-from ...net.keys import write_private_file
-from ...platforms import sync_directory
+from ...platforms.files import sync_directory, write_private_file
 
 FILE = "first-start"
 

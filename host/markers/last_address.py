@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...config import NodeAddress, is_loopback, split_endpoint
-from ...net.keys import write_private_file
+from ...platforms.files import write_private_file
 
 FILE = "address"
 

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from ...platforms import sync_directory
+from ...platforms.files import sync_directory
 
 FILE = "outdated"
 

@@ -29,7 +29,7 @@ from ...kv.clerk.op.values import key_range
 from ...kv.commands.command import Bound, Key
 from ...kv.commands.sequences import MoveFirst
 from ...kv.commands.transaction import COUNT, Compare
-from ...platforms import continuous_time, monotonic
+from ...platforms.clocks import continuous_time, monotonic
 from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
 from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together

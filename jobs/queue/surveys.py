@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request
 from ...kv.clerk.op.values import key_range
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from .keys import Tickets
 
 SURVEY_S = 1.0

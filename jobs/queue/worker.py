@@ -28,7 +28,7 @@ from ...concurrency.forks import current_process
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..runners.calls import Call, Failure, JobArgument, UnusableFunction, check_not_importing
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner

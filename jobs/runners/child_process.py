@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from ...concurrency.forks import current_process
 from ...concurrency.threads import park_if_forked, start_thread
-from ...platforms import descendants
+from ...platforms.processes import descendants
 from . import guardian
 from .channel import Channel, Logged, Returned
 from .child_errors import ErrorRebuilder

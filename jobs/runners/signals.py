@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ...concurrency.forks import around_fork, current_process
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 
 STOP_SIGNALS = signal.SIGTERM, signal.SIGINT
 

@@ -13,7 +13,7 @@ from ...kv.clerk import op
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import to_milliseconds
 from ...kv.commands.transaction import Compare
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..common import check_limits, process_name
 from ..runners.calls import RunArgument, UnusableFunction
 from ..wakeups import AsyncWakeups, Wakeups

@@ -20,7 +20,7 @@ from ...client.watch import AsyncWatch
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
-from ...platforms import monotonic
+from ...platforms.clocks import monotonic
 from ..common import seconds_until
 from ..reads import read_clock
 from ..runners.calls import Call, Failure, RunArgument, UnusableFunction

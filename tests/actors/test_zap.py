@@ -10,9 +10,9 @@ from zmq.utils import z85
 
 from kvorum.actors.connections.zap import OK, REFUSED, ZapActor
 from kvorum.actors.loop import send
-from kvorum.actors.node.resources import DESCRIPTORS_RESERVED
 from kvorum.host.logging import EventLog
 from kvorum.net.sockets import CLIENT_DOMAIN, PEER_DOMAIN, ZAP_ENDPOINT
+from kvorum.platforms.descriptors import DESCRIPTORS_RESERVED
 from tests.support.waiting import until
 
 PUBLIC_KEY = z85.decode(zmq.curve_keypair()[0])

@@ -14,7 +14,7 @@ from kvorum import OutcomeUnknown, Unavailable
 from kvorum.client.lease import BaseLease, LeaseKeeper, RenewalSchedule, Terms, state_of
 from kvorum.concurrency.relay import logger
 from kvorum.kv.clerk.op import Request, keep_alive
-from kvorum.platforms import continuous_clock, continuous_time
+from kvorum.platforms.clocks import continuous_clock, continuous_time
 from tests.client.faults.harness import Fault, Trial
 
 TTL_S = 60

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import Cluster, ClusterFailed
 from kvorum.cluster import testing
-from kvorum.platforms import command_line
+from kvorum.platforms.processes import command_line
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow

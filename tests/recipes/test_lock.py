@@ -26,7 +26,7 @@ from kvorum import (
 )
 from kvorum.jobs import AsyncQueue, Queue
 from kvorum.kv.commands.transaction import Transaction
-from kvorum.platforms import continuous_time
+from kvorum.platforms.clocks import continuous_time
 from tests.client.faults.harness import Fault, Trial
 from tests.support.waiting import async_until, until
 

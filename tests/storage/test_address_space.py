@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from kvorum.messages.regions import STORE_PEERS_MAX
-from kvorum.platforms import ADDRESS_SPACE_BYTES_MAX
+from kvorum.platforms.memory import ADDRESS_SPACE_BYTES_MAX
 from kvorum.storage import address_space, peers
 from kvorum.storage.address_space import ADDRESS_SPACE_BYTES_MIN, MIB, MapSizes, divide
 from kvorum.storage.errors import OutOfSpace, StorageUnusable

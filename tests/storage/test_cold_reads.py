@@ -23,7 +23,7 @@ from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.history import CorruptRecord
 from kvorum.messages.peer import Membership, Snapshot
-from kvorum.platforms import is_in_memory, major_faults
+from kvorum.platforms.pages import is_in_memory, major_faults
 from kvorum.sim.wiring import StorageNode, unwrapped
 from kvorum.storage.page_cache import CHECKS_MAX, PageCache
 from kvorum.storage.saved import database_name

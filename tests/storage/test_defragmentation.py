@@ -18,7 +18,7 @@ from kvorum.messages.local import (
     StateCopied,
 )
 from kvorum.messages.peer import HardState
-from kvorum.platforms import allocated_bytes
+from kvorum.platforms.memory import allocated_bytes
 from kvorum.storage import defragmentation, disk_watchdog, lmdb_env
 from kvorum.storage.defragmentation import (
     FREE_BYTES_MIN,

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.net.addresses import is_local
-from kvorum.platforms import allocated_bytes
+from kvorum.platforms.memory import allocated_bytes
 
 HAS_PROC = Path("/proc/self").exists()
 

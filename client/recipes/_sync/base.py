@@ -12,7 +12,7 @@ from ....kv.clerk.op import Request, Text
 from ....kv.clerk.op.values import Codec, V
 from ....kv.commands.transaction import Compare
 from ....messages.regions import Sharding
-from ....platforms import continuous_time
+from ....platforms.clocks import continuous_time
 from ..._sync.link import Link
 from ...base import BaseClerk
 from ...errors import Compacted, LeaseExpired

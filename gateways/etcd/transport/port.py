@@ -10,7 +10,7 @@ from enum import Enum, auto
 from functools import partial
 from typing import cast
 
-from ....platforms import keep_alive
+from ....platforms.sockets import keep_alive
 from ...connections import MALFORMED, ConnectionTracker, TrackedConnection, connection_limit
 from ...http import HttpRequest, HttpResponse, HttpServer
 from ..calls import Api

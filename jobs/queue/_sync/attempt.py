@@ -22,7 +22,7 @@ from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.compares import AllOf
 from ....kv.commands.transaction import Compare
-from ....platforms import monotonic
+from ....platforms.clocks import monotonic
 from ...runners.calls import Failure
 from ..claims import ClaimedJob, Ending
 from ..keys import Step

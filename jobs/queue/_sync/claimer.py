@@ -18,7 +18,7 @@ from ....kv.clerk import op
 from ....kv.clerk.op import Request
 from ....kv.clerk.op.values import key_range
 from ....kv.commands.sequences import MovedKey
-from ....platforms import monotonic
+from ....platforms.clocks import monotonic
 from ..._sync.reads import read_clock
 from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
 from ..idleness import Cause, State, Wakeup

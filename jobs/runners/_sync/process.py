@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ....kv.clerk.op.values import BYTES, Codec
-from ....platforms import monotonic
+from ....platforms.clocks import monotonic
 from ...wakeups import Mailbox, Wakeups
 from ..calls import Call, Failure, UnusableFunction
 from ..channel import Answer, Question, Returned, Setup, Start

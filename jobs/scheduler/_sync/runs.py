@@ -21,7 +21,7 @@ from ....client.watch import Watch
 from ....concurrency.groups import Group
 from ....kv.clerk import op
 from ....kv.clerk.op.values import to_seconds
-from ....platforms import monotonic
+from ....platforms.clocks import monotonic
 from ..._sync.reads import read_clock
 from ...common import seconds_until
 from ...runners._sync.process import ProcessRunner, Runner

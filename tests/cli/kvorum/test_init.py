@@ -12,7 +12,7 @@ import pytest
 from kvorum.cli.kvorum.main import main
 from kvorum.config import load
 from kvorum.gateways.etcd.transport.tls import tls_context
-from kvorum.net.keys import write_private_file
+from kvorum.platforms.files import write_private_file
 from tests.support.needs import needs_program
 
 OUTPUT = Path("kvorum-deploy")

@@ -24,7 +24,7 @@ from kvorum.cluster.files.data_directory import (
 )
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
-from kvorum.platforms import command_line
+from kvorum.platforms.processes import command_line
 from tests import ROOT
 from tests.cluster.embedded.processes import run, supervisor_pid
 from tests.rules.packages import SHIPPED

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from kvorum.actors.node.resources import DESCRIPTORS_RESERVED
+from kvorum.platforms.descriptors import DESCRIPTORS_RESERVED
 from tests.cluster.harness.clients import ACKNOWLEDGED, put
 from tests.cluster.harness.cluster import HOST
 from tests.support.needs import needs_prlimit

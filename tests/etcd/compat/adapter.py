@@ -33,7 +33,8 @@ from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_no
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load
 from kvorum.gateways.etcd.serve.member import Options
 from kvorum.gateways.etcd.version import SERVER_VERSION
-from kvorum.net.keys import export_key, import_key, install_key, read_key, write_private_file
+from kvorum.net.keys import export_key, import_key, install_key, read_key
+from kvorum.platforms.files import write_private_file
 from kvorum.storage.identity import has_joined
 
 REGISTRY = Path(tempfile.gettempdir()) / f"kvorum-etcd-adapter-{os.getuid()}"

@@ -18,7 +18,7 @@ from kvorum.config import SOCKETS
 from kvorum.gateways.etcd.protobuf.etcdserverpb_pb2 import WatchCreateRequest, WatchRequest
 from kvorum.gateways.etcd.transport.grpc import framed
 from kvorum.net.local import listen_locally
-from kvorum.platforms import raise_descriptor_limit
+from kvorum.platforms.descriptors import raise_descriptor_limit
 from tests.etcd.certificates import AUTHORITY_PEM, YEAR, server_pem
 from tests.etcd.gateway.process import COMMAND, call, free_port, standalone
 from tests.support.needs import needs_proc

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.jobs import AsyncQueue, Queue, Scheduler
-from kvorum.platforms import command_line
+from kvorum.platforms.processes import command_line
 from tests.jobs import handlers
 from tests.support.waiting import until
 
