@@ -19,7 +19,7 @@ from ..kv.clerk.txn_buffer import TxnBuffer
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.regions import Sharding
 from .errors import TransactionClosed, Unavailable
-from .hints import PIPELINE_METHODS, AttributeHints, ClerkHints, ProcessLocal
+from .hints import ClerkHints, ProcessLocal
 from .steps import AnyTransport
 
 T = TypeVar("T", bound=AnyTransport)
@@ -229,10 +229,8 @@ class BaseClerk(Linked[T], ClerkHints, Generic[T, V]):
         return derived
 
 
-class BasePipeline(AttributeHints, ProcessLocal, Generic[T]):
+class BasePipeline(ProcessLocal, Generic[T]):
     """The state of `Pipeline` and `AsyncPipeline`."""
-
-    _hints = PIPELINE_METHODS
 
     def __init__(
         self, transport: T, space: bytes, codec: Codec[Any], timeout: Duration | None

@@ -35,7 +35,6 @@ from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
 from ..messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from . import hints
 from .admin.admin import AsyncAdmin
 from .base import BaseClerk, BasePipeline, default_links
 from .codecs import are_equal, resolve_codec
@@ -145,7 +144,6 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         codec: Codec[V],
         **options: Unpack[ClerkOptions],
     ) -> None: ...
-    @hints.argument_hints(hints.CLERK_ARGUMENTS)
     def __init__(
         self,
         endpoints: Endpoints = None,
@@ -253,7 +251,6 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     async def put(
         self, key: Text, value: V | Text, *, previous: Literal[True], **options: Unpack[PutOptions]
     ) -> Item[V] | None: ...
-    # sync-only: @hints.argument_hints(hints.PUT_ARGUMENTS)
     async def put(
         self,
         key: Text,
@@ -820,7 +817,6 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
     # Watches
 
-    @hints.argument_hints(hints.WATCH_ARGUMENTS)
     def watch(  # noqa: PLR0913
         self,
         prefix: Text | None = None,

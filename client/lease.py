@@ -27,7 +27,7 @@ from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
 from ..platforms import continuous_time
 from .errors import KvorumError, LeaseExpired
-from .hints import LEASE_METHODS, AttributeHints, ProcessLocal
+from .hints import ProcessLocal
 from .opening import Opening
 
 RENEWALS_PER_TTL = 3
@@ -152,7 +152,7 @@ class RenewalState:
         self._is_revoking = False
 
 
-class BaseLease(AttributeHints, ProcessLocal):
+class BaseLease(ProcessLocal):
     """An application's handle on a lease. Pass the lease itself wherever a lease ID is expected.
 
     Attributes:
@@ -160,7 +160,6 @@ class BaseLease(AttributeHints, ProcessLocal):
         ttl: The time to live, in seconds.
     """
 
-    _hints = LEASE_METHODS
     _instead = "pass its `id`, which works wherever a lease is expected"
 
     def __init__(self, lease_id: int, terms: Terms) -> None:

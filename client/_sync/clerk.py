@@ -35,7 +35,6 @@ from ...kv.commands.scan import SortOrder
 from ...kv.commands.transaction import Compare
 from ...messages.client import LINEARIZABLE, VALUE_BYTES_LIMIT
 from ...messages.codec import INTEGER_MAX
-from .. import hints
 from ..admin._sync.admin import Admin
 from ..base import BaseClerk, BasePipeline, default_links
 from ..codecs import are_equal, resolve_codec
@@ -144,7 +143,6 @@ class Clerk(BaseClerk[Transport, V]):
         codec: Codec[V],
         **options: Unpack[ClerkOptions],
     ) -> None: ...
-    @hints.argument_hints(hints.CLERK_ARGUMENTS)
     def __init__(
         self,
         endpoints: Endpoints = None,
@@ -250,7 +248,6 @@ class Clerk(BaseClerk[Transport, V]):
     def put(
         self, key: Text, value: V | Text, *, previous: Literal[True], **options: Unpack[PutOptions]
     ) -> Item[V] | None: ...
-    @hints.argument_hints(hints.PUT_ARGUMENTS)
     def put(
         self,
         key: Text,
@@ -814,7 +811,6 @@ class Clerk(BaseClerk[Transport, V]):
 
     # Watches
 
-    @hints.argument_hints(hints.WATCH_ARGUMENTS)
     def watch(  # noqa: PLR0913
         self,
         prefix: Text | None = None,

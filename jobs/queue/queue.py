@@ -11,7 +11,6 @@ from typing import Any, Generic, Literal, Self, overload
 from ...client.clerk import AsyncClerk
 from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ...client.functions import check_not_generator
-from ...client.hints import AttributeHints
 from ...client.recipes.base import check_clerk, clean_up, renew_if_overdue
 from ...client.recipes.common import check_count, key_prefix
 from ...client.recipes.patience import LEAVE_S, RETRY_S, Patience
@@ -44,19 +43,8 @@ from .worker import AsyncWorker, AsyncWorkerLoops
 
 logger = logging.getLogger("kvorum")
 
-QUEUE_METHODS = {
-    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
-    **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
-    "get_nowait": "use take(timeout=0)",
-    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
-    "enqueue_many": "use put_many(values)",
-    "clear": "use purge()",
-    "task_done": "call done() on the job that take() returned",
-}
-"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
 
-
-class AsyncQueue(AttributeHints, Generic[V]):
+class AsyncQueue(Generic[V]):
     """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.
@@ -82,8 +70,6 @@ class AsyncQueue(AttributeHints, Generic[V]):
         TypeError: `clerk` is not an instance of `AsyncClerk`.
         ValueError: An option is out of range, or the name contains `//` or ends with `/`.
     """
-
-    _hints = QUEUE_METHODS
 
     def __init__(
         self,

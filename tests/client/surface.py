@@ -59,7 +59,7 @@ def _members(name: str, cls: type) -> list[str]:
         return [f"{name}.{member.name} = {member.value}" for member in cls]
     members: dict[str, object] = {}
     for base in [cls] if issubclass(cls, BaseException) else reversed(cls.__mro__):
-        if base.__module__.startswith("kvorum.") and base.__module__ != "kvorum.client.hints":
+        if base.__module__.startswith("kvorum."):
             _, _, attributes = (base.__doc__ or "").partition("Attributes:")
             members |= dict.fromkeys(
                 re.findall(r"^ +(\w+): ", attributes.split("\n\n")[0], re.MULTILINE)

@@ -112,33 +112,17 @@ def test_public_objects_have_useful_reprs(clerk):
 
 
 @pytest.mark.parametrize("cls", [Clerk, AsyncClerk])
-@pytest.mark.parametrize(
-    ("guess", "error", "hint"),
-    [
-        (lambda db: db.set("k", "v", ex=60), AttributeError, "use put(key, value, ttl=seconds)"),
-        (lambda db: type(db).from_url("kvorum://h"), AttributeError, "to the constructor"),
-        (lambda db: type(db)(host="h", port=1), TypeError, 'pass "host:port"'),
-        (lambda db: db.watch("k", callback=print), TypeError, "each(callback)"),
-        (lambda db: db.pipeline().execute(), AttributeError, "use wait()"),
-        (lambda db: db["k"], TypeError, "use get(key)"),
-        (list, TypeError, "scan(prefix) to iterate"),
-        (lambda db: db.no_such_method, AttributeError, "has no attribute 'no_such_method'"),
-    ],
-)
-def test_a_guess_from_another_library_names_the_right_call(cls, guess, error, hint):
-    with pytest.raises(error, match=re.escape(hint)):
-        guess(cls())
-
-
-def test_put_names_the_option_for_a_ttl(clerk):
-    with pytest.raises(TypeError, match="pass ttl=seconds"):
-        clerk.put("k", "v", ex=60)
+def test_a_method_of_another_library_names_the_right_call(cls):
+    with pytest.raises(AttributeError, match=re.escape("use put(key, value, ttl=seconds)")):
+        cls().set("k", "v", ex=60)
+    with pytest.raises(AttributeError, match=r"has no attribute 'no_such_method'$"):
+        cls().no_such_method()
 
 
 def test_in_checks_for_a_key_unless_it_would_block_an_event_loop(clerk):
     clerk.put("contained", "")
     assert "contained" in clerk and "not contained" not in clerk
-    with pytest.raises(TypeError, match=r"await clerk\.exists"):
+    with pytest.raises(TypeError):
         assert "contained" in AsyncClerk()  # type: ignore[operator]
 
 

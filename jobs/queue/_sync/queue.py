@@ -13,7 +13,6 @@ from ....client._sync.clerk import Clerk
 from ....client._sync.txn import Transaction
 from ....client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
 from ....client.functions import check_not_generator
-from ....client.hints import AttributeHints
 from ....client.recipes._sync.base import check_clerk, clean_up, renew_if_overdue
 from ....client.recipes.common import check_count, key_prefix
 from ....client.recipes.patience import LEAVE_S, RETRY_S, Patience
@@ -44,19 +43,8 @@ from .worker import Worker, WorkerLoops
 
 logger = logging.getLogger("kvorum")
 
-QUEUE_METHODS = {
-    **dict.fromkeys(("get", "pop"), "use take(), read job.value, and then call job.done()"),
-    **dict.fromkeys(("qsize", "size", "empty"), "use length()"),
-    "get_nowait": "use take(timeout=0)",
-    **dict.fromkeys(("put_nowait", "push", "enqueue"), "use put(value)"),
-    "enqueue_many": "use put_many(values)",
-    "clear": "use purge()",
-    "task_done": "call done() on the job that take() returned",
-}
-"""Maps method names from other queue libraries to the hint shown in the `AttributeError`."""
 
-
-class Queue(AttributeHints, Generic[V]):
+class Queue(Generic[V]):
     """A durable job queue, first in, first out. Its options matter only where jobs are taken.
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.
@@ -82,8 +70,6 @@ class Queue(AttributeHints, Generic[V]):
         TypeError: `clerk` is not an instance of `Clerk`.
         ValueError: An option is out of range, or the name contains `//` or ends with `/`.
     """
-
-    _hints = QUEUE_METHODS
 
     def __init__(
         self,
