@@ -1,6 +1,6 @@
 """The scheduler, which runs each firing of a job in one of many processes.
 
-Read scheduler.py first. The application calls it, and defines its jobs through definitions.py.
+Read scheduler.py first. The application defines its jobs there.
 
 - schedules.py computes when a job fires.
 - firings.py has a job's stored state, and the rules that change it.

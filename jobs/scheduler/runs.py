@@ -15,20 +15,21 @@ from ...client.errors import ClerkClosed, KvorumError, NoSuchSpace, PermissionDe
 from ...client.lease import AsyncLease
 from ...client.link import drive
 from ...client.recipes.base import is_sharded
-from ...client.recipes.common import deadline_after
+from ...client.recipes.common import LeaseHolder, deadline_after
 from ...client.watch import AsyncWatch
+from ...concurrency.forks import current_process
 from ...concurrency.groups import AsyncGroup
 from ...kv.clerk import op
 from ...kv.clerk.op.values import to_seconds
+from ...kv.commands.transaction import Compare
 from ...platforms import monotonic
-from ..common import seconds_until
+from ..common import process_name, seconds_until
 from ..reads import read_clock
 from ..runners.calls import Call, Failure, RunArgument, UnusableFunction
 from ..runners.inline import AsyncInlineRunner
 from ..runners.process import AsyncProcessRunner, AsyncRunner
 from ..runners.stacks import STACK_WAIT_S
 from ..wakeups import AsyncWakeups
-from .definitions import BaseRun, BaseRunner
 from .firings import Definition, Draft, Outcome
 from .keys import JobStore
 
@@ -41,7 +42,7 @@ _running_for = ContextVar[object]("kvorum_scheduler", default=None)
 """In a job's function, the runner that has called it."""
 
 
-class AsyncRun(BaseRun[AsyncLease]):
+class AsyncRun(LeaseHolder[AsyncLease]):
     """One attempt at one firing of a scheduled job, which the job's function receives.
 
     Attributes:
@@ -54,8 +55,29 @@ class AsyncRun(BaseRun[AsyncLease]):
         token: A fencing token for other systems, greater than that of the job's earlier attempts.
     """
 
+    def __init__(self, argument: RunArgument, lease: AsyncLease) -> None:
+        super().__init__(clerk=None, lease=lease)
+        self.name = argument.name
+        self.scheduled_at = argument.scheduled_at
+        self.attempt = argument.attempt
+        self.coalesced = argument.coalesced
+        self.is_manual = argument.is_manual
+        self.token = argument.token
+        self._fence = argument.fence
 
-class AsyncJobRunner(BaseRunner):
+    @property
+    def fence(self) -> Compare:
+        """A transaction condition that holds only while this attempt has its claim.
+
+        Add it to the `when` list of a transaction, which may use any space.
+        """
+        return self._fence
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.name!r} {self.scheduled_at} attempt={self.attempt}>"
+
+
+class AsyncJobRunner:
     """Runs jobs from one `start` until the next `stop`.
 
     It visits a job when the job is due, and whenever one of its keys changes.
@@ -68,8 +90,17 @@ class AsyncJobRunner(BaseRunner):
         jobs: Mapping[str, Definition],
         ttl: op.Duration,
     ) -> None:
-        super().__init__(store, jobs, ttl)
+        self.process = current_process()
+        self.is_stopping = False
         self._clerk = clerk
+        self._store = store
+        self._jobs = jobs
+        self._ttl = ttl
+        self._holder = process_name()
+        self._since_ms: dict[str, int] = {}  # when this process registered each job
+        self._watch: AsyncWatch | None = None
+        self._abort_at = math.inf  # when the grace period ends, on the monotonic clock
+        self._supervisors: set[AsyncWakeups] = set()  # one for each run in progress
         self._group = AsyncGroup()
 
     async def register(self, job: Definition) -> None:
@@ -78,6 +109,20 @@ class AsyncJobRunner(BaseRunner):
 
     def start(self) -> None:
         self._group.spawn(self._run, "kvorum-scheduler")
+
+    def wake(self) -> None:
+        """Look for new definitions."""
+        if self._watch is not None:
+            self._watch.request_progress()
+
+    def stop(self, grace: float = math.inf) -> None:
+        """Claim no more firings, and abort the runs that are in progress after `grace` seconds."""
+        self._abort_at = min(self._abort_at, monotonic() + grace)
+        for supervisor in self._supervisors.copy():
+            supervisor.wake()
+        self.is_stopping = True
+        if self._watch is not None:
+            self._watch.close()
 
     async def check_functions(self) -> None:
         """Raise TypeError unless child processes can load the functions that need one."""

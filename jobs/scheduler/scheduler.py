@@ -3,27 +3,35 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from datetime import tzinfo
 from functools import partial
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import KeyNotFound, OutcomeUnknown, Overloaded, Unavailable, UsageError
+from ...client.hints import ProcessLocal
 from ...client.link import drive
 from ...client.recipes.base import check_clerk
+from ...client.recipes.common import key_prefix
 from ...kv.clerk import op
 from ...kv.clerk.op import Text
+from ...kv.clerk.op.values import to_milliseconds
+from ..common import check_limits
 from ..queue.dispatcher import GRACE_S
 from ..queue.keys import delay_ms
-from ..runners.calls import check_not_importing
+from ..runners.calls import UnusableFunction, check_not_importing
 from ..runners.signals import stopping_on_signals
-from .definitions import BaseScheduler
-from .firings import Attempt, ScheduledJob
+from .firings import Attempt, Definition, Options, ScheduledJob, takes_run
+from .keys import JobStore
 from .runs import AsyncJobRunner
+from .schedules import Cron, Interval, Schedule
 
 logger = logging.getLogger("kvorum")
 
+F = TypeVar("F", bound=Callable[..., object])
 
-class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
+
+class AsyncScheduler(ProcessLocal):
     """Runs functions on a schedule, each firing in one of the processes that define the job.
 
     An `async with` block calls `start` and `stop`. Jobs may be defined before or after the start.
@@ -49,8 +57,81 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
         self, clerk: AsyncClerk[Any], name: Text = "scheduler", *, ttl: op.Duration = 10.0
     ) -> None:
         check_clerk(clerk, "AsyncScheduler")
-        super().__init__(name, ttl)
+        to_milliseconds(ttl)
         self._clerk = clerk.with_codec("bytes")
+        self._name = name
+        self._ttl = ttl
+        self._jobs: dict[str, Definition] = {}
+        self._store = JobStore(name)
+        self._latest_runner: AsyncJobRunner | None = None
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the scheduler claims firings in this process."""
+        return self._runner is not None and not self._runner.is_stopping
+
+    def cron(  # noqa: PLR0913
+        self,
+        expression: str,
+        *,
+        timezone: str | tzinfo = "UTC",
+        name: str | None = None,
+        at_most_once: bool = False,
+        max_attempts: int | None = 10,
+        overlap: bool = False,
+        coalesce: bool = True,
+        time_limit: op.Duration | None = None,
+        processes: bool = False,
+    ) -> Callable[[F], F]:
+        """Return a decorator that runs a function at the times of a cron expression.
+
+        The function takes either no argument or the `AsyncRun`, and may be a coroutine function. If
+        it raises an exception, that is logged and recorded, and the firing is not retried.
+
+        Args:
+            expression: Five fields as in a crontab, six with seconds first, or a nickname such as
+                `@daily`.
+            timezone: The time zone of the expression, such as "Europe/Berlin".
+            name: What identifies the job in all processes. The default is the function's name.
+            at_most_once: Never retry a firing. This is the same as `max_attempts=1`.
+            max_attempts: Give up a firing when this many attempts have been lost, because their
+                processes died or lost their leases. None never gives up.
+            overlap: Start a firing even while an earlier one is running.
+            coalesce: Run missed firings as one. If False, each of them runs, oldest first.
+            time_limit: A firing fails when its attempt has run this long, and is not retried. A
+                child process is then killed, and a coroutine is cancelled. A thread continues, but
+                its fence fails.
+            processes: Run each attempt in a child process, which imports the function's module.
+                The function may then hold the GIL or crash.
+
+        Raises:
+            ValueError: An argument is invalid, or this scheduler already has a job of that name.
+            TypeError: The function needs more than one argument, or cannot be sent to a child.
+        """
+        attempts = 1 if at_most_once else max_attempts
+        options = Options(attempts, overlap, coalesce, time_limit, processes)
+        return self._decorator(name, Cron(expression, timezone), options)
+
+    def every(
+        self,
+        interval: op.Duration,
+        *,
+        name: str | None = None,
+        at_most_once: bool = False,
+        max_attempts: int | None = 10,
+        overlap: bool = False,
+        coalesce: bool = True,
+        time_limit: op.Duration | None = None,
+        processes: bool = False,
+    ) -> Callable[[F], F]:
+        """Return a decorator that runs a function once per interval, in seconds or as a timedelta.
+
+        The job fires at the multiples of the interval since 1970, so `every(3600)` fires on the
+        hour. The other arguments and the exceptions are those of `cron`.
+        """
+        attempts = 1 if at_most_once else max_attempts
+        options = Options(attempts, overlap, coalesce, time_limit, processes)
+        return self._decorator(name, Interval(interval), options)
 
     async def start(self) -> None:
         """Register the jobs, and start running them in the background.
@@ -150,3 +231,33 @@ class AsyncScheduler(BaseScheduler[AsyncJobRunner]):
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._name!r} jobs={len(self._jobs)}>"
+
+    def _decorator(
+        self, name: str | None, schedule: Schedule, options: Options
+    ) -> Callable[[F], F]:
+        check_limits(self._ttl, options.max_attempts, options.time_limit)
+
+        def define(function: F) -> F:
+            job = name or getattr(function, "__name__", "<lambda>")
+            if job == "<lambda>" or not isinstance(job, str):
+                raise ValueError(f'{function!r} needs a job name; pass name="..."')
+            if job in self._jobs:
+                raise ValueError(f'{self!r} already has a job named {job!r}; pass name="..."')
+            key_prefix(job, b"")  # checks the name
+            # Pickling must wait, because a decorated function is not in its module yet.
+            if options.processes and "<" in getattr(function, "__qualname__", ""):
+                raise UnusableFunction(function, "it is a lambda or a local function")
+            self._jobs[job] = Definition(job, function, takes_run(function), schedule, options)
+            if runner := self._runner:
+                runner.wake()
+            return function
+
+        return define
+
+    @property
+    def _runner(self) -> AsyncJobRunner | None:
+        runner = self._latest_runner
+        return runner if runner and runner.process.is_current else None
