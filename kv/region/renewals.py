@@ -17,6 +17,7 @@ from ...messages.errors import ErrorCode
 from ..shares import is_within_share
 from .proposals import Proposals
 from .replica import Replica
+from .scheduler import Job
 from .shared import Host
 
 PROMISED_MAX = 50_000
@@ -73,11 +74,12 @@ class Renewals:
         """Whether an accepted lease renewal is not yet part of any applied log entry."""
         return self._last_needed > self._proposals.last_applied
 
-    def serve(self, client: bytes, request: ReadRequest) -> int:
+    def serve(self, job: Job) -> int:
         """Handle a lease renewal request, and return the number of leases in it.
 
         Call this only after Raft's ReadIndex check has confirmed leadership for the request.
         """
+        client, request = job.client, job.subject
         replica, user = self._replica, self._host.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
         account = self._host.account_of(client)

@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest
 from ..fair_queue import FairQueue
 from .batch_delay import BATCH_MS
@@ -22,6 +23,15 @@ from .shared import Host
 
 READ_INDEXES_MAX = 64
 """No batch starts while this many wait for their read index. That covers a round trip of 250 ms."""
+
+READY_PER_ACCOUNT_MAX = 8_192
+"""The most read requests of one account that may wait for their turn."""
+
+PAUSED_MAX, PAUSED_PER_CLIENT_MAX = 256, 32
+"""The most long reads in progress, in total and per user. Further ones fail with OVERLOADED."""
+
+OPERATION_STEPS = 2
+"""A read of one key counts as this many steps towards the work limit of an event loop iteration."""
 
 JOB_STEPS = 10
 """The overhead of running a job, in steps. One step is the cost of visiting one key."""
@@ -46,10 +56,12 @@ class Job(Struct):
     account: bytes
     client: bytes
     request_id: int
-    run: Callable[[bytes, Any], int]  # takes the client and the subject, and returns its steps
+    run: Callable[["Job"], int]  # returns its steps
     subject: Any
     size: int = 0  # the memory that it holds
     revision: int | None = None  # if set, it needs only this revision and the acknowledged writes
+    missing: Sequence[range] = ()  # the extents that the disk must read first
+    fetches: int = 0  # how often it has waited for the disk since it last made progress
 
 
 class ReadScheduler:
@@ -85,20 +97,16 @@ class ReadScheduler:
         self._fetching: dict[tuple[Lane, bytes], dict[int, Job]] = {}
         self._ready = FairQueue[Job]()
 
-    def has_capacity(self, job: Job, lane_max: int, account_max: int) -> bool:
-        """Return whether a job's lane, and its account's jobs there, are below their limits."""
+    def has_capacity(self, job: Job) -> bool:
+        """Return whether a read's lane, and its account's jobs there, are below their limits."""
+        lane_max, account_max = self._host.limits.reads_max, READY_PER_ACCOUNT_MAX
+        if job.lane is Lane.LONG_READ:
+            lane_max, account_max = PAUSED_MAX, PAUSED_PER_CLIENT_MAX
         flow = job.lane, job.account
         ready = self._ready.size and self._ready.size_of(flow)
         fetching = len(self._fetching[flow]) if flow in self._fetching else 0
         fits = self._budget.allows(flow, job.size)
         return fits and self.sizes[job.lane] < lane_max and ready + fetching < account_max
-
-    def add(self, job: Job) -> None:
-        """Queue a job that may read a stale state."""
-        self.size += 1
-        self.sizes[job.lane] += 1
-        self._budget.add((job.lane, job.account), job.size)
-        self._ready.add((job.lane, job.account), job)
 
     def add_linearizable(self, job: Job, *, lease: bool = False) -> None:
         """Queue a job behind a read index. With `lease`, Raft need not contact a quorum for it."""
@@ -110,21 +118,12 @@ class ReadScheduler:
         else:
             self._unbatched.setdefault(lease, []).append(job)
 
-    def add_after_reading(self, job: Job, extents: Sequence[range]) -> None:
-        """Queue a job that was ready before, but needs these extents in memory."""
+    def add(self, job: Job) -> None:
+        """Queue a job that may read a stale state."""
         self.size += 1
         self.sizes[job.lane] += 1
         self._budget.add((job.lane, job.account), job.size)
-        self._fetching.setdefault((job.lane, job.account), {})[id(job)] = job
-        self._host.disk_queue.fetch(job.account, extents, partial(self._on_fetched, job))
-
-    def _on_fetched(self, job: Job) -> None:
-        flow = job.lane, job.account
-        del self._fetching[flow][id(job)]
-        if not self._fetching[flow]:
-            del self._fetching[flow]
-        self._ready.add(flow, job)
-        self._request_turn()
+        self._ready.add((job.lane, job.account), job)
 
     def on_read_index(self, context: int, index: int) -> None:
         """Record a batch's read index.
@@ -142,24 +141,6 @@ class ReadScheduler:
                 waiting.append(job)
         if waiting:
             self._indexed.append((index, waiting))
-
-    def on_refused(self, context: int) -> list[Job]:
-        """Remove and return the jobs of a batch for which Raft has no read index."""
-        jobs = self._batches.pop(context)
-        self._release(jobs)
-        return jobs
-
-    def stop(self) -> list[Job]:
-        """Give up all jobs and return them. The scheduler must not be used afterwards."""
-        jobs = self.jobs()
-        self._release(jobs)
-        return jobs
-
-    def _release(self, jobs: list[Job]) -> None:
-        self.size -= len(jobs)
-        for job in jobs:
-            self.sizes[job.lane] -= 1
-            self._budget.add((job.lane, job.account), -job.size)
 
     def turn(self, now_ms: int) -> bool:
         """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
@@ -182,20 +163,6 @@ class ReadScheduler:
         self._ready.serve(budget, self._run, quantum=budget / FLOWS_PER_TURN)
         return self._ready.size > 0
 
-    def awaiting_entries(self) -> list[Job]:
-        """Return the jobs whose read index has not been applied yet."""
-        return [job for _, jobs in self._indexed for job in jobs]
-
-    def jobs(self) -> list[Job]:
-        """Return all jobs."""
-        batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
-        batched = [job for jobs in batches for job in jobs]
-        fetching = [job for jobs in self._fetching.values() for job in jobs.values()]
-        return [*batched, *fetching, *self._ready.items()]
-
-    def _request_turn(self) -> None:
-        self._host.wake(self._replica.id)
-
     def _start_batches(self, now_ms: int) -> None:
         for lease, jobs in self._unbatched.items():
             self._context += 1
@@ -209,8 +176,61 @@ class ReadScheduler:
         self.sizes[job.lane] -= 1
         self._budget.add((job.lane, job.account), -job.size)
         try:
-            return JOB_STEPS + job.run(job.client, job.subject)
+            return JOB_STEPS + job.run(job)
         except Exception as error:  # noqa: BLE001
             self._host.containment.contain("read", error)
             self._on_failed(job)
             return self._host.limits.slice_steps  # it may have worked for that long
+
+    def add_again(self, job: Job) -> None:
+        """Queue the rest of a read once its missing extents are in memory, or refuse it."""
+        if not self.has_capacity(job):
+            self._replica.refuse(job.client, 0, job.request_id, ErrorCode.OVERLOADED)
+        elif not job.missing:
+            self.add(job)
+        else:
+            self.size += 1
+            self.sizes[job.lane] += 1
+            self._budget.add((job.lane, job.account), job.size)
+            self._fetching.setdefault((job.lane, job.account), {})[id(job)] = job
+            self._host.disk_queue.fetch(job.account, job.missing, partial(self._on_fetched, job))
+
+    def _on_fetched(self, job: Job) -> None:
+        flow = job.lane, job.account
+        del self._fetching[flow][id(job)]
+        if not self._fetching[flow]:
+            del self._fetching[flow]
+        self._ready.add(flow, job)
+        self._request_turn()
+
+    def on_refused(self, context: int) -> list[Job]:
+        """Remove and return the jobs of a batch for which Raft has no read index."""
+        jobs = self._batches.pop(context)
+        self._release(jobs)
+        return jobs
+
+    def stop(self) -> list[Job]:
+        """Give up all jobs and return them. The scheduler must not be used afterwards."""
+        jobs = self.jobs()
+        self._release(jobs)
+        return jobs
+
+    def _release(self, jobs: list[Job]) -> None:
+        self.size -= len(jobs)
+        for job in jobs:
+            self.sizes[job.lane] -= 1
+            self._budget.add((job.lane, job.account), -job.size)
+
+    def awaiting_entries(self) -> list[Job]:
+        """Return the jobs whose read index has not been applied yet."""
+        return [job for _, jobs in self._indexed for job in jobs]
+
+    def jobs(self) -> list[Job]:
+        """Return all jobs."""
+        batches = *self._unbatched.values(), *self._batches.values(), self.awaiting_entries()
+        batched = [job for jobs in batches for job in jobs]
+        fetching = [job for jobs in self._fetching.values() for job in jobs.values()]
+        return [*batched, *fetching, *self._ready.items()]
+
+    def _request_turn(self) -> None:
+        self._host.wake(self._replica.id)

@@ -18,6 +18,9 @@ from .disk_queue import DiskQueue
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""
 
+RESPONSE_BYTES_MAX = 16_777_216
+"""The size limit for the results of one request. On TOO_LARGE, the client splits the request."""
+
 UNSENT_BYTES_MAX = 33_554_432
 """The limit for large responses that are queued for one client. Further reads are OVERLOADED."""
 

@@ -420,8 +420,9 @@ class Watches:
         group.state = WatchState.QUEUED
         self._scheduler.add(self._job(group))
 
-    def _serve(self, _client: bytes, group: WatchGroup) -> int:
+    def _serve(self, job: Job) -> int:
         """Send a group its next page, decide what it waits for next, and return the work done."""
+        group: WatchGroup = job.subject
         if group.state is WatchState.CLOSED:
             return 0
         machine = self._replica.machine
@@ -489,8 +490,9 @@ class Watches:
                 raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None
             return EventPage(after, offset, (), 0)
 
-    def _list(self, client: bytes, connection: Watcher) -> int:
+    def _list(self, job: Job) -> int:
         """Answer a connection's `CheckWatches`."""
+        client, connection = job.client, job.subject
         if self.connections.get(client) is not connection:
             return 0
         self._messages.setdefault(client, []).append(MessageBuilder(connection.check_id))

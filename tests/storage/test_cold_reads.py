@@ -16,7 +16,7 @@ from kvorum.kv.commands.scan import Count, Scan
 from kvorum.kv.containment import Containment
 from kvorum.kv.placement.peers import StoreSetup
 from kvorum.kv.region.disk_queue import IN_FLIGHT_MAX, RETRY_MS, WAIT_MS_MAX, DiskQueue
-from kvorum.kv.region.reads import PAUSED_PER_CLIENT_MAX
+from kvorum.kv.region.scheduler import PAUSED_PER_CLIENT_MAX
 from kvorum.kv.timers import Timers
 from kvorum.messages.client import STALE, ReadRequest
 from kvorum.messages.client_codec import encode

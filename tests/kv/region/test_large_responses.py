@@ -1,8 +1,7 @@
 """Splitting of large read responses, and the budget for unsent ones."""
 
 from kvorum.kv.commands.command import approximate_size
-from kvorum.kv.region.reads import RESPONSE_BYTES_MAX
-from kvorum.kv.region.shared import TOTAL_UNSENT_BYTES_MAX
+from kvorum.kv.region.shared import RESPONSE_BYTES_MAX, TOTAL_UNSENT_BYTES_MAX
 from kvorum.messages.client import STALE, ErrorResponse, ReadResponse
 from kvorum.messages.errors import ErrorCode
 from tests.kv.conftest import fill, get, refusals

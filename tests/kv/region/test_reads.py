@@ -1,10 +1,9 @@
 """Batching, consistency and fairness of reads."""
 
 from kvorum.kv.commands.command import STEP_BYTES
-from kvorum.kv.region import reads
+from kvorum.kv.region import scheduler
 from kvorum.kv.region.batch_delay import BATCH_MS
-from kvorum.kv.region.reads import OPERATION_STEPS
-from kvorum.kv.region.scheduler import READ_INDEXES_MAX
+from kvorum.kv.region.scheduler import OPERATION_STEPS, READ_INDEXES_MAX
 from kvorum.messages.client import LEASE, STALE, ErrorResponse, ReadResponse
 from kvorum.messages.client_codec import encode
 from kvorum.messages.errors import ErrorCode
@@ -76,7 +75,7 @@ def test_a_greedy_reader_does_not_starve_the_others():
 
 
 def test_expensive_reads_end_the_turn_and_are_limited_per_client(monkeypatch):
-    monkeypatch.setattr(reads, "READY_PER_ACCOUNT_MAX", 3)
+    monkeypatch.setattr(scheduler, "READY_PER_ACCOUNT_MAX", 3)
     follower = Node(FOLLOWER, LIMITS._replace(reads_max=9, slice_steps=1))
     follower.store.put(1, b"long", bytes(2 * STEP_BYTES))
     long = get(1, b"long", consistency=STALE)

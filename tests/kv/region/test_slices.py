@@ -10,7 +10,7 @@ from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import decode_result, encode
 from kvorum.kv.commands.command import complete, execute
-from kvorum.kv.region import reads
+from kvorum.kv.region import scheduler
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
 from kvorum.kv.state import budget, leases
 from kvorum.messages.client import STALE, ReadRequest, StatusRequest
@@ -284,7 +284,7 @@ def test_clients_take_turns_with_their_long_reads(cluster):
 
 
 def test_long_reads_beyond_the_limit_are_retried(cluster, monkeypatch):
-    monkeypatch.setattr(reads, "PAUSED_PER_CLIENT_MAX", 2)
+    monkeypatch.setattr(scheduler, "PAUSED_PER_CLIENT_MAX", 2)
     calls = [cluster.submit(SORT) for _ in range(5)]
 
     while any(call.outcome is None for call in calls):
