@@ -15,9 +15,11 @@ class Timers:
     Attributes:
         now_ms: The time of the current or latest turn.
         due_ms: No callback is due before this time.
+        wall_clock: Returns the Unix time. No deadline depends on it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, wall_clock: Callable[[], float] = float) -> None:
+        self.wall_clock = wall_clock
         self.now_ms = 0
         self.due_ms = NEVER_MS
         self._deadlines: dict[Callback, int] = {}

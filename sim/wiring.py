@@ -134,7 +134,7 @@ def sent_frames(server: Server, replies: Replies) -> Iterator[tuple[bytes, bytes
     """Yield each response's client and frame, and release the memory that it had reserved."""
     for client, queued in replies:
         if isinstance(queued, LargeReply):
-            server.response_budget.release(client, queued.reserved_bytes)
+            server.budgets.responses.release(client, queued.reserved_bytes)
             yield client, client_codec.encode(queued.reply)
         else:
             yield client, client_codec.encode(queued)

@@ -109,7 +109,7 @@ class KVServerActor(Actor):
         self._router = self._listener.router
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
-        self._large_responses = LargeResponses(server.response_budget, self.timers)
+        self._large_responses = LargeResponses(server.budgets.responses, self.timers)
         self._health = HealthLog(log, server, self._listener, self._inbox)
         self.timers.call_within(0, self._log_health)
         # An empty message tells the other actors this actor's address.

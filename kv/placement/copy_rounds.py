@@ -92,7 +92,7 @@ class CopyRounds:
         if self._stalled_ms < STALLED_MS:
             cost_per_s = self._cost * 1000 // self._working_ms // SPEED_DIVISOR
             for parent in self._parents:
-                parent.limit_writes(cost_per_s // len(self._parents))
+                parent.writes.limit(cost_per_s // len(self._parents))
 
     def _add_working_time(self, elapsed_ms: int) -> None:
         self._stalled_ms += elapsed_ms

@@ -16,7 +16,8 @@ from ...messages.regions import RegionState
 from ..commands import encode
 from ..commands.two_phase import REVOCABLE, HandleNotice
 from ..region.region import Region
-from ..region.shared import Host
+from ..region.shared import Outbox
+from ..timers import Timers
 
 ROUNDS_PER_REPORT = 50
 """The courier works in rounds, of which this many make up one interval between region reports."""
@@ -54,11 +55,15 @@ class Courier:
         commit_ms: How long a commit takes while the cluster is slow, or else 0.
     """
 
-    def __init__(self, regions: Mapping[int, Region], host: Host, report_ms: int) -> None:
+    def __init__(
+        self, regions: Mapping[int, Region], outbox: Outbox, timers: Timers, report_ms: int
+    ) -> None:
         self.stuck: set[int] = set()
         self.commit_ms = 0
         self._regions = regions
-        self._host = host
+        self._outbox = outbox
+        self._timers = timers
+        self._system = regions[SYSTEM_REGION].replica
         self._patience_ms = PATIENCE_REPORTS * report_ms
         self._stuck_ms = STUCK_REPORTS * report_ms
         self._round_ms = max(1, report_ms // ROUNDS_PER_REPORT)
@@ -79,7 +84,7 @@ class Courier:
         if region is None:
             return
         if notice.kind in _DEFAULT_REPLIES.values():
-            self._replied_ms[target, notice.region] = self._host.timers.now_ms
+            self._replied_ms[target, notice.region] = self._timers.now_ms
         if region.machine.is_sealed:
             if notice.kind in _DEFAULT_REPLIES:
                 self._send(target, _default_reply(notice))
@@ -87,14 +92,14 @@ class Courier:
             self._inboxes[target][notice] = None
         elif not region.replica.is_leader and self._carries(region, notice):
             leader = node_of(region.replica.role.leader_id)
-            for store in self._host.system.machine.membership.servers():
+            for store in self._system.machine.membership.servers():
                 if node_of(store) == leader and len(self._outboxes[store]) < NOTICES_MAX:
                     self._outboxes[store].append((target, notice))
-        self._host.timers.call_within(self._round_ms, self.turn)
+        self._timers.call_within(self._round_ms, self.turn)
 
     def turn(self) -> None:
         """Send the notices that are due, and propose those that have arrived."""
-        now_ms = self._host.timers.now_ms
+        now_ms = self._timers.now_ms
         if now_ms >= self._run_at_ms:
             self._run_at_ms = now_ms + self._round_ms
             self._run(now_ms)
@@ -139,7 +144,7 @@ class Courier:
         own = self._regions[SYSTEM_REGION].replica.server_id
         for store, addressed in self._outboxes.items():
             message = RegionNotices(SYSTEM_REGION, own, store, encode_notices(addressed))
-            self._host.outbox.to_raft.append(message)
+            self._outbox.to_raft.append(message)
         self._outboxes.clear()
 
     def _is_urgent(self, region: Region) -> bool:
@@ -154,9 +159,9 @@ class Courier:
         earlier = self._since_ms.get(region.id, {})
         since_ms = {}
         is_stuck = False
-        record = self._host.system.machine.catalog.regions.regions.get(region.id)
+        record = self._system.machine.catalog.regions.regions.get(region.id)
         for notice in _unanswered(region):
-            now_ms = self._host.timers.now_ms
+            now_ms = self._timers.now_ms
             since_ms[notice] = earlier.get(notice, now_ms)
             waited_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
             has_replied = (region.id, notice.region) in self._replied_ms
@@ -211,9 +216,9 @@ class Courier:
             return True
         if not region.replica.role.leader_id:
             return False
-        if self._host.timers.now_ms - self._seen_at_ms >= self._stuck_ms:
+        if self._timers.now_ms - self._seen_at_ms >= self._stuck_ms:
             self._seen = set()
-            self._seen_at_ms = self._host.timers.now_ms
+            self._seen_at_ms = self._timers.now_ms
         is_repeated = (region.id, notice) in self._seen
         if len(self._seen) < NOTICES_MAX:
             self._seen.add((region.id, notice))

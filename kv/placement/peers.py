@@ -55,7 +55,7 @@ from ..region.disk_queue import PageCache
 from ..region.hash_check import CHECK_INTERVAL_MS, StateMismatch
 from ..region.region import Region
 from ..region.replica import DurableState, MachineFactory, RegionSetup
-from ..region.shared import Host
+from ..region.shared import NodeServices
 from ..state.machine import StateMachine
 from ..state.sharded.region_catalog import align_clocks, initial_state, planned_shifts
 from .copy_rounds import CopyRounds
@@ -82,7 +82,7 @@ class StoreSetup(NamedTuple):
     hash_check_ms: int = CHECK_INTERVAL_MS
     page_cache: PageCache | None = None  # also for the system region; None if all is in memory
     report_bug: BugReporter = raise_again
-    on_apply_failed: Callable[[int, int, Exception], None] = lambda *_: None  # see `Host`
+    on_apply_failed: Callable[[int, int, Exception], None] = lambda *_: None  # see `Applier`
     peers_max: int = sys.maxsize  # how many the process has the address space for
 
 
@@ -125,9 +125,8 @@ class LocalPeers:
     """Starts, splits and deletes this node's region replicas to match the desired placement.
 
     Args:
-        server_id: The store's server ID in the system region.
         regions: The running regions, which this object adds to and removes from.
-        host: The node-wide limits and queues that those regions use.
+        services: What those regions are built from.
         setup: The storage and the settings for those regions.
         on_stopped: Called with the ID of each region that is removed from `regions`.
 
@@ -140,18 +139,20 @@ class LocalPeers:
 
     def __init__(
         self,
-        server_id: int,
         regions: dict[int, Region],
-        host: Host,
+        services: NodeServices,
         setup: StoreSetup,
         on_stopped: Callable[[int], None],
     ) -> None:
         self.meters: dict[int, PeerMeter] = {}
         self.is_report_due = False
         self.created = self.deleted = 0
-        self._store = server_id
+        self._system = regions[SYSTEM_REGION].replica
+        self._store = self._system.server_id
         self._regions = regions
-        self._host = host
+        self._outbox = services.outbox
+        self._containment = services.containment
+        self._services = services
         self._setup = setup
         self._on_stopped = on_stopped
         self._peers = {
@@ -167,7 +168,7 @@ class LocalPeers:
 
     def run(self, setup: RegionSetup) -> None:
         """Start serving client requests for a region whose local Raft peer has started."""
-        region = self._regions[setup.id] = Region(setup, self._host)
+        region = self._regions[setup.id] = Region(setup, self._services)
         self._peers[setup.server_id] = _LocalPeer(setup.id, Phase.RUNNING)
         self.meters[setup.id] = PeerMeter(
             region, setup.server_id, self._setup.settings, self._now_ms
@@ -214,7 +215,7 @@ class LocalPeers:
                 except self._setup.damage_errors as error:
                     self.quarantine(local.region, str(error))
                 except Exception as error:  # noqa: BLE001
-                    self._host.containment.contain("placement", error)
+                    self._containment.contain("placement", error)
                 else:
                     if record is not None:
                         report = self._with_split_status(report, catalog, record, free_bytes)
@@ -270,7 +271,7 @@ class LocalPeers:
         elif isinstance(message, PeerStopped):
             local = self._peers[message.peer]
             local.phase = Phase.DELETING
-            self._host.outbox.to_state_writer.append(DeleteState(*message, local.is_kept))
+            self._outbox.to_state_writer.append(DeleteState(*message, local.is_kept))
         else:
             self._on_deleted(message.peer)
 
@@ -307,7 +308,7 @@ class LocalPeers:
             desired = desired._replace(preferred_leader=leader)
         if desired != local.desired:
             local.desired = desired
-            self._host.outbox.to_raft.append(desired)
+            self._outbox.to_raft.append(desired)
 
     def _create_missing(self, catalog: RegionCatalog) -> None:
         busy = {local.region for local in self._peers.values() if local.phase is not Phase.DAMAGED}
@@ -325,7 +326,7 @@ class LocalPeers:
             initial = initial_state(catalog, record, ()) if is_first else None
             busy.add(record.id)
             self._peers[peer] = _LocalPeer(record.id, Phase.CREATING)
-            self._host.outbox.to_state_writer.append(CreateState(record.id, peer, initial))
+            self._outbox.to_state_writer.append(CreateState(record.id, peer, initial))
 
     def _split(self, catalog: RegionCatalog, peer: int, record: RegionRecord) -> Region:
         """Advance the split or merge of a local replica by one step, and return its `Region`.
@@ -400,7 +401,7 @@ class LocalPeers:
         local.copy_rounds = (
             CopyRounds(parents, self._now_ms) if local.split is Split.COPYING else None
         )
-        self._host.outbox.to_state_writer.append(CopyState(record.id, local.copy, sources))
+        self._outbox.to_state_writer.append(CopyState(record.id, local.copy, sources))
         for region, peer, *_ in children if is_final else ():
             peers = tuple(parent.replica.server_id for parent in parents)
             self._peers[peer] = _LocalPeer(region, Phase.CREATING, peers)
@@ -415,9 +416,9 @@ class LocalPeers:
         snapshot = state.last_included
         index = snapshot.last_included_index
         self.run(RegionSetup(region, peer, state, snapshot, index, factory, setup.hash_check_ms))
-        record = self._host.system.machine.catalog.regions.regions.get(region)
+        record = self._system.machine.catalog.regions.regions.get(region)
         campaigns = record is not None and record.preferred_leader == node_of(peer)
-        self._host.outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
+        self._outbox.to_raft.append(StartPeer(region, peer, snapshot, campaigns))
         self.created += 1
         setup.log_event("peer_started", region=region)
         if not self._has_room_for_split():
@@ -430,7 +431,7 @@ class LocalPeers:
             self._splitting.pop(peer, None)
             self._on_stopped(local.region)
         local.phase, local.is_kept = Phase.STOPPING, is_kept
-        self._host.outbox.to_raft.append(StopPeer(local.region, peer, deletes_log=not is_kept))
+        self._outbox.to_raft.append(StopPeer(local.region, peer, deletes_log=not is_kept))
 
     def _stop_all(self) -> None:
         # The data may have writes that a recovered region lacks, so it stays for the operator.

@@ -4,7 +4,6 @@ Every node keeps its replicas in line with the catalog and reports their status.
 system region (the main Raft group) also runs the controller, which decides on splits and moves.
 """
 
-from collections.abc import Callable
 from zlib import crc32
 
 from ...messages.client import CounterList
@@ -27,7 +26,7 @@ from ...messages.regions import (
 from ..commands import encode
 from ..commands.regions import PlaceRegion
 from ..region.region import Region
-from ..region.shared import Host
+from ..region.shared import NodeServices
 from .controller import Controller
 from .courier import Courier
 from .exposure import Voters, exposure_gauges
@@ -64,32 +63,32 @@ class Placement:
     the node that leads the system region (the cluster's main Raft group).
 
     Args:
-        regions: The regions that run on this node, by ID. This class adds and removes entries.
-        host: The limits and message queues that the node's regions share.
+        regions: The regions that run on this node, by ID.
+        peers: Adds regions to `regions`, and removes them.
         setup: The storage and the settings for those regions.
-        on_stopped: Called with the ID of each region that is removed from `regions`.
         zone: The zone that this node was started with, if any.
-        sealed_bytes_max: The disk space that sealed regions may keep on a node.
     """
 
     def __init__(
         self,
         regions: dict[int, Region],
-        host: Host,
+        peers: LocalPeers,
+        services: NodeServices,
         setup: StoreSetup,
-        on_stopped: Callable[[int], None],
         zone: str,
-        sealed_bytes_max: int,
     ) -> None:
         self._regions = regions
         self._system = regions[SYSTEM_REGION]
-        self.peers = LocalPeers(self._system.replica.server_id, regions, host, setup, on_stopped)
-        self._host = host
+        self.peers = peers
+        self._limits = services.limits
+        self._outbox = services.outbox
+        self._system_replica = services.system
+        self._disk = services.disk
+        self._containment = services.containment
         self._setup = setup
-        self._sealed_bytes_max = sealed_bytes_max
-        self.zones = ZoneRecorder(zone, self._system, host)
+        self.zones = ZoneRecorder(zone, self._system, services.outbox, services.timers)
         self._interval_ms = setup.settings.report_ms
-        self._courier = Courier(regions, host, self._interval_ms)
+        self._courier = Courier(regions, services.outbox, services.timers, self._interval_ms)
         self._controller: Controller | None = None
         self._controller_since_ms = 0
         self._changes = ChangeLog(setup.log_event)
@@ -102,7 +101,7 @@ class Placement:
         self._read_index: int | None = None  # the index that the pending check has returned
         self._confirmed_ms: int | None = None
         self._now_ms, self._ticked_s = 0, 0.0
-        host.system.peer_flags = self._peer_flags
+        services.system.peer_flags = self._peer_flags
 
     @property
     def catalog(self) -> RegionCatalog:
@@ -177,7 +176,7 @@ class Placement:
         nodes = [peer.node for peer in record.peers if peer.node != node] if record else []
         # The preferred leader may be down, so the hints rotate. Any peer knows the real leader.
         hint = nodes[self._now_ms % len(nodes)] if nodes else 0
-        return ErrorCode.REGION_NOT_FOUND, self._host.endpoints.get(hint, "")
+        return ErrorCode.REGION_NOT_FOUND, self._system_replica.endpoints.get(hint, "")
 
     def on_read_index(self, message: ReadIndexResponse) -> None:
         """Handle the ReadIndex response that tells if this node's catalog of regions is current.
@@ -218,7 +217,7 @@ class Placement:
         Call this before handling requests. Otherwise a process that resumes after a long pause
         could accept them under permissions that were revoked meanwhile.
         """
-        system, elapsed_ms = self._host.system, int((now_s - self._ticked_s) * 1000)
+        system, elapsed_ms = self._system_replica, int((now_s - self._ticked_s) * 1000)
         self._ticked_s = now_s
         if system.may_authorize:
             system.may_authorize = self._may_authorize(self._now_ms + elapsed_ms)
@@ -244,7 +243,7 @@ class Placement:
             # The peers already serve, so operators must see them even without a system quorum.
             if self.peers.is_report_due or now_ms - self._reported_ms >= self._interval_ms:
                 self._reported_ms, self.peers.is_report_due = now_ms, False
-                with self._host.containment.around("placement"):
+                with self._containment.around("placement"):
                     self._reports = self.peers.reports(self.catalog)
             return []
         changed = self.peers.turn(self.catalog, now_ms)
@@ -259,11 +258,11 @@ class Placement:
         divisor = URGENT_DIVISOR if is_urgent else CHANGING_DIVISOR if self._is_changing else 1
         if now_ms - self._reported_ms >= self._interval_ms // divisor:
             self._reported_ms, self._reported_to = now_ms, self._system.replica.role.leader_id
-            with self._host.containment.around("placement"):
+            with self._containment.around("placement"):
                 self._report()
         divisor = URGENT_DIVISOR if self._is_decision_due else 1
         if self._controller and now_ms - self._decided_ms >= self._interval_ms // divisor:
-            with self._host.containment.around("placement"):
+            with self._containment.around("placement"):
                 self._decide(self._controller)
         # Measuring a region for the report may have found it damaged, and stopped it.
         return [region for region in changed if region.id in self._regions]
@@ -285,8 +284,8 @@ class Placement:
             self._requested_ms = now_ms
             self._confirm_at_ms = now_ms + CONFIRM_REPORTS * self._interval_ms
             request = ReadIndexRequest(SYSTEM_REGION, CONFIRMATION, lease=False)
-            self._host.outbox.to_raft.append(request)
-        self._host.system.may_authorize = self._may_authorize(now_ms)
+            self._outbox.to_raft.append(request)
+        self._system_replica.may_authorize = self._may_authorize(now_ms)
 
     def _may_authorize(self, now_ms: int) -> bool:
         if self._confirmed_ms is None:
@@ -308,7 +307,7 @@ class Placement:
             # The controller would give this store replicas without knowing where it is.
             self.peers.is_report_due = True
             return
-        free_bytes = self.peers.free_bytes() if self._host.disk.has_space else 0
+        free_bytes = self.peers.free_bytes() if self._disk.has_space else 0
         status = StoreStatus(free_bytes, tuple(self._reports))
         if system.replica.is_leader:
             self._on_status(system.replica.server_id, status)
@@ -316,11 +315,11 @@ class Placement:
             report = StoreReport(
                 SYSTEM_REGION, system.replica.server_id, leader, encode_status(status)
             )
-            self._host.outbox.to_raft.append(report)
+            self._outbox.to_raft.append(report)
 
     def _on_status(self, store: int, status: StoreStatus) -> None:
         if self._controller is not None:
-            with self._host.containment.around("placement"):
+            with self._containment.around("placement"):
                 self._is_decision_due |= self._controller.on_report(store, status, self._now_ms)
 
     def _decide(self, controller: Controller) -> None:
@@ -342,18 +341,18 @@ class Placement:
         return ClusterReports(controller, self._cluster(), self._now_ms).peer_flags()
 
     def _cluster(self) -> Cluster:
-        system, host = self._system, self._host
+        system, endpoints = self._system, self._system_replica.endpoints
         members, backups = system.machine.catalog.members, system.machine.catalog.backups
-        now_ms = system.machine.sessions.clock_ms + system.replica.clock.unlogged_ms
+        now_ms = system.replica.now_ms
         return Cluster(
             self.catalog,
             system.machine.membership.servers(),
             {node for node, member in members.items() if member is None},
-            {node: endpoint.rpartition(":")[0] for node, endpoint in host.endpoints.items()},
-            host.limits.history_ms,
-            host.limits.quotas.bytes_per_space,
+            {node: endpoint.rpartition(":")[0] for node, endpoint in endpoints.items()},
+            self._limits.history_ms,
+            self._limits.quotas.bytes_per_space,
             system.machine.catalog.reserved_servers(now_ms),
             is_restoring=backups.restore_revision > 0 and not backups.is_restore_finished,
             zones=system.machine.catalog.zones,
-            sealed_bytes_max=self._sealed_bytes_max,
+            sealed_bytes_max=self._limits.history_bytes,
         )

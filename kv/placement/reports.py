@@ -72,7 +72,7 @@ class PeerMeter:
         flags = LEADS * region.replica.is_leader | SEALED * machine.is_sealed
         flags |= VOTES * (self._peer in membership.voters and not membership.outgoing)
         flags |= HOT * (self._hot_intervals >= HOT_REPORTS)
-        flags |= SCANNED * (machine.is_sealed and region.writes.compaction.is_scanned)
+        flags |= SCANNED * (machine.is_sealed and region.compaction.is_scanned)
         flags |= WATCHED * (machine.is_sealed and region.watches.count > 0)
         flags |= COPYING * (region.snapshot_percent is not None)
         split_key = b""

@@ -11,7 +11,8 @@ from ..commands import encode
 from ..commands.command import Value
 from ..commands.members import SetZone
 from ..region.region import Region
-from ..region.shared import Host
+from ..region.shared import Outbox
+from ..timers import Timers
 
 RETRY_MS = 100
 
@@ -19,10 +20,11 @@ RETRY_MS = 100
 class ZoneRecorder:
     """Reports this node's zone and, on the leader, proposes the zones that nodes have reported."""
 
-    def __init__(self, zone: str, system: Region, host: Host) -> None:
+    def __init__(self, zone: str, system: Region, outbox: Outbox, timers: Timers) -> None:
         self._zone = zone
         self._system = system
-        self._host = host
+        self._outbox = outbox
+        self._timers = timers
         self._server_id = system.replica.server_id
         self._to_propose: dict[int, str] = {}  # by node
 
@@ -43,7 +45,7 @@ class ZoneRecorder:
     def update(self) -> None:
         """Report and propose what the catalog lacks. Call this whenever the catalog has changed."""
         if self.is_pending():
-            self._host.timers.call_within(RETRY_MS, self.update)
+            self._timers.call_within(RETRY_MS, self.update)
             self._report()
         self._propose()
 
@@ -53,7 +55,7 @@ class ZoneRecorder:
         if leader == self._server_id:
             self.on_report(report)
         elif leader != NOBODY:
-            self._host.outbox.to_raft.append(report)
+            self._outbox.to_raft.append(report)
 
     def _propose(self) -> None:
         if self._system.writes.has_internal_operations:

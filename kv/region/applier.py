@@ -11,7 +11,6 @@ from ...messages.peer import Entry
 from ..commands.command import Sliced
 from ..state.machine import Response
 from .replica import Replica
-from .shared import Host
 
 APPLIED_REPORT_BYTES = 1_048_576
 """The applied index is reported to Raft after this many applied bytes, and on a timer.
@@ -45,10 +44,10 @@ class Applier:
     """Queues the committed entries of one region, and applies a limited amount at a time.
 
     Args:
-        replica: Holds the state machine.
-        host: The node's shared services.
+        slice_steps: The work of one turn.
         on_applied: Called after each entry with its index, the entry, the responses to its
             requests, and its cost.
+        on_failed: Called with the region, the index and the error if an entry cannot be applied.
 
     Attributes:
         has_work: Whether any committed entry is not fully applied.
@@ -57,13 +56,14 @@ class Applier:
     def __init__(
         self,
         replica: Replica,
-        host: Host,
+        slice_steps: int,
         on_applied: Callable[[int, Entry, list[Response], EntryCost], None],
+        on_failed: Callable[[int, int, Exception], None],
     ) -> None:
         self._replica = replica
-        self._host = host
+        self._on_failed = on_failed
         self._on_applied = on_applied
-        self._steps_left = host.limits.slice_steps
+        self._steps_left = self._slice_steps = slice_steps
         self.restart()
 
     def restart(self) -> None:
@@ -94,7 +94,7 @@ class Applier:
         """Apply more of the queued entries, and renew the budget for the next turn."""
         if self._entries:
             self._run()
-        self._steps_left = self._host.limits.slice_steps
+        self._steps_left = self._slice_steps
         if (self._unreported_bytes or 0) >= APPLIED_REPORT_BYTES:
             self.report()
 
@@ -103,7 +103,7 @@ class Applier:
         if self._unreported_bytes is not None:
             self._unreported_bytes = None
             applied = Applied(self._replica.id, self._replica.machine.applied_index)
-            self._host.outbox.to_raft.append(applied)
+            self._replica.outbox.to_raft.append(applied)
 
     def _run(self) -> None:
         while self._entries and self._steps_left > 0:
@@ -111,7 +111,7 @@ class Applier:
             try:
                 self._continue_entry(index, entry)
             except Exception as error:  # the state is half changed, so the node must stop
-                self._host.on_apply_failed(self._replica.id, index, error)
+                self._on_failed(self._replica.id, index, error)
                 raise
         self.has_work = bool(self._entries)
 
@@ -120,7 +120,7 @@ class Applier:
         if self._slices is None:
             self._slices = machine.apply_in_slices(index, entry)
             self._sizes_before = machine.keyspaces.sizes()
-            self._started_ms = self._host.timers.now_ms
+            self._started_ms = self._replica.timers.now_ms
             self._cost = EntryCost()
         executed_before = machine.executed.operations
         try:
@@ -141,5 +141,5 @@ class Applier:
         cost = self._cost
         cost.history_bytes = max(0, history - history_before)
         cost.stored_bytes = max(0, stored - stored_before)
-        cost.duration_ms = self._host.timers.now_ms - self._started_ms
+        cost.duration_ms = self._replica.timers.now_ms - self._started_ms
         return cost

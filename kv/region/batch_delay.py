@@ -34,6 +34,10 @@ class BatchDelay:
     """
 
     def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all clients."""
         self._recent: tuple[set[bytes], set[bytes]] = (set(), set())  # clients of the last batches
         self._missing: set[bytes] = set()
         self._slow: set[bytes] = set()

@@ -16,7 +16,7 @@ from ..commands.command import Rejected, approximate_size
 from ..commands.get import Lookup
 from ..commands.spec import Scope
 from ..state.view import ReadView
-from .disk_queue import DiskQueue, PageCache
+from .disk_queue import PageCache
 from .scheduler import OPERATION_STEPS, Job, ReadScheduler
 from .shared import RESPONSE_BYTES_MAX
 
@@ -30,12 +30,9 @@ It therefore ends even if its pages are evicted as fast as they are read, or can
 """
 
 
-def postpone_if_cold(job: Job, view: ReadView, disk: DiskQueue, scheduler: ReadScheduler) -> int:
+def postpone_if_cold(job: Job, view: ReadView, cache: PageCache, scheduler: ReadScheduler) -> int:
     """Queue a read request again if it needs the disk, and return the work done. Else return 0."""
-    cache = disk.cache_if_cold
-    if not cache or job.fetches >= FETCHES_MAX:
-        return 0
-    missing = _missing_pages(cache, view, job.subject)
+    missing = _missing_pages(cache, view, job.subject) if job.fetches < FETCHES_MAX else []
     if not missing:
         return 0
     size = job.size - sum(map(len, job.missing)) + sum(map(len, missing))

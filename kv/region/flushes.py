@@ -3,7 +3,6 @@
 from ...messages.local import FlushReason, FlushState, StateSaved
 from .compaction import AutoCompaction
 from .replica import Replica
-from .shared import Host
 
 
 class Flushes:
@@ -15,12 +14,11 @@ class Flushes:
             snapshot does not reset it.
     """
 
-    def __init__(self, replica: Replica, host: Host, compaction: AutoCompaction) -> None:
+    def __init__(self, replica: Replica, compaction: AutoCompaction) -> None:
         self.unflushed_log_bytes = 0
         self.is_running = False
         self._replica = replica
         self._state = replica.state
-        self._host = host
         self._compaction = compaction
 
     def on_applied(self, size: int) -> None:
@@ -46,7 +44,7 @@ class Flushes:
             meta = machine.meta(self._compaction.dump())
             state.freeze(meta, machine.applied, machine.retention.by_database())
             machine.retention.on_flush_started()
-            self._host.outbox.to_state_writer.append(FlushState(self._replica.id, reason))
+            self._replica.outbox.to_state_writer.append(FlushState(self._replica.id, reason))
 
     def on_flushed(self) -> None:
         """Drop the memtables that were written to disk, and let Raft compact its log."""
@@ -56,7 +54,7 @@ class Flushes:
         # `release` does nothing if the leader's snapshot was installed during the flush. Raft must
         # then reset its log to that snapshot (Figure 13) before it may compact the log.
         if was_flushing and not self._state.is_flushing:
-            self._host.outbox.to_raft.append(
+            self._replica.outbox.to_raft.append(
                 StateSaved(self._replica.id, self._state.applied_index)
             )
 

@@ -18,7 +18,7 @@ from ..commands.when_full import fits_full_disk, may_rewrite
 from ..state.headroom import LEASE_BYTES_MAX
 from .proposals import BATCH_COST_MAX, Batch, Pending
 from .replica import Replica
-from .shared import Host
+from .shared import DiskStatus
 
 REPORT_MS = 400
 """How often a follower reports a full disk to its leader."""
@@ -39,10 +39,11 @@ class Fullness:
         is_reclaiming: Whether the region frees space at once, at the expense of its history.
     """
 
-    def __init__(self, replica: Replica, host: Host) -> None:
+    def __init__(self, replica: Replica, disk: DiskStatus, quota_bytes: int) -> None:
         self.is_disk_full = self.is_reclaiming = False
         self._replica = replica
-        self._host = host
+        self._disk = disk
+        self._quota_bytes = quota_bytes
         self._followers_full_until_ms = self._report_at_ms = 0
         self._refused_bytes = 0  # of the batch that raised the NOSPACE alarm
 
@@ -54,13 +55,13 @@ class Fullness:
         therefore keeps the alarm until an operator disarms it.
         """
         machine = self._replica.machine
-        is_ours = QUOTA_ALARM in machine.catalog.alarms and self._host.limits.quota_bytes > 0
+        is_ours = QUOTA_ALARM in machine.catalog.alarms and self._quota_bytes > 0
         return is_ours and machine.headroom.is_used
 
     @property
     def has_recovered(self) -> bool:
         """Whether clients have emptied the store so far that the leader should disarm the alarm."""
-        quota = self._host.limits.quota_bytes
+        quota = self._quota_bytes
         needed_bytes = min(self._refused_bytes, quota // 2)
         fits = self._replica.state.data_bytes + needed_bytes <= quota * RECOVERED_SHARE
         return self.lifts_alarm and fits
@@ -77,14 +78,14 @@ class Fullness:
         shard = self._replica.machine.shard
         if shard is None:
             return 0
-        return self._host.system.machine.catalog.quota_error(shard.space) or 0
+        return self._replica.system.machine.catalog.quota_error(shard.space) or 0
 
     def accepts(self, request: LogRequest) -> bool:
         """Return whether a request may be appended to the Raft log, given the free disk space."""
         if not self.is_disk_full:
             return True
         operations = () if isinstance(request, SessionOpen) else request.operations
-        return self._host.disk.has_space_for_deletions and all(
+        return self._disk.has_space_for_deletions and all(
             fits_full_disk(each) and not self._is_too_large(each) for each in operations
         )
 
@@ -95,27 +96,27 @@ class Fullness:
         """
         added_bytes = sum(pending.size for pending in batch if _adds_data(pending.request))
         total_bytes = self._replica.state.data_bytes + added_bytes
-        is_over = added_bytes > 0 and total_bytes > self._host.limits.quota_bytes
+        is_over = added_bytes > 0 and total_bytes > self._quota_bytes
         if is_over and not self._replica.machine.catalog.is_out_of_space:
             self._refused_bytes = added_bytes
         return is_over
 
     def on_followers_full(self) -> None:
         """Record that no entry can be committed without a follower whose disk is full."""
-        self._followers_full_until_ms = self._host.timers.now_ms + REPORT_TTL_MS
+        self._followers_full_until_ms = self._replica.timers.now_ms + REPORT_TTL_MS
         self.update()
 
     def update(self) -> None:
         """Look at the disk and the alarm again, and tell the leader if this disk is full."""
         replica = self._replica
-        now_ms = self._host.timers.now_ms
-        is_full = self._host.disk.is_full_for(replica.id)
+        now_ms = replica.timers.now_ms
+        is_full = self._disk.is_full_for(replica.id)
         self.is_disk_full = is_full or now_ms < self._followers_full_until_ms
         self.is_reclaiming = self.is_disk_full or self.lifts_alarm
         leader = replica.role.leader_id
         if is_full and now_ms >= self._report_at_ms and leader not in (NOBODY, replica.server_id):
             self._report_at_ms = now_ms + REPORT_MS
-            self._host.outbox.to_raft.append(FullDisk(replica.id, replica.server_id, leader))
+            replica.outbox.to_raft.append(FullDisk(replica.id, replica.server_id, leader))
 
     def _is_too_large(self, operation: Operation) -> bool:
         """Return whether a write is bound to be rejected, so that it need not grow the log."""

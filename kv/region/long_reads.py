@@ -15,6 +15,7 @@ from .cold_reads import FETCHES_MAX
 from .disk_queue import DiskQueue
 from .replica import Replica
 from .scheduler import Job, Lane, ReadScheduler
+from .shared import Limits
 
 OnDone = Callable[[object], None]
 """Takes a read's result, or the `Rejected` that it has raised."""
@@ -32,12 +33,12 @@ class LongReads:
     """Pauses a read when its slice is used up, or when it needs a page that is not in memory."""
 
     def __init__(
-        self, replica: Replica, scheduler: ReadScheduler, disk_queue: DiskQueue, slice_steps: int
+        self, replica: Replica, scheduler: ReadScheduler, disk_queue: DiskQueue, limits: Limits
     ) -> None:
         self._replica = replica
         self._scheduler = scheduler
         self._disk_queue = disk_queue
-        self._slice_steps = slice_steps
+        self._slice_steps = limits.slice_steps
 
     def start(
         self, job: Job, view: ReadView, operation: Operation, slices: Sliced[Any], on_done: OnDone

@@ -60,15 +60,16 @@ class Proposals:
         account_requests_max: The limit on their number per account.
 
     Attributes:
-        queue: The requests that have not been proposed yet.
+        queued: The number of requests that have not been proposed yet.
         is_delayed: Whether the next batch is waiting briefly for more requests.
     """
 
-    def __init__(self, budget: Shares, account_requests_max: int) -> None:
-        self.queue = FairQueue[Pending]()
-        self.delay = BatchDelay()
+    def __init__(self, budget: Shares, account_requests_max: int, delay: BatchDelay) -> None:
+        self.queued = 0
         self.is_delayed = False
         self.last_proposed = self.last_applied = 0  # proposal numbers
+        self._queue = FairQueue[Pending]()
+        self._delay = delay
         self._budget = budget
         self._account_requests_max = account_requests_max
         self._in_flight: dict[int, Batch] = {}  # by proposal number
@@ -85,14 +86,10 @@ class Proposals:
         """The connections that are waiting for a response."""
         return self._count_by_client.keys()
 
-    def unanswered(self) -> Batch:
-        """Return all pending requests."""
-        return [each for batch in self._in_flight.values() for each in batch] + self.queue.items()
-
     @property
     def is_idle(self) -> bool:
         """Whether nothing is queued or waiting to be committed."""
-        return not (self.queue.size or self._in_flight)
+        return not (self.queued or self._in_flight)
 
     def add(self, pending: Pending) -> bool:
         """Queue a request for the next batch. Return False if too many are pending."""
@@ -106,7 +103,8 @@ class Proposals:
         self._bytes += pending.size
         self._count_by_account[pending.account] = count + 1
         self._count_by_client[pending.client] = self._count_by_client.get(pending.client, 0) + 1
-        self.queue.add(pending.account, pending)
+        self._queue.add(pending.account, pending)
+        self.queued += 1
         return True
 
     def is_batch_due(self, now_ms: int) -> bool:
@@ -117,21 +115,15 @@ class Proposals:
         """
         self.is_delayed = False
         if self._in_flight:
-            return self.queue.size > 0 and now_ms >= self._overlap_at_ms
+            return self.queued > 0 and now_ms >= self._overlap_at_ms
         if self._answered:
             commit_ms = now_ms - self._proposed_at_ms
-            self.delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
+            self._delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
             self._answered = set()
-        if not self.queue.size:
+        if not self.queued:
             return False
-        self.is_delayed = self.delay.should_wait(self._bytes, now_ms)
+        self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
         return not self.is_delayed
-
-    def until_overlap_ms(self, now_ms: int) -> int:
-        """Return how soon the queued requests stop waiting for the batches in flight."""
-        if self._cost_in_flight >= BATCH_COST_MAX:
-            return NEVER_MS  # only a commit makes room
-        return max(1, self._overlap_at_ms - now_ms)
 
     def take_batches(self, now_ms: int, cost_max: int = BATCH_COST_MAX) -> list[Batch]:
         """Dequeue the requests to propose now, in one batch for each log entry."""
@@ -145,15 +137,16 @@ class Proposals:
                 batches.append([])
                 size = pending.size
             batches[-1].append(pending)
+            self.queued -= 1
             self._cost_in_flight += pending.cost
             return pending.cost
 
-        self.queue.serve(min(cost_max, BATCH_COST_MAX - self._cost_in_flight), add)
+        self._queue.serve(min(cost_max, BATCH_COST_MAX - self._cost_in_flight), add)
         if batches:
             self._proposed_at_ms = now_ms
             self._overlap_at_ms = now_ms + wait_ms_after(len(batches[0]))
             self._answered.clear()  # these clients had their chance to join
-            if self.queue.size:
+            if self.queued:
                 self._drop_superseded()
         return batches
 
@@ -167,16 +160,6 @@ class Proposals:
         """Record where Raft appended a proposal."""
         if number in self._in_flight:
             self._appended[index] = term, number
-
-    def on_refused(self, number: int) -> Batch:
-        """Remove and return the requests in proposal `number`, which Raft did not append."""
-        return self._release(self._in_flight.pop(number, []))
-
-    def senders(self, index: int, term: int) -> dict[int, bytes]:
-        """Return the connection of each session in an entry, if this node proposed that entry."""
-        our_term, number = self._appended.get(index, (0, 0))
-        batch = self._in_flight.get(number, []) if our_term == term else []
-        return {pending.session: pending.client for pending in batch}
 
     def on_committed(self, index: int, term: int) -> tuple[Batch, bool]:
         """Remove the requests that this node proposed at `index`, now that the index is committed.
@@ -193,12 +176,33 @@ class Proposals:
             self._answered.update([pending.client for pending in batch])
         return batch, our_term == term
 
+    def on_refused(self, number: int) -> Batch:
+        """Remove and return the requests in proposal `number`, which Raft did not append."""
+        return self._release(self._in_flight.pop(number, []))
+
+    def until_overlap_ms(self, now_ms: int) -> int:
+        """Return how soon the queued requests stop waiting for the batches in flight."""
+        if self._cost_in_flight >= BATCH_COST_MAX:
+            return NEVER_MS  # only a commit makes room
+        return max(1, self._overlap_at_ms - now_ms)
+
+    def unanswered(self) -> Batch:
+        """Return all pending requests."""
+        return [each for batch in self._in_flight.values() for each in batch] + self._queue.items()
+
+    def senders(self, index: int, term: int) -> dict[int, bytes]:
+        """Return the connection of each session in an entry, if this node proposed that entry."""
+        our_term, number = self._appended.get(index, (0, 0))
+        batch = self._in_flight.get(number, []) if our_term == term else []
+        return {pending.session: pending.client for pending in batch}
+
     def drop_all(self) -> tuple[Batch, Batch]:
         """Remove and return the queued requests, and those in flight, whose outcome is unknown."""
-        queued = self._release(self.queue.items())
+        queued = self._release(self._queue.items())
         in_flight = self._release([each for batch in self._in_flight.values() for each in batch])
-        self.queue = FairQueue()
-        self.delay = BatchDelay()
+        self._queue = FairQueue()
+        self.queued = 0
+        self._delay.reset()
         self.is_delayed = False
         self._in_flight = {}
         self._appended = {}
@@ -207,14 +211,15 @@ class Proposals:
 
     def drop_queued(self, is_unwanted: Callable[[Pending], bool]) -> Batch:
         """Remove and return the queued requests for which `is_unwanted` holds."""
-        dropped = self.queue.remove(is_unwanted)
+        dropped = self._queue.remove(is_unwanted)
+        self.queued -= len(dropped)
         self._cost_in_flight += sum(pending.cost for pending in dropped)  # undone by _release
         return self._release(dropped)
 
     def _drop_superseded(self) -> None:
         """Keep only the latest copy of each queued request, or retries would feed a backlog."""
-        latest = {_IDENTITY(pending): pending for pending in self.queue.items()}
-        if len(latest) < self.queue.size:
+        latest = {_IDENTITY(pending): pending for pending in self._queue.items()}
+        if len(latest) < self.queued:
             self.drop_queued(lambda pending: latest[_IDENTITY(pending)] is not pending)
 
     def _release(self, batch: Batch) -> Batch:

@@ -17,11 +17,12 @@ from ..commands import SPACE, decode, revision_of
 from ..commands.command import Rejected, approximate_size
 from ..state.view import ReadView
 from .cold_reads import postpone_if_cold
+from .disk_queue import DiskQueue
 from .long_reads import LongReads
 from .renewals import Renewals
 from .replica import Replica
 from .scheduler import OPERATION_STEPS, Job, Lane, ReadScheduler
-from .shared import LARGE_BYTES, RESPONSE_BYTES_MAX, Host
+from .shared import LARGE_BYTES, RESPONSE_BYTES_MAX, Clients, Limits, ResponseBudget
 
 REQUEST_BYTES = 2_048
 """A request's charge besides its size, by which an account gets half of the default `reads_max`."""
@@ -42,14 +43,23 @@ class Reads:
     """Executes the read requests of one region when the scheduler gives them their turn."""
 
     def __init__(
-        self, replica: Replica, host: Host, scheduler: ReadScheduler, renewals: Renewals
+        self,
+        replica: Replica,
+        scheduler: ReadScheduler,
+        renewals: Renewals,
+        responses: ResponseBudget,
+        clients: Clients,
+        disk_queue: DiskQueue,
+        limits: Limits,
     ) -> None:
         self.operations_served = self.operations_refused = 0  # served includes refused
         self._replica = replica
-        self._host = host
+        self._responses = responses
+        self._clients = clients
+        self._disk_queue = disk_queue
         self._scheduler = scheduler
         self._renewals = renewals
-        self._long_reads = LongReads(replica, scheduler, host.disk_queue, host.limits.slice_steps)
+        self._long_reads = LongReads(replica, scheduler, disk_queue, limits)
 
     @property
     def waiting(self) -> int:
@@ -64,7 +74,7 @@ class Reads:
     def submit(self, client: bytes, request: ReadRequest, size: int) -> None:
         """Queue a validated request of `size` bytes, or refuse it if the queue is full."""
         consistency, scheduler = request.consistency, self._scheduler
-        account = self._host.account_of(client)
+        account = self._clients.account_of(client)
         size += REQUEST_BYTES
         job = Job(Lane.READ, account, client, request.request_id, self._serve, request, size)
         if consistency == RENEW:
@@ -80,12 +90,14 @@ class Reads:
             scheduler.add(job)
 
     def _serve(self, job: Job) -> int:
-        view = self._replica.read_view(self._host.user_of(job.client))
+        view = self._replica.read_view(self._clients.user_of(job.client))
         if view is None:
             self._refuse(job, ErrorCode.UNAUTHENTICATED)
             return 0
-        steps = postpone_if_cold(job, view, self._host.disk_queue, self._scheduler)
-        return steps or self._execute(job, view)
+        cache = self._disk_queue.cache_if_cold
+        if cache and (steps := postpone_if_cold(job, view, cache, self._scheduler)):
+            return steps
+        return self._execute(job, view)
 
     def _execute(self, job: Job, view: ReadView) -> int:
         request: ReadRequest = job.subject
@@ -119,14 +131,14 @@ class Reads:
 
     def _respond(self, job: Job, values: tuple[Any, ...], size: int) -> None:
         client, request_id = job.client, job.request_id
-        replies, budget = self._host.outbox.replies, self._host.response_budget
         revision = self._replica.machine.revision
         if size < LARGE_BYTES:
-            replies.append((client, ReadResponse(request_id, revision, 0, values)))
-        elif budget.has_capacity(client, size):
+            response = ReadResponse(request_id, revision, 0, values)
+            self._replica.outbox.replies.append((client, response))
+        elif self._responses.has_capacity(client, size):
             for offset, part, part_size in split_values(values, size):
                 response = ReadResponse(request_id, revision, offset, part)
-                replies.append((client, budget.reserve(client, response, part_size)))
+                self._responses.send(client, response, part_size)
         else:
             self._refuse(job, ErrorCode.OVERLOADED)
 
@@ -139,7 +151,7 @@ class Reads:
         self._respond(job, (value,), approximate_size(value))
 
     def _on_rejected(self, client: bytes, read: Operation, error: Rejected) -> tuple[int, int]:
-        self._host.audit.on_rejected(client, self._host.user_of(client), read, error.code)
+        self._clients.audit_rejection(client, read, error.code)
         return error.code, error.limit
 
     def _refuse(self, job: Job, code: ErrorCode) -> None:

@@ -18,7 +18,7 @@ from ..shares import is_within_share
 from .proposals import Proposals
 from .replica import Replica
 from .scheduler import Job
-from .shared import Host
+from .shared import Clients
 
 PROMISED_MAX = 50_000
 """The most leases whose renewal the leader has accepted but not yet applied through the log.
@@ -58,10 +58,10 @@ class _DelayedResponse(NamedTuple):
 class Renewals:
     """Tracks the lease renewals that a leader has accepted, until their log entry is applied."""
 
-    def __init__(self, replica: Replica, host: Host, proposals: Proposals) -> None:
+    def __init__(self, replica: Replica, proposals: Proposals, clients: Clients) -> None:
         self._proposals = proposals
         self._replica = replica
-        self._host = host
+        self._clients = clients
         self._promised: dict[int, int] = {}  # from lease ID to the first proposal that includes it
         self._by_account: dict[bytes, set[int]] = {}  # those leases, by who renewed them
         self._responses: deque[_DelayedResponse] = deque()
@@ -80,9 +80,9 @@ class Renewals:
         Call this only after Raft's ReadIndex check has confirmed leadership for the request.
         """
         client, request = job.client, job.subject
-        replica, user = self._replica, self._host.user_of(client)
+        replica, user = self._replica, self._clients.user_of(client)
         count = sum([len(leases) for _, leases in request.operations])
-        account = self._host.account_of(client)
+        account = self._clients.account_of(client)
         if not replica.is_leader:
             replica.redirect(client, 0, request.request_id)
         elif count > REQUEST_LEASES_MAX:
@@ -91,20 +91,18 @@ class Renewals:
             replica.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         elif replica.machine.catalog.backups.closed_by:  # the leases may be yet to come
             errors = ((ErrorCode.IMPORTING, 0),) * len(request.operations)
-            self._host.outbox.replies.append(
-                (client, ReadResponse(request.request_id, 0, 0, errors))
-            )
+            replica.outbox.replies.append((client, ReadResponse(request.request_id, 0, 0, errors)))
         else:
             self._last_needed = self._proposals.last_proposed + 1
             guard, expired_ms = replica.machine.auth.guard(user), self._latest_expired_deadline()
             values = [
                 self._renew(leases, expired_ms, self._by_account.setdefault(account, set()))
                 if guard is None or self._may_renew(user, leases)
-                else self._deny(client, user)
+                else self._deny(client)
                 for _, leases in request.operations
             ]
             response = ReadResponse(request.request_id, 0, 0, tuple(values))
-            due_ms = self._host.timers.now_ms + RESPONSE_DELAY_MS_MAX
+            due_ms = replica.timers.now_ms + RESPONSE_DELAY_MS_MAX
             self._responses.append(_DelayedResponse(self._last_needed, due_ms, client, response))
         return count
 
@@ -114,8 +112,8 @@ class Renewals:
         held = self._by_account.get(account, ())
         return not new or is_within_share(len(held), len(self._promised), len(new), PROMISED_MAX)
 
-    def _deny(self, client: bytes, user: bytes | None) -> tuple[int, int]:
-        self._host.audit.on_attempt(client, user, ("renew", {}), ErrorCode.PERMISSION_DENIED)
+    def _deny(self, client: bytes) -> tuple[int, int]:
+        self._clients.audit_denial(client, "renew")
         return ErrorCode.PERMISSION_DENIED, 0
 
     def for_entry(self, proposal: int, elapsed_ms: int, grace_ms: int) -> tuple[int, ...]:
@@ -160,13 +158,13 @@ class Renewals:
         A renewal succeeds in both cases, because the leader applies it before it expires any lease.
         The short wait only lets later reads see the renewal.
         """
-        replica, responses, now_ms = self._replica, self._responses, self._host.timers.now_ms
+        replica, responses, now_ms = self._replica, self._responses, self._replica.timers.now_ms
         while responses and (
             responses[0].proposal <= self._proposals.last_applied or responses[0].due_ms <= now_ms
         ):
             _, _, client, response = responses.popleft()
             response = response._replace(revision=replica.machine.revision)
-            self._host.outbox.replies.append((client, response))
+            replica.outbox.replies.append((client, response))
 
     def on_deposed(self) -> None:
         """Drop all pending renewals, because the next leader's first entry renews every lease."""

@@ -1,4 +1,4 @@
-"""What the parts of a region share: its state machine, its Raft role and its clock."""
+"""What the parts of a region share: its state machine, its Raft role, its clocks and its outbox."""
 
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -12,8 +12,9 @@ from ...messages.peer import SYSTEM_REGION, Snapshot
 from ..state.keyspace import Keyspaces
 from ..state.machine import StateMachine
 from ..state.view import ReadView
+from ..timers import Timers
 from .hash_check import CHECK_INTERVAL_MS
-from .shared import Host
+from .shared import Outbox, SystemReplica
 
 PARKED_MAX = 4_096
 """The most requests that a node holds (parks) while it waits for a leader to be elected.
@@ -182,13 +183,16 @@ class Replica:
 
     Attributes:
         machine: The state machine. Installing a snapshot replaces this object.
+        system: The node's replica of the system region, which has the users and the catalog.
         is_leader: Whether this node believes that it leads the region.
         clock: The time that has not been logged yet. It runs only on the leader.
         parked: The requests that wait for a leader to be elected.
         has_expiry_backlog: Whether something that ran out while the node was stopped may be left.
     """
 
-    def __init__(self, setup: RegionSetup, host: Host) -> None:
+    def __init__(
+        self, setup: RegionSetup, outbox: Outbox, timers: Timers, system: SystemReplica
+    ) -> None:
         self.id = setup.id
         self.server_id = setup.server_id
         self.state = setup.state
@@ -198,7 +202,9 @@ class Replica:
         self.clock = LeaderClock()
         self.parked: deque[_Parked] = deque()
         self._setup = setup
-        self._host = host
+        self.outbox = outbox
+        self.timers = timers
+        self.system = system
         self.load()
         self.has_expiry_backlog = setup.counts_downtime and not self.machine.is_sealed
 
@@ -231,7 +237,7 @@ class Replica:
     @property
     def leader_endpoint(self) -> str:
         """The leader's client address, or an empty string if it is unknown."""
-        return self._host.endpoints.get(node_of(self.role.leader_id), "")
+        return self.system.endpoints.get(node_of(self.role.leader_id), "")
 
     @property
     def now_ms(self) -> int:
@@ -242,7 +248,7 @@ class Replica:
         """Load the state machine from disk."""
         self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
         if self.id == SYSTEM_REGION:
-            self._host.system.on_loaded(self.machine)
+            self.system.on_loaded(self.machine)
 
     def update_expiry_backlog(self) -> None:
         """Check whether anything is still overdue. No log entry may be partly applied."""
@@ -260,10 +266,10 @@ class Replica:
 
     def read_view(self, user: bytes | None) -> ReadView | None:
         """Return a view of what `user` may read, or None if the client must log in first."""
-        guard = self._host.system.machine.auth.guard(user)
+        guard = self.system.machine.auth.guard(user)
         if user is None and guard is not None:  # a lagging node may have admitted the request
             return None
-        return ReadView(self.machine, guard, self.now_ms, self._host.wall_clock)
+        return ReadView(self.machine, guard, self.now_ms, self.timers.wall_clock)
 
     def refuse(self, client: bytes, session: int, number: int, code: int) -> None:
         """Send a client an error response, including the leader's address if it is known.
@@ -274,7 +280,7 @@ class Replica:
             number: The write's sequence number, or the request's ID.
             code: An `ErrorCode`.
         """
-        self._host.outbox.refuse(client, ErrorResponse(session, number, code, self.leader_endpoint))
+        self.outbox.refuse(client, ErrorResponse(session, number, code, self.leader_endpoint))
 
     def redirect(self, client: bytes, session: int, number: int) -> None:
         """Send the client a NOT_LEADER error with the leader's address.
@@ -284,10 +290,10 @@ class Replica:
         if self.leader_endpoint or len(self.parked) >= PARKED_MAX:
             self.refuse(client, session, number, ErrorCode.NOT_LEADER)
         else:
-            self.parked.append(_Parked(self._host.timers.now_ms, client, session, number))
+            self.parked.append(_Parked(self.timers.now_ms, client, session, number))
 
     def release_parked(self, age_ms: int = PARKED_MS_MAX) -> None:
         """Refuse the requests that have waited for a leader for at least `age_ms`."""
-        while self.parked and self._host.timers.now_ms - self.parked[0].since_ms >= age_ms:
+        while self.parked and self.timers.now_ms - self.parked[0].since_ms >= age_ms:
             _, client, session, number = self.parked.popleft()
             self.refuse(client, session, number, ErrorCode.NOT_LEADER)

@@ -17,9 +17,11 @@ from msgspec import Struct
 from ...messages.errors import ErrorCode
 from ...messages.local import ReadIndexRequest
 from ..fair_queue import FairQueue
+from ..shares import Shares
 from .batch_delay import BATCH_MS
+from .disk_queue import DiskQueue
 from .replica import Replica
-from .shared import Host
+from .shared import Limits
 
 READ_INDEXES_MAX = 64
 """No batch starts while this many wait for their read index. That covers a round trip of 250 ms."""
@@ -68,11 +70,9 @@ class ReadScheduler:
     """Holds a region's jobs until it is safe to run them, and until it is their turn.
 
     Args:
-        replica: The state that the jobs read.
-        host: The node's shared services.
-        startup_index: The commit index at startup. No job runs until it has been applied, so that a
-            node does not return older data after a restart than before.
-        on_failed: Responds for a job that has raised an exception.
+        budget: The memory that the jobs of all regions share.
+        request_turn: Gives the region a turn.
+        on_failed: Handles the exception that a job has raised.
 
     Attributes:
         size: The number of jobs.
@@ -80,14 +80,21 @@ class ReadScheduler:
     """
 
     def __init__(
-        self, replica: Replica, host: Host, startup_index: int, on_failed: Callable[[Job], None]
+        self,
+        replica: Replica,
+        limits: Limits,
+        budget: Shares,
+        disk_queue: DiskQueue,
+        request_turn: Callable[[], None],
+        on_failed: Callable[[Job, Exception], None],
     ) -> None:
         self.size = 0
         self.sizes = dict.fromkeys(Lane, 0)
         self._replica = replica
-        self._host = host
-        self._budget = host.job_budget
-        self._startup_index = startup_index
+        self._limits = limits
+        self._budget = budget
+        self._disk_queue = disk_queue
+        self._request_turn = request_turn
         self._on_failed = on_failed
         self._unbatched: dict[bool, list[Job]] = {}  # by whether the leader's lease suffices
         self._batches: dict[int, list[Job]] = {}  # waiting for Raft, by context
@@ -99,7 +106,7 @@ class ReadScheduler:
 
     def has_capacity(self, job: Job) -> bool:
         """Return whether a read's lane, and its account's jobs there, are below their limits."""
-        lane_max, account_max = self._host.limits.reads_max, READY_PER_ACCOUNT_MAX
+        lane_max, account_max = self._limits.reads_max, READY_PER_ACCOUNT_MAX
         if job.lane is Lane.LONG_READ:
             lane_max, account_max = PAUSED_MAX, PAUSED_PER_CLIENT_MAX
         flow = job.lane, job.account
@@ -142,24 +149,21 @@ class ReadScheduler:
         if waiting:
             self._indexed.append((index, waiting))
 
-    def turn(self, now_ms: int) -> bool:
+    def turn(self, now_ms: int, *, may_run: bool) -> bool:
         """Start the next batch and run ready jobs. Return whether some did not fit in this turn."""
         if self._unbatched and len(self._batches) < READ_INDEXES_MAX:
             wait_ms = self._batch_started_ms + BATCH_MS - now_ms
             if self._batches and wait_ms > 0:
-                self._host.timers.call_within(wait_ms, self._request_turn)
+                self._replica.timers.call_within(wait_ms, self._request_turn)
             else:
                 self._start_batches(now_ms)
         applied_index = self._replica.machine.applied_index
         while self._indexed and self._indexed[0][0] <= applied_index:
             for job in self._indexed.popleft()[1]:
                 self._ready.add((job.lane, job.account), job)
-        if not self._ready.size or applied_index < self._startup_index:
+        if not (self._ready.size and may_run):
             return False
-        # `kvorum.open` returns after the first read. On a full disk, the backlog might never end.
-        if self._replica.has_expiry_backlog and self._host.disk.has_space:
-            return False
-        budget = self._host.limits.slice_steps
+        budget = self._limits.slice_steps
         self._ready.serve(budget, self._run, quantum=budget / FLOWS_PER_TURN)
         return self._ready.size > 0
 
@@ -168,7 +172,7 @@ class ReadScheduler:
             self._context += 1
             self._batches[self._context] = jobs
             request = ReadIndexRequest(self._replica.id, self._context, lease)
-            self._host.outbox.to_raft.append(request)
+            self._replica.outbox.to_raft.append(request)
         self._unbatched, self._batch_started_ms = {}, now_ms
 
     def _run(self, job: Job) -> int:
@@ -178,9 +182,8 @@ class ReadScheduler:
         try:
             return JOB_STEPS + job.run(job)
         except Exception as error:  # noqa: BLE001
-            self._host.containment.contain("read", error)
-            self._on_failed(job)
-            return self._host.limits.slice_steps  # it may have worked for that long
+            self._on_failed(job, error)
+            return self._limits.slice_steps  # it may have worked for that long
 
     def add_again(self, job: Job) -> None:
         """Queue the rest of a read once its missing extents are in memory, or refuse it."""
@@ -193,7 +196,7 @@ class ReadScheduler:
             self.sizes[job.lane] += 1
             self._budget.add((job.lane, job.account), job.size)
             self._fetching.setdefault((job.lane, job.account), {})[id(job)] = job
-            self._host.disk_queue.fetch(job.account, job.missing, partial(self._on_fetched, job))
+            self._disk_queue.fetch(job.account, job.missing, partial(self._on_fetched, job))
 
     def _on_fetched(self, job: Job) -> None:
         flow = job.lane, job.account
@@ -231,6 +234,3 @@ class ReadScheduler:
         batched = [job for jobs in batches for job in jobs]
         fetching = [job for jobs in self._fetching.values() for job in jobs.values()]
         return [*batched, *fetching, *self._ready.items()]
-
-    def _request_turn(self) -> None:
-        self._host.wake(self._replica.id)

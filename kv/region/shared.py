@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple, Protocol
 
-from ...messages.client import ClientReply, ErrorResponse
+from ...messages.client import ClientReply, ErrorResponse, Operation
 from ...messages.errors import ErrorCode
 from ...messages.local import DiskSpace, FlushReason, ToDefragmenter, ToRaft, ToStateWriter
 from ...messages.payload import PeerFlags, Quotas
@@ -106,7 +106,8 @@ class ResponseBudget:
     receives could otherwise exhaust the node's memory.
     """
 
-    def __init__(self, account_of: Callable[[bytes], bytes]) -> None:
+    def __init__(self, outbox: Outbox, account_of: Callable[[bytes], bytes]) -> None:
+        self._outbox = outbox
         self._account_of = account_of
         self._total = 0
         self._by_client: dict[bytes, int] = {}
@@ -124,12 +125,13 @@ class ResponseBudget:
         used = sum(each for other, each in unsent if self._account_of(other) == account)
         return is_within_share(used, self._total, size, TOTAL_UNSENT_BYTES_MAX)
 
-    def reserve(self, client: bytes, reply: ClientReply, size: int) -> ClientReply | LargeReply:
-        """Charge a response of `size` bytes if it is large, and return what to queue for it."""
+    def send(self, client: bytes, reply: ClientReply, size: int) -> None:
+        """Queue a response of `size` bytes, and charge for it if it is large."""
         if size < LARGE_BYTES:
-            return reply
-        self.charge(client, size)
-        return LargeReply(reply, size)
+            self._outbox.replies.append((client, reply))
+        else:
+            self.charge(client, size)
+            self._outbox.replies.append((client, LargeReply(reply, size)))
 
     def charge(self, client: bytes, size: int) -> None:
         """Take `size` bytes from the memory budget."""
@@ -142,6 +144,15 @@ class ResponseBudget:
         self._by_client[client] -= size
         if not self._by_client[client]:
             del self._by_client[client]
+
+
+class Budgets(NamedTuple):
+    """The memory that accounts share, in all of a node's regions."""
+
+    writes: Shares
+    jobs: Shares
+    watches: Shares
+    responses: ResponseBudget
 
 
 class DiskStatus:
@@ -180,6 +191,7 @@ class SystemReplica:
     The node's other regions look up users and the list of regions in it.
 
     Attributes:
+        endpoints: The client address of each node.
         may_authorize: Whether this replica's users and roles are recent enough for the other
             regions to check permissions against them.
         peer_flags: Returns the health of all other regions' peers, for the log entry of a
@@ -188,7 +200,8 @@ class SystemReplica:
 
     machine: StateMachine
 
-    def __init__(self) -> None:
+    def __init__(self, endpoints: Mapping[int, str]) -> None:
+        self.endpoints = dict(endpoints)
         self.may_authorize = False
         self.peer_flags: Callable[[], PeerFlags] = tuple
 
@@ -210,25 +223,35 @@ class FlushDecisions(Protocol):
         """Return whether a region's writes have to wait for a flush."""
 
 
-class Host(NamedTuple):
-    """The node-wide limits, budgets and outgoing queues shared by all regions."""
+class Clients(Protocol):
+    """What regions need from the node's `Admission`, in kv/server/admission.py."""
+
+    def user_of(self, client: bytes, /) -> bytes | None:
+        """Return the user that a connection has logged in as."""
+
+    def account_of(self, client: bytes, /) -> bytes:
+        """Return whose share of the node a connection uses."""
+
+    def audit_rejection(self, client: bytes, operation: Operation, code: int, /) -> None:
+        """Record a failed operation, if its error belongs in the audit log."""
+
+    def audit_denial(self, client: bytes, action: str, /) -> None:
+        """Record that a connection's user lacks the permission for an action."""
+
+
+class NodeServices(NamedTuple):
+    """What a `Region` is built from. Its constructor gives each part the ones that it uses."""
 
     limits: Limits
     outbox: Outbox
-    write_budget: Shares  # the memory of pending writes
-    job_budget: Shares
-    watch_budget: Shares
-    response_budget: ResponseBudget
-    disk: DiskStatus
-    endpoints: Mapping[int, str]  # the client address of each node, kept up to date by the server
-    user_of: Callable[[bytes], bytes | None]  # the user that a connection has logged in as
-    account_of: Callable[[bytes], bytes]  # whose share of the node a connection uses
-    system: SystemReplica
     timers: Timers
-    wake: Callable[[int], None]  # gives a region a turn
-    flush_policy: FlushDecisions
-    wall_clock: Callable[[], float]  # the Unix time, for clients and a cluster's first IDs
-    audit: Auditor
+    system: SystemReplica
+    clients: Clients
+    budgets: Budgets
+    disk: DiskStatus
     disk_queue: DiskQueue
+    flush_policy: FlushDecisions
+    audit: Auditor
     containment: Containment
+    wake: Callable[[int], None]  # gives a region a turn
     on_apply_failed: Callable[[int, int, Exception], None]  # takes the region and the index

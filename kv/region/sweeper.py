@@ -2,8 +2,8 @@
 
 from ...messages.access import OPERATOR
 from ..commands import encode
+from ..containment import Containment
 from .replica import Replica
-from .shared import Host
 from .writes import Writes
 
 PAUSE_MS = 50
@@ -16,10 +16,9 @@ RETRY_MS = 1_000
 class Sweeper:
     """Compares a region's leases with the node's replica of the system region."""
 
-    def __init__(self, replica: Replica, host: Host, writes: Writes) -> None:
+    def __init__(self, replica: Replica, writes: Writes, containment: Containment) -> None:
         self._replica = replica
-        self._system = host.system
-        self._containment = host.containment
+        self._containment = containment
         self._writes = writes
         self._has_proposed = False
         self._resume_at_ms = 0
@@ -36,7 +35,7 @@ class Sweeper:
             self._has_proposed, self._resume_at_ms = False, now_ms + PAUSE_MS
             return True
         try:
-            views = machine.read_view(OPERATOR), self._system.machine.read_view(OPERATOR)
+            views = machine.read_view(OPERATOR), self._replica.system.machine.read_view(OPERATOR)
             ended = machine.pinned.find_ended(*views)
         except Exception as error:  # noqa: BLE001
             self._containment.contain("placement", error)

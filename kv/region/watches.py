@@ -32,12 +32,13 @@ from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
+from ..containment import Containment
 from ..shares import watch_bytes
 from ..state.view import LAG_REVISIONS_MAX, ReadView
 from .range_index import RangeIndex
 from .replica import Replica
 from .scheduler import JOB_STEPS, Job, Lane, ReadScheduler
-from .shared import Host
+from .shared import Budgets, Clients, Limits
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 LISTED_PER_MS = 20
@@ -137,15 +138,28 @@ class Watches:
     The methods that work on the index of idle watches are called through `run`.
     """
 
-    def __init__(self, replica: Replica, host: Host, scheduler: ReadScheduler) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        scheduler: ReadScheduler,
+        clients: Clients,
+        budgets: Budgets,
+        containment: Containment,
+        limits: Limits,
+    ) -> None:
         self.count = 0
         self.connections: dict[bytes, Watcher] = {}  # least recently checked first
         self._replica = replica
-        self._host = host
+        self._clients = clients
+        self._containment = containment
+        self._watches_per_user = limits.watches_per_user
+        self._watch_budget = budgets.watches
+        self._job_budget = budgets.jobs
+        self._responses = budgets.responses
         self._scheduler = scheduler
         self._count_by_user = Counter[bytes | None]()
         self._idle: dict[bytes, IdleWatches] = {}  # by space
-        self._users_revision = host.system.machine.users_revision  # as of the last `wake`
+        self._users_revision = replica.system.machine.users_revision  # as of the last `wake`
         self._compacted = 0  # likewise
         self._leaderless_since_ms: int | None = None
         # These last for one turn.
@@ -162,7 +176,7 @@ class Watches:
         try:
             method(*arguments)
         except Exception as error:  # noqa: BLE001
-            self._host.containment.contain("watches", error)
+            self._containment.contain("watches", error)
             self._fail_all()
 
     def on_job_failed(self, job: Job) -> None:
@@ -193,7 +207,7 @@ class Watches:
         assert isinstance(command, Changes)
         self.run(self.close, client, request.request_id)
         connection = self._keep_alive(client)
-        user = self._host.user_of(client)
+        user = self._clients.user_of(client)
         space = command.space or b""
         start = (command.after, command.offset)
         account = connection.account
@@ -202,8 +216,8 @@ class Watches:
         group = WatchGroup(client, ids, user, account, size, space, command, start, start)
         if command.offset:  # the client holds back the first part of that revision
             group.report_revision = command.after + 1
-        has_room = self._host.watch_budget.allows(account, size)
-        self._host.watch_budget.add(account, size)
+        has_room = self._watch_budget.allows(account, size)
+        self._watch_budget.add(account, size)
         connection.watches[request.request_id] = group
         self.count += 1
         self._count_by_user[user] += 1
@@ -212,12 +226,12 @@ class Watches:
     def _start(self, group: WatchGroup, has_room: bool) -> None:  # noqa: FBT001
         user = group.user
         connection = self.connections[group.client]
-        quota = self._host.limits.watches_per_user
+        quota = self._watches_per_user
         if user != OPERATOR and 0 < quota < self._count_by_user[user]:
             self._end(group, ErrorCode.WATCH_QUOTA_EXCEEDED, quota)
         elif not has_room or len(connection.watches) > WATCHES_PER_CLIENT_MAX:
             self._end(group, ErrorCode.SHARE_EXCEEDED)
-        elif not self._host.job_budget.allows((Lane.WATCH, group.account), group.size):
+        elif not self._job_budget.allows((Lane.WATCH, group.account), group.size):
             self._end(group, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
         elif self._is_in_named_space(group) or self._is_far_ahead(group):
             # A lagging node may lack the space, still have an older one of the same name, or not
@@ -245,7 +259,7 @@ class Watches:
     def _release(self, group: WatchGroup, watch_id: int) -> None:
         del group.credits[watch_id]
         del self.connections[group.client].watches[watch_id]
-        self._host.watch_budget.add(group.account, -group.size)
+        self._watch_budget.add(group.account, -group.size)
         self.count -= 1
         self._count_by_user[group.user] -= 1
 
@@ -267,7 +281,7 @@ class Watches:
     def wake(self) -> None:
         """Queue the idle watches that the entries applied since the last turn may affect."""
         machine = self._replica.machine
-        system = self._host.system
+        system = self._replica.system
         if self._replica.id != SYSTEM_REGION and not system.may_authorize:
             self.redirect_all()
         affects_all = machine.is_sealed or system.machine.users_revision != self._users_revision
@@ -339,8 +353,8 @@ class Watches:
         return connection.watches.get(watch_id) if connection else None
 
     def _keep_alive(self, client: bytes) -> Watcher:
-        account = self._host.account_of(client)
-        now_ms = self._host.timers.now_ms
+        account = self._clients.account_of(client)
+        now_ms = self._replica.timers.now_ms
         connection = self.connections.pop(client, None) or Watcher(account, now_ms)
         connection.account = account  # the client may have logged in since
         connection.checked_ms = now_ms
@@ -431,8 +445,7 @@ class Watches:
         try:
             page = self._read(group, reader)
         except Rejected as rejected:
-            user = self._host.user_of(group.client)
-            self._host.audit.on_rejected(group.client, user, encode(group.command), rejected.code)
+            self._clients.audit_rejection(group.client, encode(group.command), rejected.code)
             self._end(group, rejected.code, rejected.limit)
             return reader.view.steps
         steps = reader.view.steps
@@ -472,7 +485,7 @@ class Watches:
             options |= ESTABLISHED
         command = Changes(start, end, after, options, offset, space)
         if client not in self._views:
-            self._views[client] = replica.read_view(self._host.user_of(client))
+            self._views[client] = replica.read_view(self._clients.user_of(client))
         if (view := self._views[client]) is None:
             raise Rejected(ErrorCode.UNAUTHENTICATED)
         if replica.machine.shard and (code := replica.machine.read_error(encode(command))):
@@ -492,8 +505,9 @@ class Watches:
 
     def _list(self, job: Job) -> int:
         """Answer a connection's `CheckWatches`."""
-        client, connection = job.client, job.subject
-        if self.connections.get(client) is not connection:
+        client = job.client
+        connection: Watcher = job.subject
+        if connection is not self.connections.get(client):
             return 0
         self._messages.setdefault(client, []).append(MessageBuilder(connection.check_id))
         for group in connection.groups():
@@ -508,7 +522,7 @@ class Watches:
                 self._merge(group)
         connection.check_id = 0
         connection.next_list_ms = (
-            self._host.timers.now_ms + len(connection.watches) // LISTED_PER_MS
+            self._replica.timers.now_ms + len(connection.watches) // LISTED_PER_MS
         )
         return 2 * len(connection.watches)
 
@@ -534,11 +548,9 @@ class Watches:
         return message.steps - steps_before + len(ids) // WATCHES_PER_STEP
 
     def _send(self, client: bytes, message: MessageBuilder) -> None:
-        budget = self._host.response_budget
-        size = message.size
-        if budget.has_capacity(client, size):
+        if self._responses.has_capacity(client, message.size):
             events = message.build(self._replica.id, self._replica.machine.revision)
-            self._host.outbox.replies.append((client, budget.reserve(client, events, size)))
+            self._responses.send(client, events, message.size)
             return
         for update in message.updates:
             for watch_id in update.watches:

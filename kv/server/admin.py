@@ -36,9 +36,10 @@ from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import encode_row
 from ..placement.placement import Placement
 from ..region.region import Region
-from ..region.shared import Host
+from ..region.shared import NodeServices
 from ..region.watches import RANGES_MAX
 from ..shares import is_within_share
+from .admission import Admission
 from .metrics import SAMPLE_MS, OperationTotals, ProcessProbe, SampleHistory, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
@@ -108,9 +109,7 @@ class AdminService:
 
     Args:
         info: The node's identity.
-        host: The node's shared services.
-        endpoints: Each node's client address. This object updates the dict in place, and
-            `host.endpoints` shows the changes.
+        node: What it reports on, and responds through.
         regions: The node's regions.
         metrics: The KVServer's timing counters.
         probe: Reports process metrics, such as memory and disk usage.
@@ -120,20 +119,27 @@ class AdminService:
     def __init__(
         self,
         info: NodeInfo,
-        host: Host,
-        endpoints: dict[int, str],
+        node: NodeServices,
+        admission: Admission,
         regions: Mapping[int, Region],
         metrics: ServerMetrics,
         probe: ProcessProbe,
         placement: Placement,
     ) -> None:
         self._info = info
-        self._host = host
-        self._endpoints = endpoints
+        self._limits = node.limits
+        self._outbox = node.outbox
+        self._timers = node.timers
+        self._admission = admission
+        self._containment = node.containment
+        self._disk = node.disk
+        self._endpoints = node.system.endpoints  # which this object keeps up to date
         self._regions = regions
         self._system = regions[SYSTEM_REGION].replica
         self._metrics = metrics
         self._probe = probe
+        self._write_budget = node.budgets.writes
+        self._audit = node.audit
         self._placement = placement
         self._totals = OperationTotals()
         self._samples = SampleHistory()
@@ -142,7 +148,7 @@ class AdminService:
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
         self._raft_view_client = b""  # whose request Raft is working on
         self._raft_view_at_ms = -RAFT_VIEW_INTERVAL_MS
-        host.timers.call_within(0, self._on_sample_due)
+        self._timers.call_within(0, self._on_sample_due)
 
     def set_key(self, generation: int, fingerprint: str) -> None:
         """Set the cluster key that status responses report."""
@@ -158,7 +164,7 @@ class AdminService:
         elif isinstance(request, StatusRequest | CountersRequest):
             region = request.region if isinstance(request, StatusRequest) else SYSTEM_REGION
             if region not in self._status_requests:
-                self._host.outbox.to_raft.append(LogStatusRequest(region))
+                self._outbox.to_raft.append(LogStatusRequest(region))
             queue = self._status_requests.setdefault(region, [])
             if self._has_room(queue, client, STATUS_QUEUED_MAX):
                 queue.append((client, request))
@@ -173,14 +179,14 @@ class AdminService:
             self._listings, client, QUEUED_MAX
         ):
             self._listings.append((client, request))
-            self._host.timers.call_within(0, self._serve_listings)
+            self._timers.call_within(0, self._serve_listings)
         else:
             self._system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
 
     def _has_room(self, queue: Collection[tuple[bytes, Any]], client: bytes, places: int) -> bool:
         if len(queue) < places // 2:
             return True
-        account_of = self._host.account_of
+        account_of = self._admission.account_of
         held = [account_of(other) for other, _ in queue].count(account_of(client))
         return is_within_share(held, len(queue), 1, places)
 
@@ -205,7 +211,7 @@ class AdminService:
         try:
             yield
         except Exception as error:  # noqa: BLE001
-            self._host.containment.contain("status", error)
+            self._containment.contain("status", error)
             self._system.refuse(client, 0, request.request_id, ErrorCode.INTERNAL)
 
     def on_region_stopped(self, region: int) -> None:
@@ -224,7 +230,7 @@ class AdminService:
         peers = tuple((node, _valid_endpoint(member.peer)) for node, member in active.items())
         removed = tuple(members.keys() - active.keys() - regions.nodes())  # drain a store first
         learners = tuple(node for node, member in active.items() if not member.votes)
-        self._host.outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
+        self._outbox.to_raft.append(DesiredMembers(SYSTEM_REGION, peers, removed, learners))
         for node, member in active.items():
             if _valid_endpoint(member.client):
                 self._endpoints[node] = member.client
@@ -246,22 +252,22 @@ class AdminService:
         for _ in range(min(LISTINGS_PER_TURN, len(self._listings))):
             client, request = self._listings.popleft()
             with self._answering(client, request):
-                self._serve_listing(client, request, self._host.timers.now_ms)
+                self._serve_listing(client, request, self._timers.now_ms)
         if self._listings:
-            self._host.timers.call_within(1, self._serve_listings)
+            self._timers.call_within(1, self._serve_listings)
 
     def _schedule_raft_view(self) -> None:
         if self._raft_views and not self._raft_view_client:
-            delay_ms = self._raft_view_at_ms + RAFT_VIEW_INTERVAL_MS - self._host.timers.now_ms
-            self._host.timers.call_within(delay_ms, self._request_raft_view)
+            delay_ms = self._raft_view_at_ms + RAFT_VIEW_INTERVAL_MS - self._timers.now_ms
+            self._timers.call_within(delay_ms, self._request_raft_view)
 
     def _request_raft_view(self) -> None:
         self._raft_view_client, request = self._raft_views.popleft()
-        self._raft_view_at_ms = self._host.timers.now_ms
-        self._host.outbox.to_raft.append(request)
+        self._raft_view_at_ms = self._timers.now_ms
+        self._outbox.to_raft.append(request)
 
     def _reply(self, client: bytes, reply: ClientReply) -> None:
-        self._host.outbox.replies.append((client, reply))
+        self._outbox.replies.append((client, reply))
 
     def _welcome(self, client: bytes, request: Hello) -> None:
         region = self._regions[request.region].replica
@@ -280,8 +286,8 @@ class AdminService:
             cluster=self._info.cluster,
             node=self._info.node,
             leader=region.leader_endpoint,
-            key_bytes_max=self._host.limits.key_bytes_max,
-            value_bytes_max=self._host.limits.value_bytes_max,
+            key_bytes_max=self._limits.key_bytes_max,
+            value_bytes_max=self._limits.value_bytes_max,
             open_before_ms=region.machine.sessions.open_before_ms,
             lineage=self._info.lineage,
             nodes=len(nodes),
@@ -357,14 +363,14 @@ class AdminService:
         is_permanent_learner = server_id in learners and not desired.votes
         if is_voter or is_permanent_learner:
             return ""
-        if not self._host.disk.has_space:
+        if not self._disk.has_space:
             return JOINING_DISK_FULL
         return JOINING if self._system.role.leader_id else JOINING_NO_LEADER
 
     def _counters(self, raft: LogStatus) -> CounterList:
         machine = self._system.machine
         regions = self._regions.values()
-        refusals = self._host.outbox.refusals.items()
+        refusals = self._outbox.refusals.items()
         self._totals.update(regions)
         return (
             ("operations", self._totals.writes),
@@ -377,16 +383,16 @@ class AdminService:
             ("leases", len(machine.leases)),
             ("watches", sum(region.watches.count for region in regions)),
             ("spaces", len(machine.catalog.spaces) + len(machine.catalog.regions.spaces)),
-            ("waiting_write_bytes", self._host.write_budget.total),
+            ("waiting_write_bytes", self._write_budget.total),
             ("waiting_reads", sum(region.reads.waiting for region in regions)),
             ("waiting_for_leader", sum(len(region.replica.parked) for region in regions)),
             ("data_bytes", self._system.state.data_bytes),
-            ("quota_bytes", self._host.limits.quota_bytes),
-            ("disk_full", int(not self._host.disk.has_space)),
+            ("quota_bytes", self._limits.quota_bytes),
+            ("disk_full", int(not self._disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             *self._restore_counters(),
-            ("internal_errors", self._host.containment.count + raft.internal_errors),
-            ("audit_records_lost", self._host.audit.lost),
+            ("internal_errors", self._containment.count + raft.internal_errors),
+            ("audit_records_lost", self._audit.lost),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
@@ -409,9 +415,9 @@ class AdminService:
         )
 
     def _on_sample_due(self) -> None:
-        now_ms = self._host.timers.now_ms
-        self._host.timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._on_sample_due)
-        with self._host.containment.around("metrics"):
+        now_ms = self._timers.now_ms
+        self._timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._on_sample_due)
+        with self._containment.around("metrics"):
             self._take_sample(now_ms)
 
     def _take_sample(self, now_ms: int) -> None:
@@ -440,13 +446,8 @@ class AdminService:
             self._reply(client, PeerList(request.request_id, rows))
         elif isinstance(request, SamplesRequest):
             self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))
-        elif self._system.machine.auth.guard(self._host.user_of(client)) is None:
-            self._reply(client, self._list_clients(request.request_id))
-        else:  # watched ranges reveal key names
-            user = self._host.user_of(client)
-            code = ErrorCode.PERMISSION_DENIED
-            self._host.audit.on_attempt(client, user, ("list_clients", {}), code)
-            self._system.refuse(client, 0, request.request_id, code)
+        elif self._admission.require_admin(client, request.request_id, "list_clients"):
+            self._reply(client, self._list_clients(request.request_id))  # it reveals key names
 
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""

@@ -92,6 +92,7 @@ class Admission:
 
     Args:
         regions: The node's region replicas, by region ID.
+        system: The node's replica of the system region, which stores the users.
         limits: The size limits for keys and values.
         operator_digest: The hash of the built-in administrator's login secret.
         outbox: The queue for replies to writes whose region is sealed (closed to writes for a
@@ -99,20 +100,20 @@ class Admission:
         audit: Records failed logins and denied requests.
 
     Attributes:
-        system: The node's replica of the system region, which stores the users.
         valid_writes: The number of write requests that have passed the checks or were postponed.
     """
 
     def __init__(
         self,
         regions: Mapping[int, Region],
+        system: SystemReplica,
         limits: Limits,
         operator_digest: bytes,
         outbox: Outbox,
         audit: Auditor,
     ) -> None:
-        self.system = SystemReplica()
         self.valid_writes = 0
+        self._system = system
         self._outbox = outbox
         self._audit = audit
         sizes = SizeLimits(limits.key_bytes_max, limits.value_bytes_max)
@@ -136,34 +137,12 @@ class Admission:
         """
         replica = region.replica
         session, first_sequence, acknowledged_below, operations, _ = request
-        if replica.machine.is_sealed:
-            response = replica.machine.sealed_response(session, first_sequence)
-            self._outbox.replies.append((client, response))
-            return None
-        if not replica.is_leader:  # validating a large request takes longer than decoding it
-            replica.redirect(client, session, first_sequence)
-            return None
         account = self.account_of(client)
-        if region.writes.is_paused(account, operations):  # its retries are not validated either
-            region.writes.postpone(client, session, first_sequence)
-            self.valid_writes += 1
-            return None
-        restored = self.system.machine.catalog.backups.restore_fingerprint
-        if (
-            restored
-            and replica.id != SYSTEM_REGION
-            and (refusal := self._check_restore(session, operations))
-        ):
-            replica.refuse(client, session, first_sequence, refusal)
+        if not self._takes_writes(region, client, account, request):
             return None
         user = self.user_of(client)
-        if (problem := self._check_write(replica, user, operations)) is not None:
-            index, code = problem
-            if code is ErrorCode.PERMISSION_DENIED:
-                self._audit.on_rejected(client, user, operations[index], code)
-            elif code is ErrorCode.UNAUTHENTICATED and operations:
-                self._audit.on_unauthenticated(client, "write")
-            replica.refuse(client, session, first_sequence + index, code)
+        if problem := self._check_write(replica, user, operations):
+            self._refuse_write(replica, client, request, *problem)
             return None
         if user and operations and operations[0][OPCODE] == _PREPARE:
             operations = (self._limit_lock(user, operations[0]), *operations[1:])
@@ -190,27 +169,19 @@ class Admission:
         """
         replica = region.replica
         operations = request.operations
-        validator = self._validator_for(request)
-        closed_by = self.system.machine.catalog.backups.closed_by
-        if self.system.machine.auth.is_enabled and self.user_of(client) is None:
+        is_plain = type(request) is ReadRequest and request.consistency != RENEW
+        validator = self._read_validator if is_plain else self._validator_for(request)
+        if self._system.machine.auth.is_enabled and self.user_of(client) is None:
             self._require_login(replica, client, request)
-        elif validator.first_too_large(operations) is not None:
-            replica.refuse(client, 0, request.request_id, ErrorCode.TOO_LARGE)
-        elif replica.id != SYSTEM_REGION and replica.machine.shard is None:  # it awaits a snapshot
-            replica.refuse(client, 0, request.request_id, ErrorCode.NOT_LEADER)
-        elif replica.id != SYSTEM_REGION and not self._may_serve(replica, self.user_of(client)):
-            # A client retries OVERLOADED at the same node, which may be the only one affected.
-            code = ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
+            return False
+        if code := self._check_read(replica, client, operations, validator):
             replica.refuse(client, 0, request.request_id, code)
-        elif closed_by and self._is_read_kept_out(replica, operations):
-            replica.refuse(client, 0, request.request_id, ErrorCode.IMPORTING)
-        elif isinstance(request, OpenWatch):
-            region.watches.open(client, request)
-            return True
-        else:
+            return False
+        if isinstance(request, ReadRequest):
             region.reads.submit(client, request, size + OPERATION_OVERHEAD_BYTES * len(operations))
-            return True
-        return False
+        else:
+            region.watches.open(client, request)
+        return True
 
     def admit_open(
         self, region: Region, client: bytes, request: OpenSession, size: int, now_ms: int
@@ -219,7 +190,7 @@ class Admission:
         replica = region.replica
         user = self.user_of(client)
         opener = b"%d %b" % (replica.id, client)
-        if user is None and self.system.machine.auth.is_enabled:
+        if user is None and self._system.machine.auth.is_enabled:
             self._require_login(replica, client, request)
         elif replica.machine.is_sealed:
             replica.refuse(client, 0, request.request_id, ErrorCode.REGION_SEALED)
@@ -237,6 +208,98 @@ class Admission:
             return pending if region.writes.admit(pending) else None
         return None
 
+    def _takes_writes(
+        self, region: Region, client: bytes, account: bytes, request: WriteRequest
+    ) -> bool:
+        """Return whether a region takes a client's writes now. If not, respond to the request.
+
+        This comes before validating the request, which takes longer than decoding it.
+        """
+        replica = region.replica
+        session, first_sequence, _, operations, _ = request
+        restored = self._system.machine.catalog.backups.restore_fingerprint
+        may_be_kept_out = restored and replica.id != SYSTEM_REGION
+        if replica.machine.is_sealed:
+            response = replica.machine.sealed_response(session, first_sequence)
+            self._outbox.replies.append((client, response))
+        elif not replica.is_leader:
+            replica.redirect(client, session, first_sequence)
+        elif region.writes.is_paused(account, operations):
+            region.writes.postpone(client, session, first_sequence)
+            self.valid_writes += 1
+        elif may_be_kept_out and (code := self._check_restore(session, operations)):
+            replica.refuse(client, session, first_sequence, code)
+        else:
+            return True
+        return False
+
+    def _check_write(
+        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
+    ) -> tuple[int, ErrorCode] | None:
+        """Find the first write in a request that must be refused before it enters the Raft log.
+
+        Return the write's index and the error code, or None if all writes are acceptable.
+        """
+        if user is None and self._system.machine.auth.is_enabled:
+            return 0, ErrorCode.UNAUTHENTICATED
+        try:
+            too_large = self._write_validator.first_too_large(operations)
+        except UnknownOperation as unknown:
+            return unknown.index, ErrorCode.UNSUPPORTED
+        if too_large is not None:
+            return too_large, ErrorCode.TOO_LARGE
+        validator = self._write_validator
+        level = replica.machine.feature_level
+        if validator.may_be_internal or validator.feature_level > level:
+            for index, operation in enumerate(operations):
+                if is_internal(operation):
+                    return index, ErrorCode.PERMISSION_DENIED
+                if any(spec.feature_level > level for spec in specs_in(operation)):
+                    return index, ErrorCode.UNSUPPORTED
+        # A Prepare or a Decide is always the only operation of its request.
+        is_part = operations and operations[0][OPCODE] in PART_OPCODES
+        code = self._check_other_regions(replica, user, operations[0]) if is_part else None
+        if code:
+            return 0, code
+        if replica.id != SYSTEM_REGION:
+            return self._check_sharded_write(replica, user, operations)
+        return self._first_denied(replica, user, operations) if user else None
+
+    def _refuse_write(
+        self, replica: Replica, client: bytes, request: WriteRequest, index: int, code: ErrorCode
+    ) -> None:
+        if code is ErrorCode.PERMISSION_DENIED:
+            self.audit_rejection(client, request.operations[index], code)
+        elif code is ErrorCode.UNAUTHENTICATED and request.operations:
+            self._audit.on_unauthenticated(client, "write")
+        replica.refuse(client, request.session, request.first_sequence + index, code)
+
+    def _check_read(
+        self, replica: Replica, client: bytes, reads: tuple[Operation, ...], validator: Validator
+    ) -> ErrorCode | None:
+        if validator.first_too_large(reads) is not None:
+            return ErrorCode.TOO_LARGE
+        if replica.id != SYSTEM_REGION and replica.machine.shard is None:  # it awaits a snapshot
+            return ErrorCode.NOT_LEADER
+        if replica.id != SYSTEM_REGION and not self._may_serve(replica, self.user_of(client)):
+            # A client retries OVERLOADED at the same node, which may be the only one affected.
+            return ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
+        is_closed = self._system.machine.catalog.backups.closed_by
+        return ErrorCode.IMPORTING if is_closed and self._is_read_kept_out(replica, reads) else None
+
+    def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:
+        """Check the form of a watch or a renewal, and return the validator of its operations."""
+        opcodes = [opcode for opcode, *_ in request.operations]
+        if isinstance(request, OpenWatch):
+            if opcodes != [OPCODES[Changes]]:
+                raise CodecError("a watch must contain exactly one operation, of type Changes")
+            return self._read_validator
+        if request.region != SYSTEM_REGION:
+            raise CodecError("leases can be renewed only in the system region")
+        if any(opcode != OPCODES[Renew] for opcode in opcodes):
+            raise CodecError("a renewal request may contain only Renew operations")
+        return self._write_validator
+
     def account_of(self, client: bytes) -> bytes:
         """Return the ID under which a connection's use of the node's time and memory is counted.
 
@@ -244,7 +307,7 @@ class Admission:
         connection has its own.
         """
         login = self._logins.get(client)
-        return user_account(login[0]) if login and self.system.machine.auth.is_enabled else client
+        return user_account(login[0]) if login and self._system.machine.auth.is_enabled else client
 
     def user_of(self, client: bytes) -> bytes | None:
         """Return the name of the user who is logged in on a connection.
@@ -260,6 +323,24 @@ class Admission:
         del self._logins[client]
         return None
 
+    def audit_rejection(self, client: bytes, operation: Operation, code: int) -> None:
+        """Record a failed operation, if its error belongs in the audit log."""
+        self._audit.on_rejected(client, self.user_of(client), operation, code)
+
+    def audit_denial(self, client: bytes, action: str) -> None:
+        """Record that a connection's user lacks the permission for an action."""
+        user = self.user_of(client)
+        self._audit.on_attempt(client, user, (action, {}), ErrorCode.PERMISSION_DENIED)
+
+    def require_admin(self, client: bytes, request_id: int, action: str) -> bool:
+        """Return whether a connection has all permissions. If not, refuse its request."""
+        if self._system.machine.auth.guard(self.user_of(client)) is None:
+            return True
+        self.audit_denial(client, action)
+        system = self._regions[SYSTEM_REGION].replica
+        system.refuse(client, 0, request_id, ErrorCode.PERMISSION_DENIED)
+        return False
+
     def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
         """Authenticate a connection, or return the user's salt if the request has no secret."""
         name = request.user.encode()
@@ -269,7 +350,7 @@ class Admission:
             return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
         # A closed cluster may not have the user yet. The client must not conclude that its login
         # is wrong, or derive its secret from a fake salt.
-        is_closed = self.system.machine.catalog.backups.is_restoring and name != OPERATOR
+        is_closed = self._system.machine.catalog.backups.is_restoring and name != OPERATOR
         if is_closed and not self._is_admin(name):
             return ErrorResponse(0, request_id, ErrorCode.IMPORTING, "")
         if not request.secret:
@@ -321,51 +402,6 @@ class Admission:
             replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
             self._audit.on_unauthenticated(client, _ACTIONS[type(request)])
 
-    def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:
-        operations = request.operations
-        if isinstance(request, OpenWatch):
-            if [opcode for opcode, *_ in operations] != [OPCODES[Changes]]:
-                raise CodecError("a watch must contain exactly one operation, of type Changes")
-        elif request.consistency == RENEW:
-            if request.region != SYSTEM_REGION:
-                raise CodecError("leases can be renewed only in the system region")
-            if any(operation[OPCODE] != OPCODES[Renew] for operation in operations):
-                raise CodecError("a renewal request may contain only Renew operations")
-            return self._write_validator
-        return self._read_validator
-
-    def _check_write(
-        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
-    ) -> tuple[int, ErrorCode] | None:
-        """Find the first write in a request that must be refused before it enters the Raft log.
-
-        Return the write's index and the error code, or None if all writes are acceptable.
-        """
-        if user is None and self.system.machine.auth.is_enabled:
-            return 0, ErrorCode.UNAUTHENTICATED
-        try:
-            too_large = self._write_validator.first_too_large(operations)
-        except UnknownOperation as unknown:
-            return unknown.index, ErrorCode.UNSUPPORTED
-        if too_large is not None:
-            return too_large, ErrorCode.TOO_LARGE
-        validator = self._write_validator
-        level = replica.machine.feature_level
-        if validator.may_be_internal or validator.feature_level > level:
-            for index, operation in enumerate(operations):
-                if is_internal(operation):
-                    return index, ErrorCode.PERMISSION_DENIED
-                if any(spec.feature_level > level for spec in specs_in(operation)):
-                    return index, ErrorCode.UNSUPPORTED
-        # A Prepare or a Decide is always the only operation of its request.
-        is_part = operations and operations[0][OPCODE] in PART_OPCODES
-        code = self._check_other_regions(replica, user, operations[0]) if is_part else None
-        if code:
-            return 0, code
-        if replica.id != SYSTEM_REGION:
-            return self._check_sharded_write(replica, user, operations)
-        return self._first_denied(replica, user, operations) if user else None
-
     def _check_other_regions(
         self, replica: Replica, user: bytes | None, operation: Operation
     ) -> ErrorCode | None:
@@ -378,8 +414,8 @@ class Admission:
             CodecError: A participant is repeated, or is the system region.
         """
         command: Any = decode(operation)
-        catalog = self.system.machine.catalog.regions
-        guard = self.system.machine.auth.guard(user)
+        catalog = self._system.machine.catalog.regions
+        guard = self._system.machine.auth.guard(user)
         if type(command) is Prepare:
             regions = {replica.id, command.decider} - {SYSTEM_REGION}
         else:
@@ -401,7 +437,7 @@ class Admission:
 
     def _limit_lock(self, user: bytes, prepare: Operation) -> Operation:
         """Make the lock of a user who can write nothing revocable."""
-        guard = self.system.machine.auth.guard(user)
+        guard = self._system.machine.auth.guard(user)
         if guard is None or guard.may_write:
             return prepare
         command = cast("Prepare", decode(prepare))
@@ -412,7 +448,7 @@ class Admission:
 
         The system region records the restore, so only its state machine can check that itself.
         """
-        system = self.system.machine
+        system = self._system.machine
         if system.catalog.backups.keeps_out(session):
             uses_keys = any(operation[OPCODE] not in WITHOUT_KEYS for operation in operations)
             return ErrorCode.IMPORTING if uses_keys else None
@@ -423,7 +459,7 @@ class Admission:
             return self._check_restore(0, operations) is not None
         # The state machine refuses to read keys, but would list the spaces restored so far.
         lists_spaces = any(operation[OPCODE] == _LIST_SPACES for operation in operations)
-        return lists_spaces and self.system.machine.catalog.backups.is_restoring
+        return lists_spaces and self._system.machine.catalog.backups.is_restoring
 
     def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
         """Return whether a region of a sharded space may accept a user's requests right now.
@@ -432,10 +468,10 @@ class Admission:
         permissions may be outdated, the region serves only the operator, who logs in with the
         cluster key.
         """
-        record = self.system.machine.catalog.regions.regions.get(replica.id)
+        record = self._system.machine.catalog.regions.regions.get(replica.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
             return False  # it would reuse the revisions of the writes that were lost
-        return self.system.may_authorize or user == OPERATOR
+        return self._system.may_authorize or user == OPERATOR
 
     def _check_sharded_write(
         self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
@@ -447,10 +483,10 @@ class Admission:
         so replicas could reach different decisions.
         """
         shard = replica.machine.shard
-        catalog = self.system.machine.catalog
+        catalog = self._system.machine.catalog
         if shard is None or not self._may_serve(replica, user):
             return 0, ErrorCode.OVERLOADED
-        guard = self.system.machine.auth.guard(user)
+        guard = self._system.machine.auth.guard(user)
         quota_error = catalog.quota_error(shard.space)
         for index, operation in enumerate(operations):
             if code := region_error(operation, shard):
@@ -474,7 +510,7 @@ class Admission:
         even a forbidden one would delay all other writes.
         """
         system = self._regions[SYSTEM_REGION].replica
-        guard = self.system.machine.auth.guard(user)
+        guard = self._system.machine.auth.guard(user)
         if guard is None:
             return None
         if not system.is_caught_up_leader:
@@ -490,18 +526,18 @@ class Admission:
         return None
 
     def _is_admin(self, name: bytes) -> bool:
-        auth = self.system.machine.auth
+        auth = self._system.machine.auth
         return auth.user(name) is not None and auth.guard(name) is None
 
     def _salt(self, name: bytes) -> str:
         """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""
-        user = self.system.machine.auth.user(name)
+        user = self._system.machine.auth.user(name)
         return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
 
     def _digests(self, name: bytes) -> tuple[bytes, ...]:
         if name == OPERATOR:
             return self._operator
-        user = self.system.machine.auth.user(name)
+        user = self._system.machine.auth.user(name)
         return (*user.digests, *self._operator) if user else ()  # the operator may act as any user
 
 

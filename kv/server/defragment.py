@@ -8,7 +8,8 @@ from ...messages.errors import ErrorCode
 from ...messages.local import Defragment, Defragmented, FlushReason
 from ...messages.peer import SYSTEM_REGION
 from ..region.region import Region
-from ..region.shared import Host
+from ..region.shared import Outbox
+from ..timers import Timers
 from .flush import FlushPolicy
 
 WAITING_MAX = 128
@@ -29,37 +30,33 @@ class DefragmentService:
     """
 
     def __init__(
-        self, host: Host, regions: Mapping[int, Region], flush_policy: FlushPolicy
+        self, regions: Mapping[int, Region], outbox: Outbox, timers: Timers, flushes: FlushPolicy
     ) -> None:
-        self._host = host
+        self._outbox = outbox
+        self._timers = timers
         self._regions = regions
-        self._flush_policy = flush_policy
+        self._flush_policy = flushes
         self._waiting: list[_Caller] = []
         self._current: list[_Caller] = []
         self._unflushed: dict[Region, int] = {}  # the log index that each region has to flush
 
     def on_request(self, client: bytes, request: DefragmentRequest) -> None:
-        """Queue a request for the next round, or refuse it."""
-        system = self._regions[SYSTEM_REGION].replica
-        user = self._host.user_of(client)
-        if system.machine.auth.guard(user) is not None:
-            code = ErrorCode.PERMISSION_DENIED
-            self._host.audit.on_attempt(client, user, ("defragment", {}), code)
-            system.refuse(client, 0, request.request_id, code)
-        elif len(self._waiting) >= WAITING_MAX:
+        """Queue an administrator's request for the next round, or refuse it."""
+        if len(self._waiting) >= WAITING_MAX:
+            system = self._regions[SYSTEM_REGION].replica
             system.refuse(client, 0, request.request_id, ErrorCode.OVERLOADED)
         else:
             self._waiting.append(_Caller(client, request.request_id))
             # The delay lets this node apply a compaction that the leader has just acknowledged.
-            self._host.timers.call_within(POLL_MS, self._start_round)
+            self._timers.call_within(POLL_MS, self._start_round)
 
     def on_defragmented(self, message: Defragmented) -> None:
         """Answer the requests of the round that has ended."""
         for client, request_id in self._current:
             response = DefragmentResponse(request_id, message.error)
-            self._host.outbox.replies.append((client, response))
+            self._outbox.replies.append((client, response))
         self._current = []
-        self._host.timers.call_within(POLL_MS, self._start_round)
+        self._timers.call_within(POLL_MS, self._start_round)
 
     def _start_round(self) -> None:
         if self._current or not self._waiting:
@@ -79,6 +76,6 @@ class DefragmentService:
             else:
                 del self._unflushed[region]
         if self._unflushed:
-            self._host.timers.call_within(POLL_MS, self._flush)
+            self._timers.call_within(POLL_MS, self._flush)
         else:
-            self._host.outbox.to_state_writer.append(Defragment())
+            self._outbox.to_state_writer.append(Defragment())

@@ -72,7 +72,7 @@ from ...messages.peer import (
 )
 from ..audit.auditor import Auditor
 from ..containment import Containment
-from ..placement.peers import StoreSetup
+from ..placement.peers import LocalPeers, StoreSetup
 from ..placement.placement import CONFIRMATION, Placement
 from ..region.disk_queue import DiskQueue
 from ..region.proposals import Pending
@@ -81,13 +81,15 @@ from ..region.replica import RegionSetup
 from ..region.shared import (
     JOBS_BYTES_MAX,
     WATCHES_BYTES_MAX,
+    Budgets,
     DiskStatus,
-    Host,
     LargeReply,
     Limits,
+    NodeServices,
     Outbox,
     Outgoing,
     ResponseBudget,
+    SystemReplica,
 )
 from ..shares import Shares
 from ..timers import Timers
@@ -138,63 +140,67 @@ class Server:
         self.metrics = ServerMetrics()
         self.disk = DiskStatus()
         self.bad_frames = self.queued_writes = 0
-        self.timers = Timers()
+        self.timers = Timers(wall_clock)
         store = store or StoreSetup()
         self.containment = Containment(store.report_bug, store.damage_errors)
         self.audit = Auditor(self.timers, wall_clock, self.containment)
         self._outbox = Outbox()
-        self._write_budget = Shares(limits.pending_bytes_max)
+        self._system_replica = SystemReplica(info.endpoints)
         self._admission = Admission(
-            self.regions, limits, info.operator_digest, self._outbox, self.audit
+            self.regions,
+            self._system_replica,
+            limits,
+            info.operator_digest,
+            self._outbox,
+            self.audit,
         )
-        self.response_budget = ResponseBudget(self._admission.account_of)
+        self.budgets = Budgets(
+            writes=Shares(limits.pending_bytes_max),
+            jobs=Shares(JOBS_BYTES_MAX),
+            watches=Shares(WATCHES_BYTES_MAX),
+            responses=ResponseBudget(self._outbox, self._admission.account_of),
+        )
         self.needs_turn = False
         self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
         self._catalog: object = None  # as of the last turn
         self._is_sharded = False
         self._flush_policy = FlushPolicy(
-            self.regions, self.disk, self._write_budget, limits, flush_limits, now_s
+            self.regions, self.disk, self.budgets.writes, limits, flush_limits, now_s
         )
         self._damage_errors = store.damage_errors
         self._page_cache = store.page_cache
         self._was_cold = False  # at the last tick
         self.disk_queue = DiskQueue(store.page_cache, self.timers, self.containment)
-        endpoints = dict(info.endpoints)
-        host = Host(
+        services = NodeServices(
             limits=limits,
             outbox=self._outbox,
-            write_budget=self._write_budget,
-            job_budget=Shares(JOBS_BYTES_MAX),
-            watch_budget=Shares(WATCHES_BYTES_MAX),
-            response_budget=self.response_budget,
-            disk=self.disk,
-            endpoints=endpoints,
-            user_of=self._admission.user_of,
-            account_of=self._admission.account_of,
-            system=self._admission.system,
             timers=self.timers,
-            wake=self._pending.setdefault,
-            flush_policy=self._flush_policy,
-            wall_clock=wall_clock,
-            audit=self.audit,
+            system=self._system_replica,
+            clients=self._admission,
+            budgets=self.budgets,
+            disk=self.disk,
             disk_queue=self.disk_queue,
+            flush_policy=self._flush_policy,
+            audit=self.audit,
             containment=self.containment,
+            wake=self._pending.setdefault,
             on_apply_failed=store.on_apply_failed,
         )
         system, *others = sorted(regions, key=lambda setup: setup.id)
-        self.system = self.regions[SYSTEM_REGION] = Region(system, host)
-        sharded = host._replace(limits=limits._replace(quota_bytes=0))
-        self.placement = Placement(
-            self.regions, sharded, store, self._on_region_stopped, info.zone, limits.history_bytes
-        )
+        self.system = self.regions[SYSTEM_REGION] = Region(system, services)
+        sharded = services._replace(limits=limits._replace(quota_bytes=0))
+        self._peers = LocalPeers(self.regions, sharded, store, self._on_region_stopped)
+        self.placement = Placement(self.regions, self._peers, services, store, info.zone)
         for setup in others:
-            self.placement.peers.run(setup)
+            self._peers.run(setup)
         self._flush_policy.on_system_loaded(self.system)
-        probe, placement = probe or ProcessProbe(), self.placement
+        probe = probe or ProcessProbe()
         self._admin = AdminService(
-            info, host, endpoints, self.regions, self.metrics, probe, placement
+            info, services, self._admission, self.regions, self.metrics, probe, self.placement
         )
-        self._defragment = DefragmentService(host, self.regions, self._flush_policy)
+        self._defragment = DefragmentService(
+            self.regions, self._outbox, self.timers, self._flush_policy
+        )
 
     @property
     def can_stop(self) -> bool:
@@ -212,12 +218,13 @@ class Server:
         request = region = write = None
         try:
             request = decode_request(frame)
-            if not isinstance(request, _RegionRequest):
-                self._on_node_request(client, request)
-            elif region := self.regions.get(request.region):
-                write = self._on_region_request(region, client, request, len(frame))
+            if isinstance(request, _RegionRequest):
+                if region := self.regions.get(request.region):
+                    write = self._on_region_request(region, client, request, len(frame))
+                else:
+                    self._refuse_unknown_region(client, request)
             else:
-                self._refuse_unknown_region(client, request)
+                self._on_node_request(client, request)
         except CodecError:
             self.bad_frames += 1
             self.system.replica.refuse(client, 0, 0, ErrorCode.BAD_REQUEST)
@@ -231,24 +238,11 @@ class Server:
             region.submit(write)
         return True
 
-    def _on_node_request(self, client: bytes, request: _NodeRequest) -> None:
-        if isinstance(request, Login):
-            response = self._admission.log_in(client, request, self.timers.now_ms)
-            self._outbox.replies.append((client, response))
-        elif isinstance(request, Forward):
-            self._admission.on_forward(client, request)
-        elif isinstance(request, DefragmentRequest):
-            self._defragment.on_request(client, request)
-        elif isinstance(request, BootstrapRequest):  # the cluster exists
-            self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
-        else:
-            self._admin.on_request(client, request)
-
     def _on_region_request(
         self, region: Region, client: bytes, request: _RegionRequest, size: int
     ) -> Pending | None:
         """Handle a request. If it has to go through the log, only check it and return it."""
-        region.writes.proposals.delay.on_request(client)
+        region.batch_delay.on_request(client)
         self._pending[region.id] = None
         write = None
         if isinstance(request, WriteRequest):
@@ -273,8 +267,87 @@ class Server:
                 self._admin.on_request(client, request)
             return None
         if region.id != SYSTEM_REGION and is_admitted and request.operations:
-            self.placement.peers.meters[region.id].sample(request.operations)
+            self._peers.meters[region.id].sample(request.operations)
         return write
+
+    def on_raft(self, message: ToServer) -> None:
+        """Handle a message from the Raft actor."""
+        is_read_index = type(message) is ReadIndexResponse and message.context != CONFIRMATION
+        if is_read_index or isinstance(message, (Proposed, Committed)):
+            self._deliver(message)
+        elif isinstance(message, ReadIndexResponse):
+            self.placement.on_read_index(message)
+        elif isinstance(
+            message, (ReadChunk, SnapshotEnded, StageChunk, InstallState, StateRequest)
+        ):
+            # Relaying these keeps them in order with the flushes that this actor starts.
+            if message[0] in self.regions:
+                self._outbox.to_state_writer.append(message)
+        elif isinstance(message, DiskSpace):
+            self._on_disk_space(message)
+        elif isinstance(message, (LogStatus, RaftView)):
+            self._admin.on_raft(message)
+        elif isinstance(message, (StoreReport, ZoneReport, RegionNotices, Slowness)):
+            self.placement.on_report(message)
+        elif isinstance(message, (PeerStopped, StoreRemoved)):
+            self._peers.on_message(message)
+        elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
+            self._peers.is_report_due |= isinstance(message, RoleChanged)
+            self._deliver(message)
+
+    def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
+        region = self.regions.get(message[0])  # every message starts with its region
+        if region is not None:
+            self._pending[region.id] = None
+            try:
+                region.on_raft(message)
+            except self._damage_errors as error:
+                self._on_damage(region, error)
+
+    def turn(self, now_ms: int) -> Outgoing:
+        """Run the timers that are due and the regions that have work, and return what to send."""
+        self.timers.advance(now_ms)
+        if (catalog := self._system_replica.machine.catalog) is not self._catalog:
+            self._catalog, self._is_sharded = catalog, self.placement.is_needed
+            self._admin.announce_members()
+            self.placement.zones.update()
+        for changed in self.placement.turn(now_ms) if self._is_sharded else ():
+            self._pending[changed.id] = None
+        self._flush_policy.is_measured = False
+        queued = 0
+        for region_id in list(self._pending):
+            del self._pending[region_id]
+            if region := self.regions.get(region_id):  # its timers outlive a stopped region
+                try:
+                    if region_id != SYSTEM_REGION:
+                        self._flush_policy.on_turn(region)
+                    if region.turn(now_ms):
+                        self._pending[region_id] = None
+                except self._damage_errors as error:
+                    self._on_damage(region, error)
+                queued += region.proposals.queued
+        self.queued_writes = queued
+        self.needs_turn = bool(self._pending)
+        return self._outbox.take()
+
+    def _on_node_request(self, client: bytes, request: _NodeRequest) -> None:
+        if isinstance(request, Login):
+            response = self._admission.log_in(client, request, self.timers.now_ms)
+            self._outbox.replies.append((client, response))
+        elif isinstance(request, Forward):
+            self._admission.on_forward(client, request)
+        elif isinstance(request, DefragmentRequest):
+            if self._admission.require_admin(client, request.request_id, "defragment"):
+                self._defragment.on_request(client, request)
+        elif isinstance(request, BootstrapRequest):  # the cluster exists
+            self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
+        else:
+            self._admin.on_request(client, request)
+
+    def _refuse_unknown_region(self, client: bytes, request: _RegionRequest) -> None:
+        if not isinstance(request, CloseWatch):
+            response = ErrorResponse(*_numbers_of(request), *self.placement.locate(request.region))
+            self._outbox.refuse(client, response)
 
     def on_unencodable(
         self, client: bytes, reply: ClientReply | LargeReply, error: Exception
@@ -284,7 +357,7 @@ class Server:
         Raises `error` for the result of a write, which is part of the replicated state.
         """
         if isinstance(reply, LargeReply):
-            self.response_budget.release(client, reply.reserved_bytes)
+            self.budgets.responses.release(client, reply.reserved_bytes)
             reply = reply.reply
         if isinstance(reply, WriteResponse | Sealed | ErrorResponse):
             raise error
@@ -306,44 +379,11 @@ class Server:
         self._admission.log_out_all()
         self.audit.on_disconnected()
 
-    def on_raft(self, message: ToServer) -> None:
-        """Handle a message from the Raft actor."""
-        if isinstance(message, ReadIndexResponse) and message.context == CONFIRMATION:
-            self.placement.on_read_index(message)
-        elif isinstance(message, (Proposed, Committed, ReadIndexResponse)):
-            self._deliver(message)
-        elif isinstance(
-            message, (ReadChunk, SnapshotEnded, StageChunk, InstallState, StateRequest)
-        ):
-            # Relaying these keeps them in order with the flushes that this actor starts.
-            if message[0] in self.regions:
-                self._outbox.to_state_writer.append(message)
-        elif isinstance(message, DiskSpace):
-            self._on_disk_space(message)
-        elif isinstance(message, (LogStatus, RaftView)):
-            self._admin.on_raft(message)
-        elif isinstance(message, (StoreReport, ZoneReport, RegionNotices, Slowness)):
-            self.placement.on_report(message)
-        elif isinstance(message, (PeerStopped, StoreRemoved)):
-            self.placement.peers.on_message(message)
-        elif not isinstance(message, StateChunk):  # a chunk can arrive late, after a repair
-            self.placement.peers.is_report_due |= isinstance(message, RoleChanged)
-            self._deliver(message)
-
     def _on_disk_space(self, message: DiskSpace) -> None:
         self.disk.on_log_status(message)
         for region in self.regions.values():
             region.fullness.update()
         self.system.request_turn()
-
-    def _deliver(self, message: Any) -> None:  # noqa: ANN401 - any message for a `Region`
-        region = self.regions.get(message[0])  # every message starts with its region
-        if region is not None:
-            self._pending[region.id] = None
-            try:
-                region.on_raft(message)
-            except self._damage_errors as error:
-                self._on_damage(region, error)
 
     def on_state_writer(self, message: FromStateWriter) -> None:
         """Handle a response from the thread that writes the state to disk.
@@ -351,11 +391,11 @@ class Server:
         The result of a flush is handled here. The result of a snapshot operation goes to Raft.
         """
         if isinstance(message, (StateCreated, StateDeleted)):
-            self.placement.peers.on_message(message)
+            self._peers.on_message(message)
         elif isinstance(message, CopyProgress):
-            self.placement.peers.on_copy_progress(message)
+            self._peers.on_copy_progress(message)
         elif isinstance(message, StateDamaged):
-            self.placement.peers.quarantine(*message)
+            self._peers.quarantine(*message)
         elif isinstance(message, (StateCopied, ReopenState)):
             self._switch_file(message)
         elif isinstance(message, Defragmented):
@@ -405,32 +445,6 @@ class Server:
                 except self._damage_errors as error:
                     self._on_damage(region, error)
 
-    def turn(self, now_ms: int) -> Outgoing:
-        """Run the timers that are due and the regions that have work, and return what to send."""
-        self.timers.advance(now_ms)
-        if (catalog := self.system.replica.machine.catalog) is not self._catalog:
-            self._catalog, self._is_sharded = catalog, self.placement.is_needed
-            self._admin.announce_members()
-            self.placement.zones.update()
-        for changed in self.placement.turn(now_ms) if self._is_sharded else ():
-            self._pending[changed.id] = None
-        self._flush_policy.is_measured = False
-        queued = 0
-        for region_id in list(self._pending):
-            del self._pending[region_id]
-            if region := self.regions.get(region_id):  # its timers outlive a stopped region
-                try:
-                    if region_id != SYSTEM_REGION:
-                        self._flush_policy.on_turn(region)
-                    if region.turn(now_ms):
-                        self._pending[region_id] = None
-                except self._damage_errors as error:
-                    self._on_damage(region, error)
-                queued += region.writes.proposals.queue.size
-        self.queued_writes = queued
-        self.needs_turn = bool(self._pending)
-        return self._outbox.take()
-
     def begin_shutdown(self) -> None:
         """Start a graceful shutdown: transfer the leadership of each region, and flush its state.
 
@@ -443,17 +457,12 @@ class Server:
     def _on_damage(self, region: Region, error: Exception) -> None:
         if region.id == SYSTEM_REGION:
             raise error
-        self.placement.peers.quarantine(region.id, str(error))
+        self._peers.quarantine(region.id, str(error))
 
     def _on_region_stopped(self, region: int) -> None:
         self._flush_policy.forget(region)
         self._admin.on_region_stopped(region)
         self.metrics.discard_batch(region)
-
-    def _refuse_unknown_region(self, client: bytes, request: _RegionRequest) -> None:
-        if not isinstance(request, CloseWatch):
-            response = ErrorResponse(*_numbers_of(request), *self.placement.locate(request.region))
-            self._outbox.refuse(client, response)
 
 
 def _numbers_of(request: ClientRequest) -> tuple[int, int]:

@@ -18,7 +18,7 @@ def backlog(server: Server) -> Backlog:
     """Count the requests that await a response, in all regions."""
     regions = server.regions.values()
     return Backlog(
-        server._write_budget.total,  # noqa: SLF001 - only for checks
+        server.budgets.writes.total,
         sum(region.reads.waiting + region.reads.paused for region in regions),
         sum(len(region.replica.parked) for region in regions),
         sum(map(len, server._admin._status_requests.values())),  # noqa: SLF001 - only for checks

@@ -451,7 +451,7 @@ class SimulatedNode(Process):
         for client, queued in replies:
             reply = queued.reply if isinstance(queued, LargeReply) else queued
             if isinstance(queued, LargeReply):
-                self.server.response_budget.release(client, queued.reserved_bytes)
+                self.server.budgets.responses.release(client, queued.reserved_bytes)
             if self.crashes_now():
                 return
             self._env.invariants.check_reply(self._checks.commit_at_start, reply)
@@ -466,7 +466,7 @@ class SimulatedNode(Process):
 
     def _on_server_timer(self, due_ms: int) -> None:
         if due_ms == self._server_due_ms:
-            self.timeline.stats["batch delays"] += self.server.system.writes.proposals.is_delayed
+            self.timeline.stats["batch delays"] += self.server.system.proposals.is_delayed
             self._actor.server.put(lambda _: None, None)
 
 

@@ -42,13 +42,13 @@ def test_a_response_is_refunded_even_if_it_is_smaller_than_estimated(value_bytes
         context.destroy(linger=0)
 
     assert node.region.reads.operations_served == 1
-    assert node.server.response_budget.has_capacity(b"gone", UNSENT_BYTES_MAX)
+    assert node.server.budgets.responses.has_capacity(b"gone", UNSENT_BYTES_MAX)
 
 
 def test_medium_responses_are_dropped_until_their_client_reads_again(monkeypatch):
     monkeypatch.setattr("kvorum.kv.region.shared.UNSENT_BYTES_MAX", 2 * LARGE_BYTES)
     server, frame = Node().server, bytes(LARGE_BYTES // 4)
-    responses = LargeResponses(server.response_budget, server.timers)
+    responses = LargeResponses(server.budgets.responses, server.timers)
     with (
         zmq.Context() as context,
         context.socket(zmq.PAIR) as node,

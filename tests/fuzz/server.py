@@ -103,7 +103,7 @@ class Fuzzer:
             node.restart,
             lambda: node.cache.set_cold(is_cold=random.random() < 0.5),
             lambda: node.set_full(is_full=random.random() < 0.3),
-            lambda: node.server.regions[random.choice(regions)].limit_writes(1_000),
+            lambda: node.server.regions[random.choice(regions)].writes.limit(1_000),
             lambda: node.write(SYSTEM_REGION, (encode_command(split),)),
             lambda: node.write(SYSTEM_REGION, (encode_command(merge),)),
             lambda: node.run(turns=6, turn_ms=500),
@@ -122,7 +122,7 @@ class Fuzzer:
         record = server.placement.catalog.regions.get(self._region)
         self.seen["cold"] += server.disk_queue.cache_if_cold is not None
         self.seen["full"] += region.fullness.is_disk_full
-        self.seen["throttled"] += region.writes.throttle.is_active
+        self.seen["throttled"] += region.writes._throttle.is_active
         self.seen["splitting"] += record is not None and record.state is RegionState.SPLITTING
         self.seen["sealed"] += region.machine.is_sealed
 

@@ -92,7 +92,7 @@ MUTANTS = (
         "no-lease-grace",
         "lease grace",
         "kv/region/writes.py",
-        "lease_grace_ms=self.lease_grace.ms,",
+        "lease_grace_ms=self._lease_grace.ms,",
         "lease_grace_ms=0,",
         "A lease expires while its renewal waits for a long command.",
         LEASE_TEST,

@@ -74,12 +74,12 @@ def test_calls_succeed_in_time_while_the_nodes_respond_in_bursts(monkeypatch, no
 def test_a_follower_whose_copy_is_slow_limits_the_leaders_writers(monkeypatch):
     scenario = Scenario(monkeypatch)
     leader = scenario.leader(FIRST_REGION).server.regions[FIRST_REGION]
-    monkeypatch.setattr(leader, "limit_writes", lambda _: None)
+    monkeypatch.setattr(leader.writes, "limit", lambda _: None)
     monkeypatch.setattr("kvorum.storage.split.StateCopy.has_work", False)
 
     scenario.start_split(b"b/")
 
-    scenario.healing.wait("a follower's limit", lambda: leader.writes.throttle.is_active)
+    scenario.healing.wait("a follower's limit", lambda: leader.writes._throttle.is_active)
     scenario.succeed(scenario.user.write(op.put("a/log", "new")))
 
 

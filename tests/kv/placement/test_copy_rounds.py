@@ -18,7 +18,7 @@ class Parent:
     def __init__(self) -> None:
         self.state = SimpleNamespace(is_flushing=False, memtable_bytes=0)
         self.limits: list[int] = []
-        self.limit_writes = self.limits.append
+        self.writes = SimpleNamespace(limit=self.limits.append)
         self.uncopied = self.flush_count = 0
 
     def request_flush(self, _reason):

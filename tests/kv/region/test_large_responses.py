@@ -47,7 +47,7 @@ def test_a_client_that_does_not_receive_gets_no_more_large_responses(node):
     ]
     assert refusals_among(node.send(b"other", request)) == []
     for response in responses:
-        node.server.response_budget.release(b"stuck", sum(map(approximate_size, response.values)))
+        node.server.budgets.responses.release(b"stuck", sum(map(approximate_size, response.values)))
     assert refusals_among(node.send(b"stuck", request)) == []
 
 

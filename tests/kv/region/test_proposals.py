@@ -3,7 +3,7 @@
 from collections import Counter
 
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.region.batch_delay import BATCH_MS, DELAY_MS_MAX
+from kvorum.kv.region.batch_delay import BATCH_MS, DELAY_MS_MAX, BatchDelay
 from kvorum.kv.region.proposals import BATCH_COST_MAX, Pending, Proposals
 from kvorum.kv.shares import Shares
 from kvorum.messages.client_codec import encode
@@ -91,18 +91,18 @@ def test_a_batch_waits_briefly_for_the_clients_that_were_just_answered(node):
     sessions = four_active_sessions(node)
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
-    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([], True)
+    assert (requests_proposed(node), node.region.proposals.is_delayed) == ([], True)
     node.send(b"\3", put(sessions[3], 3))
-    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([4], False)
+    assert (requests_proposed(node), node.region.proposals.is_delayed) == ([4], False)
 
 
 def test_the_delay_ends_when_no_more_requests_arrive(node):
     sessions = four_active_sessions(node)
     node.send(b"\0", put(sessions[0], 3))
-    assert node.region.writes.proposals.is_delayed
+    assert node.region.proposals.is_delayed
     node.now_ms += 1
     node.turn()
-    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([1], False)
+    assert (requests_proposed(node), node.region.proposals.is_delayed) == ([1], False)
 
 
 def test_a_batch_does_not_wait_for_a_client_that_sent_a_read(node):
@@ -110,7 +110,7 @@ def test_a_batch_does_not_wait_for_a_client_that_sent_a_read(node):
     for number in range(3):
         node.send(bytes([number]), put(sessions[number], 3))
     node.send(b"\3", get(1, b"k"))
-    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([3], False)
+    assert (requests_proposed(node), node.region.proposals.is_delayed) == ([3], False)
 
 
 def test_two_closed_loop_clients_share_their_batches(node):
@@ -119,7 +119,7 @@ def test_two_closed_loop_clients_share_their_batches(node):
     node.send(b"other", put(other, 1))
     node.append()
     node.commit()
-    assert (requests_proposed(node), node.region.writes.proposals.is_delayed) == ([], True)
+    assert (requests_proposed(node), node.region.proposals.is_delayed) == ([], True)
 
     node.send(b"one", put(one, 2))
     assert requests_proposed(node) == [2]
@@ -132,7 +132,7 @@ def test_no_batch_waits_for_clients_that_were_refused(node):
     node.server.on_raft(LEADER)
     node.turn()
     node.send(b"\0", put(sessions[0], 3))
-    assert not node.region.writes.proposals.is_delayed
+    assert not node.region.proposals.is_delayed
 
 
 def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
@@ -140,7 +140,7 @@ def test_no_batch_waits_for_clients_whose_entry_was_replaced(node):
     all_write(node, sessions, 3)
     assert {reply.code for _, reply in node.commit(term=4)} == {ErrorCode.NOT_LEADER}
     node.send(b"\0", put(sessions[0], 3))
-    assert not node.region.writes.proposals.is_delayed
+    assert not node.region.proposals.is_delayed
 
 
 def test_the_cost_in_flight_is_limited():
@@ -173,7 +173,7 @@ def served(proposals, now_ms):
 
 
 def test_a_greedy_client_does_not_starve_the_others():
-    proposals = Proposals(Shares(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6, BatchDelay())
     quarter = BATCH_COST_MAX // 4
     for number in range(12):
         proposals.add(pending(b"greedy", number, 65_536, quarter))
@@ -204,14 +204,14 @@ def test_a_batch_is_split_into_entries_by_size():
 
 
 def test_a_request_larger_than_the_budget_is_admitted_alone():
-    proposals = Proposals(Shares(100), account_requests_max=10)
+    proposals = Proposals(Shares(100), 10, BatchDelay())
 
     assert proposals.add(pending(b"clerk", 1, 101, 101))
     assert not proposals.add(pending(b"other", 1, 1, 1))
 
 
 def test_a_batch_is_split_into_entries_by_request_count():
-    proposals = Proposals(Shares(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6, BatchDelay())
     for number in range(REQUESTS_MAX + 1):
         proposals.add(pending(b"clerk", number, 1, 1))
 
@@ -219,7 +219,7 @@ def test_a_batch_is_split_into_entries_by_request_count():
 
 
 def test_answered_clients_are_forgotten_while_batches_overlap():
-    proposals = Proposals(Shares(10**9), 10**6)
+    proposals = Proposals(Shares(10**9), 10**6, BatchDelay())
     for number in range(1, 100):
         proposals.add(pending(b"%d" % number, 1, 1, 1))
         now_ms = number * BATCH_MS
@@ -264,7 +264,7 @@ def test_small_operations_are_charged_for_their_memory_overhead(node):
 
 
 def test_a_backlog_keeps_only_the_latest_copy_of_a_resent_request():
-    proposals = Proposals(Shares(1_000), 100)
+    proposals = Proposals(Shares(1_000), 100, BatchDelay())
     for number in (1, 3, 2, 2, 3):
         proposals.add(pending(b"clerk", number, 1, BATCH_COST_MAX))
 

@@ -163,7 +163,7 @@ def test_each_watch_of_a_group_has_its_own_report_and_is_closed_on_its_own(node,
 
 
 def test_each_watch_of_a_group_is_charged_until_an_error_ends_them_all(node, writer):
-    budget = node.region.watches._host.watch_budget
+    budget = node.server.budgets.watches
     writer.do(create_space("jobs"))
     node.send(b"clerk", watch_jobs(1, after=2), watch_jobs(2, after=2))
     node.confirm_reads(node.machine.applied_index)

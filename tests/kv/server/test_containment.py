@@ -35,8 +35,8 @@ def cluster():
 
 
 def assert_holds_nothing(cluster):
-    host = cluster.node.region._host
-    budgets = host.write_budget, host.job_budget, host.watch_budget
+    shared = cluster.node.server.budgets
+    budgets = shared.writes, shared.jobs, shared.watches
     cluster.run_until(lambda: not any(budget.total for budget in budgets))
 
 

@@ -128,14 +128,14 @@ def test_others_keep_half_of_the_time_beside_long_writes(store, monkeypatch, lon
             if call.outcome:
                 calls[name] = store.submit(writes[name], name)
 
-    assert store.node.region._host.outbox.refusals[ErrorCode.OVERLOADED] > 0
+    assert store.node.server._outbox.refusals[ErrorCode.OVERLOADED] > 0
     assert turns / 10 < blocked_turns < turns / 2
 
 
 def test_a_pause_needs_a_victim_and_spares_plain_puts_and_default_timeouts(store, monkeypatch):
     monkeypatch.setattr(pauses, "LONG_STEPS", KEYS)
     monkeypatch.setattr(pauses, "PAUSE_FACTOR", 10)
-    refusals = store.node.region._host.outbox.refusals
+    refusals = store.node.server._outbox.refusals
     long = op.txn([EXIST] * 4)
     store.turn_ms = 50
     store.call(long)

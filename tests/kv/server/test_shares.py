@@ -361,7 +361,7 @@ def test_a_users_reads_that_await_a_quorum_leave_room_for_others(monkeypatch):
 
     assert refused_clients(node, reads).keys() == {b"ann"}
     node.confirm_reads(node.machine.applied_index)
-    assert node.region.reads._host.job_budget.total == 0
+    assert node.server.budgets.jobs.total == 0
 
 
 @pytest.mark.parametrize("kind", [MembersRequest, StatusRequest])

@@ -166,10 +166,10 @@ def test_more_connections_give_a_user_no_larger_share_of_the_reads():
 
 def test_one_user_cannot_take_the_whole_response_budget():
     node = Tenants()
-    budget, size = node.server.response_budget, shared.UNSENT_BYTES_MAX
+    budget, size = node.server.budgets.responses, shared.UNSENT_BYTES_MAX
     for client in crowd(node)[:-1]:
         if budget.has_capacity(client, size):
-            budget.reserve(client, SessionOpened(1, 1), size)
+            budget.send(client, SessionOpened(1, 1), size)
 
     assert not budget.has_capacity(b"ann", size)
     assert budget.has_capacity(b"bob", size)
