@@ -305,27 +305,25 @@ class Store:
 
     def _next_period(self) -> None:
         rafts = map(_RAFT, self._idle.awake.values())
-        delay_monitor = self._delay_monitor
+        monitor = self._delay_monitor
         is_stalled = any(
             raft.writing and raft.write_elapsed >= timeouts.disk_stall(raft) for raft in rafts
         )
-        pings = delay_monitor.tick(
+        pings = monitor.tick(
             self._ticks, self.servers(), has_space=self._space.has_space, is_stalled=is_stalled
         )
         self._pings = pings or self._pings
-        self.on_local(delay_monitor.ranking.transfers(map(_RAFT, self.peers.values())))
+        self.on_local(monitor.ranking.transfers(map(_RAFT, self.peers.values())))
         for peer in self._idle.awake.values():
-            if delay_monitor.ranking.must_step_down(peer.raft):
+            if monitor.ranking.must_step_down(peer.raft):
                 core.step_down(peer.raft)
 
     def _adapt_to_delays(self) -> None:
         peers = self.peers.values()
-        delay_monitor = self._delay_monitor
-        all_delays = delay_monitor.update([peer.raft for peer in peers])
+        monitor = self._delay_monitor
+        all_delays = monitor.update([peer.raft for peer in peers])
         for peer, delays in zip(peers, all_delays, strict=True):
-            worse_leaders = delay_monitor.slower_nodes(
-                delays
-            ) | delay_monitor.ranking.worse_leaders(peer.raft)
+            worse_leaders = monitor.slower_nodes(delays) | monitor.ranking.worse_leaders(peer.raft)
             peer.set_delays(delays, worse_leaders)
         system = self.system.raft.delays
         commit_ticks = system.round_trip + max(system.own_write, system.quorum_write)

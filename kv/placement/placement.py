@@ -275,11 +275,8 @@ class Placement:
         """
         system = self._system
         if self._read_index is not None and self._read_index <= system.machine.applied_index:
-            self._confirmed_ms, self._requested_ms, self._read_index = (
-                self._requested_ms,
-                None,
-                None,
-            )
+            self._confirmed_ms = self._requested_ms
+            self._requested_ms = self._read_index = None
         if self._requested_ms is None and now_ms >= self._confirm_at_ms:
             self._requested_ms = now_ms
             self._confirm_at_ms = now_ms + CONFIRM_REPORTS * self._interval_ms

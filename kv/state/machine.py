@@ -306,14 +306,12 @@ class StateMachine:
         """Return the state hash after a log index, or None if it is not available."""
         return self.hashes.at(index, self.applied_index)
 
-    def read_view(self, user: bytes | None, unlogged_ms: int = 0) -> ReadView:
+    def read_view(self, user: bytes | None) -> ReadView:
         """Return a read-only view of the state, restricted to what `user` may read.
 
-        `user` is None for a client that has not logged in. `unlogged_ms` is the time that has
-        passed on the leader since the last log entry. The view adds it to the time recorded in the
-        log, to get the current time for leases and TTLs.
+        `user` is None for a client that has not logged in.
         """
-        return ReadView(self, self.auth.guard(user), self.sessions.clock_ms + unlogged_ms)
+        return ReadView(self, self.auth.guard(user), self.sessions.clock_ms)
 
     def take_leader_transfer(self) -> int | None:
         """Return the target node of a requested leadership transfer, and clear the request.

@@ -34,10 +34,8 @@ def create_space(
         if (shard_separator, replicas, splittable) != (None, None, None):
             raise ValueError("shard_separator, replicas and splittable need sharded=True")
         return Request(CreateSpace(space_name(name), history, value_bytes_max), timeout)
-    separator, replicas = (
-        Bound(to_bytes(shard_separator or b"")),
-        3 if replicas is None else replicas,
-    )
+    separator = Bound(to_bytes(shard_separator or b""))
+    replicas = 3 if replicas is None else replicas
     if len(separator) > SEPARATOR_BYTES_MAX:
         raise ValueError(f"shard_separator must have at most {SEPARATOR_BYTES_MAX} bytes")
     if not 1 <= index(replicas) <= REPLICAS_MAX:
@@ -96,13 +94,13 @@ def compact(revision: int, *, timeout: Duration | None = None) -> Request[bool]:
     return Request(Compact(revision), timeout)
 
 
-def raise_revision(revision: int, *, timeout: Duration | None = None) -> Request[bool]:
+def raise_revision(revision: int) -> Request[bool]:
     """Advance the revision that all unsharded spaces share to `revision`, and compact history.
 
     A restore from backup uses this so that clients never see the revision go backwards. The result
     is False if the revision was already at least `revision`. The clerk's space is ignored.
     """
-    return Request(RaiseRevision(revision), timeout)
+    return Request(RaiseRevision(revision))
 
 
 def record_backup(time_ms: int) -> Request[bool]:
