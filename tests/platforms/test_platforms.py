@@ -12,7 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum import Cluster, UnsupportedPlatform, platforms
+from kvorum import Cluster, UnsupportedPlatform
+from kvorum.platforms import descriptors, files, memory, processes, sockets
 from tests.support.needs import needs_heap_size
 from tests.support.waiting import until
 
@@ -31,8 +32,8 @@ def failing(code: int) -> Mock:
 
 def test_allocating_with_zeros_keeps_existing_bytes(file, monkeypatch):
     monkeypatch.setattr(os, "posix_fallocate", failing(errno.EOPNOTSUPP), raising=False)
-    platforms.allocate(file, 2, 3_000_002)
-    platforms.allocate(file, 0, 10)
+    files.allocate(file, 2, 3_000_002)
+    files.allocate(file, 0, 10)
     assert os.pread(file, 4_000_000, 0) == b"data" + bytes(3_000_000)
 
 
@@ -41,17 +42,17 @@ def test_a_failed_allocation_returns_its_space(file, monkeypatch):
     monkeypatch.delattr(os, "posix_fallocate", raising=False)
     monkeypatch.setattr(os, "pwrite", lambda *arguments: next(writes)(*arguments))
     with pytest.raises(OSError, match="No space"):
-        platforms.allocate(file, 4, 3_000_000)
+        files.allocate(file, 4, 3_000_000)
     assert os.pread(file, 10, 0) == b"data"
 
 
 @pytest.mark.parametrize("has_proc", [True, False])
 def test_a_socket_is_reachable_at_any_path_length(tmp_path, monkeypatch, has_proc):
     if not has_proc:
-        monkeypatch.setattr(platforms, "PROC", tmp_path / "missing")
+        monkeypatch.setattr(sockets, "PROC", tmp_path / "missing")
     directory = tmp_path / (200 * "d")
     directory.mkdir()
-    with platforms.short_path(directory) as name, socket.socket(socket.AF_UNIX) as server:
+    with sockets.short_path(directory) as name, socket.socket(socket.AF_UNIX) as server:
         server.bind(str(name / "socket"))
     assert (directory / "socket").is_socket() and not name.exists()
 
@@ -62,11 +63,11 @@ def test_fsync_replaces_a_full_sync_only_if_that_is_unsupported(file, monkeypatc
     monkeypatch.setattr(fcntl, "fcntl", Mock(side_effect=results))
     monkeypatch.setattr(os, "fsync", fsync := Mock())
 
-    platforms.sync(file)
+    files.sync(file)
     with pytest.raises(OSError, match="failed"):
-        platforms.sync(file)
+        files.sync(file)
     fsync.assert_not_called()
-    platforms.sync(file)
+    files.sync(file)
     fsync.assert_called_once_with(file)
 
 
@@ -80,7 +81,7 @@ def test_the_descriptor_limit_rises_although_the_hard_limit_is_refused(monkeypat
 
     monkeypatch.setattr(resource, "getrlimit", lambda _: limits)
     monkeypatch.setattr(resource, "setrlimit", set_limits)
-    platforms.raise_descriptor_limit()
+    descriptors.raise_descriptor_limit()
     assert limits == [8_192, resource.RLIM_INFINITY]
 
 
@@ -96,28 +97,28 @@ def test_received_bytes_are_counted(file):
     ):
         client.sendall(bytes(1_000))
         connection.recv(1_000, socket.MSG_WAITALL)
-        assert platforms.bytes_received(connection.fileno()) == 1_000
-    assert platforms.bytes_received(file) is None
+        assert sockets.bytes_received(connection.fileno()) == 1_000
+    assert sockets.bytes_received(file) is None
 
 
 @needs_heap_size
 def test_allocated_memory_is_counted():
     held = bytes(50_000_000)
-    size = platforms.allocated_bytes()
+    size = memory.allocated_bytes()
     del held
-    assert size - platforms.allocated_bytes() > 40_000_000
+    assert size - memory.allocated_bytes() > 40_000_000
 
 
 def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
     if subprocess.run(f"/bin/ps -ww -p {os.getpid()}", shell=True, check=False).returncode:
         pytest.skip("needs a ps that accepts the options of POSIX and BSD")
-    monkeypatch.setattr(platforms, "PROC", tmp_path)
+    monkeypatch.setattr(processes, "PROC", tmp_path)
     with subprocess.Popen(["cat", "-u"], stdin=subprocess.PIPE) as process:
         until(
-            lambda: platforms.command_line(process.pid) == ["cat", "-u"],
+            lambda: processes.command_line(process.pid) == ["cat", "-u"],
             what="ps shows the command",
         )
-    assert platforms.command_line(process.pid) == []
+    assert processes.command_line(process.pid) == []
 
 
 @pytest.mark.parametrize(
@@ -146,18 +147,18 @@ def test_windows_is_refused_even_with_substitutes_for_the_unix_modules(monkeypat
 
 def test_each_new_directory_is_synced_into_its_parent(tmp_path, monkeypatch):
     synced: list[Path] = []
-    monkeypatch.setattr(platforms, "sync_directory", synced.append)
-    platforms.make_directory(data := tmp_path / "a" / "b" / "data")
+    monkeypatch.setattr(files, "sync_directory", synced.append)
+    files.make_directory(data := tmp_path / "a" / "b" / "data")
     assert synced == [tmp_path, tmp_path / "a", data.parent]
     assert data.stat().st_mode & 0o777 == 0o700
 
-    platforms.make_directory(data)  # an earlier process may have been killed before its sync
+    files.make_directory(data)  # an earlier process may have been killed before its sync
     assert synced[3:] == [data.parent]
 
 
 def test_a_volume_may_be_mounted_on_a_file_system_that_cannot_be_synced(tmp_path, monkeypatch):
-    monkeypatch.setattr(platforms, "sync_directory", failing(errno.EROFS))
-    platforms.make_directory(tmp_path)
-    monkeypatch.setattr(platforms, "sync_directory", failing(errno.EIO))
+    monkeypatch.setattr(files, "sync_directory", failing(errno.EROFS))
+    files.make_directory(tmp_path)
+    monkeypatch.setattr(files, "sync_directory", failing(errno.EIO))
     with pytest.raises(OSError, match="Input/output"):
-        platforms.make_directory(tmp_path)
+        files.make_directory(tmp_path)

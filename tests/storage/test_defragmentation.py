@@ -294,7 +294,7 @@ def test_the_copy_is_synced_before_it_is_renamed_and_the_directory_afterwards(no
         syncs.append((os.fstat(descriptor).st_ino, file.stat().st_ino))
 
     monkeypatch.setattr(lmdb_env, "sync", record)
-    monkeypatch.setattr("kvorum.platforms.sync", record)
+    monkeypatch.setattr("kvorum.platforms.files.sync", record)
     state.disk.write_copy()
     state.switch_to_copy()
 

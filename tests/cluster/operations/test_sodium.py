@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import Cluster, platforms
+from kvorum import Cluster
+from kvorum.platforms import sodium
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
@@ -15,7 +16,7 @@ pytestmark = pytest.mark.slow
 CPUINFO = "vendor_id\t: GenuineIntel\ncpu family\t: 6\nmodel\t\t: {}\nflags\t\t: fpu {}\n\n"
 
 needs_sodium = pytest.mark.skipif(
-    not platforms.sodium_without_avx512(), reason="libsodium 1.0.21 or older is not installed"
+    not sodium.sodium_without_avx512(), reason="libsodium 1.0.21 or older is not installed"
 )
 
 
@@ -24,10 +25,10 @@ needs_sodium = pytest.mark.skipif(
     [(85, "avx512f", True), (85, "avx2", False), (106, "avx512f", False)],
 )
 def test_only_one_model_is_affected(monkeypatch, tmp_path, model, flag, is_slowed):
-    monkeypatch.setattr(platforms, "PROC", tmp_path)
-    assert not platforms.is_slowed_by_avx512()
+    monkeypatch.setattr(sodium, "PROC", tmp_path)
+    assert not sodium.is_slowed_by_avx512()
     (tmp_path / "cpuinfo").write_text(CPUINFO.format(model, flag))
-    assert platforms.is_slowed_by_avx512() == is_slowed
+    assert sodium.is_slowed_by_avx512() == is_slowed
 
 
 @needs_sodium
@@ -40,8 +41,8 @@ def test_only_one_model_is_affected(monkeypatch, tmp_path, model, flag, is_slowe
     ],
 )
 def test_a_library_that_is_missing_too_new_or_incomplete_is_ignored(monkeypatch, name, value):
-    monkeypatch.setattr(platforms, name, value)
-    assert platforms.sodium_without_avx512() is None
+    monkeypatch.setattr(sodium, name, value)
+    assert sodium.sodium_without_avx512() is None
 
 
 def functions_from_the_system(log: Path) -> set[str]:
@@ -55,8 +56,8 @@ def test_nodes_with_either_library_form_a_cluster_and_serve_encrypted_clients(
     monkeypatch, tmp_path
 ):
     (tmp_path / "sitecustomize.py").write_text(
-        "import sys, kvorum.platforms\n"
-        "kvorum.platforms.is_slowed_by_avx512 = lambda: 'node2' not in sys.orig_argv\n"
+        "import sys, kvorum.platforms.sodium\n"
+        "kvorum.platforms.sodium.is_slowed_by_avx512 = lambda: 'node2' not in sys.orig_argv\n"
     )
     config = tmp_path / "config.yaml"
     config.write_text("security: {client_encryption: always}")
@@ -72,4 +73,4 @@ def test_nodes_with_either_library_form_a_cluster_and_serve_encrypted_clients(
         pids.append(application.pid)
 
     bound = [functions_from_the_system(tmp_path / f"bindings.{pid}") for pid in pids]
-    assert bound == [set(platforms.SODIUM_FUNCTIONS), set(), set()]
+    assert bound == [set(sodium.SODIUM_FUNCTIONS), set(), set()]
