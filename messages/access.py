@@ -6,6 +6,7 @@ takes effect at its revision, and they are included in snapshots and backups.
 
 import hashlib
 import hmac
+from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 import msgpack
@@ -40,6 +41,24 @@ SECRETS_MAX = 4
 
 INITIAL_ADMIN = b"admin"
 """The name of a cluster's first user, and of its role."""
+
+
+class Credentials(NamedTuple):
+    """A user name with either a password or a secret. The repr shows only the name.
+
+    A login with cluster.key has `operator_secrets`, which takes precedence over `secret`. Given a
+    server's public key, it returns only the secret that is derived from the same cluster key, so
+    that an impostor with an old key never sees the new login. Given b"", it returns all secrets,
+    the current one first.
+    """
+
+    user: str = ""  # empty for the operator, whose secret is derived from the cluster key
+    password: str = ""
+    secret: bytes = b""
+    operator_secrets: Callable[[bytes], tuple[bytes, ...]] | None = None
+
+    def __repr__(self) -> str:
+        return f"Credentials(user={self.user!r})"
 
 
 class User(NamedTuple):

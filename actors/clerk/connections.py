@@ -21,13 +21,14 @@ from ...config import NO_ADDRESS, split_endpoint
 from ...kv.clerk.admin import NodeRequest
 from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.decisions import Reason
-from ...kv.clerk.login import Credentials, Forwarding
+from ...kv.clerk.login import Forwarding
 from ...kv.clerk.op import Request
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Unknown
 from ...kv.clerk.session import Observer
 from ...kv.clerk.writer import CALLS_MAX
 from ...kv.commands.command import Command
 from ...kv.commands.validate import SizeLimits
+from ...messages.access import Credentials
 from ...messages.client import (
     BootstrapRequest,
     ClientReply,

@@ -14,6 +14,7 @@ from functools import lru_cache
 from random import Random
 from typing import NamedTuple, TypeVar
 
+from ...messages.access import Credentials
 from ...messages.client import (
     LINEARIZABLE,
     RENEW,
@@ -39,7 +40,7 @@ from ..commands.validate import SizeLimits, Validator
 from .admin import NodeCalls, NodeRequest
 from .follow_up import PARTIAL_OPCODES, FollowedCall, PartialCall, PartialRequest
 from .lineage import Lineage
-from .login import Authenticator, Credentials, Forwarding
+from .login import Authenticator, Forwarding
 from .op import Request
 from .op.values import to_seconds
 from .outcomes import NEVER, Completion, Failed, Ok, Outcome, Token

@@ -1,29 +1,10 @@
-"""A client's credentials, and the state of its login."""
+"""The state of a client's login."""
 
-from collections.abc import Callable
 from typing import NamedTuple
 
-from ...messages.access import PASSWORD_BYTES, password_secret
+from ...messages.access import PASSWORD_BYTES, Credentials, password_secret
 from ...messages.client import Forward, Login
 from ...messages.errors import ErrorCode
-
-
-class Credentials(NamedTuple):
-    """A user name with either a password or a secret. The repr shows only the name.
-
-    A login with cluster.key has `operator_secrets`, which takes precedence over `secret`. Given a
-    server's public key, it returns only the secret that is derived from the same cluster key, so
-    that an impostor with an old key never sees the new login. Given b"", it returns all secrets,
-    the current one first.
-    """
-
-    user: str = ""  # empty for the operator, whose secret is derived from the cluster key
-    password: str = ""
-    secret: bytes = b""
-    operator_secrets: Callable[[bytes], tuple[bytes, ...]] | None = None
-
-    def __repr__(self) -> str:
-        return f"Credentials(user={self.user!r})"
 
 
 class Forwarding(NamedTuple):

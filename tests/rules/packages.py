@@ -18,7 +18,7 @@ MAY_IMPORT = {
     "concurrency": {"platforms"},
     "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},
-    "net": {"messages", "kv", "storage", "config", "platforms"},
+    "net": {"messages", "config", "platforms"},
     "host": {"messages", "kv", "config", "platforms", "net"},
     "actors": NODE,
     "client": NODE - {"raft", "raftstore", "storage"},
