@@ -18,7 +18,7 @@ from ..config import (
     load,
     setting_variables,
 )
-from ..host.markers.first_start import mark_first_start
+from ..host.markers.first_start import FIRST_START
 from ..host.members_file import KnownMembers, read_known_members
 from ..messages.supervisor import Processes
 from ..net.addresses import is_local
@@ -287,7 +287,7 @@ class ClusterHandle(NamedTuple):
                     " mounted. Otherwise copy the key from another host. Only if no host has one,"
                     " run `kvorum key create` for a new cluster, which cannot use any existing data"
                 )
-            mark_first_start(data)
+            FIRST_START.create(data)
             make_key(data)
         read_key(data)
 

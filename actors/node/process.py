@@ -18,7 +18,7 @@ from ...config import Config
 from ...host.logging import EventLog
 from ...host.markers.key_generation import check_generation, record_generation
 from ...host.markers.last_address import Addressing
-from ...host.markers.outdated import describe_outdated, mark_outdated
+from ...host.markers.outdated import OUTDATED, describe_outdated
 from ...kv.region.hash_check import StateMismatch
 from ...messages.client import CounterList
 from ...messages.history import CorruptRecord
@@ -250,7 +250,8 @@ class NodeProcess:
         for name, failure in failures.items():
             error = failure
             if isinstance(failure, OutdatedCopy):
-                mark_outdated(self.path)
+                with suppress(OSError):  # without the marker, the members stop this node again
+                    OUTDATED.create(self.path)
                 self.log.event("outdated_copy", "error", reason=failure)
                 return StorageUnusable(describe_outdated(self.path))
             if isinstance(failure, CORRUPTION_ERRORS):

@@ -22,9 +22,9 @@ from ...host.audit import AuditLog
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
 from ...host.markers.failed_entry import FailedEntry, FailedEntryFile
-from ...host.markers.first_start import end_first_start
+from ...host.markers.first_start import FIRST_START
 from ...host.markers.last_address import Addressing, record_address
-from ...host.markers.outdated import describe_outdated, is_outdated
+from ...host.markers.outdated import OUTDATED, describe_outdated
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
 from ...kv.region.downtime import downtime_command
@@ -165,7 +165,7 @@ def _serve_or_repair(process: NodeProcess, member: MemberFile, *, counts_downtim
 
     Returns the exit code, or `FINISHED` if the node has replaced its data and can start again.
     """
-    if is_outdated(process.path):
+    if OUTDATED.exists(process.path):
         raise StorageUnusable(describe_outdated(process.path))
     try:
         directory = open_environments(member)
@@ -254,7 +254,7 @@ class Node:
                 plan: Plan = ("bootstrap", self._bootstrap_actor)
                 if (code := self._process.run_actors([plan])) != FINISHED:
                     return code
-            end_first_start(self._directory.path.parent)
+            FIRST_START.remove(self._directory.path.parent)
             self._write_initial_membership()
             self._write_initial_entries()
             return self._process.run_actors(self._plans())

@@ -10,7 +10,7 @@ from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import rotation
 from ...cluster.operations.processes import check_directory
 from ...config import ConfigError
-from ...host.markers.first_start import mark_first_start
+from ...host.markers.first_start import FIRST_START
 from ...net.keys import (
     FILE,
     ClusterKey,
@@ -65,7 +65,7 @@ def create(selector: Selector) -> None:
         raise ConfigError(f"{file} already exists: copy it to the hosts that have no key yet")
     cluster.check_has_no_data()
     make_directory(data)
-    mark_first_start(data)
+    FIRST_START.create(data)
     cluster_id = make_key(data).cluster
     report(
         f"created {file} for cluster {cluster_id}\n"

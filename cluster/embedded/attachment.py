@@ -13,9 +13,10 @@ from ...concurrency.forks import PerProcess
 from ...concurrency.threads import start_thread
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
+from ...host.markers.embedded import DOWN
 from ...net.local import local_sockets
 from ...platforms.processes import reap_daemons
-from ..files.data_directory import ATTACH_LOCK, DOWN_MARKER, has_supervisor, is_same_file
+from ..files.data_directory import ATTACH_LOCK, has_supervisor, is_same_file
 from ..handle import OperationError
 from . import directory, leaving, startup
 from .errors import OpenError
@@ -140,7 +141,7 @@ class Attachment:
                     startup.ensure_running(self._data)
 
     def _needs_supervisor(self) -> bool:
-        if self._is_closed or (self._data / DOWN_MARKER).exists():
+        if self._is_closed or DOWN.exists(self._data):
             return False
         return not has_supervisor(self._data) or startup.should_take_over(self._data)
 

@@ -3,9 +3,10 @@
 from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
-from ...host.markers.first_start import mark_closed_start
+from ...host.markers.embedded import DOWN
+from ...host.markers.first_start import CLOSED, FIRST_START
 from ...platforms.files import make_directory
-from ..files.data_directory import DOWN_MARKER, check_format, is_attached
+from ..files.data_directory import check_format, is_attached
 from ..handle import ClusterHandle
 from . import directory
 from .attachment import Attachment
@@ -32,7 +33,7 @@ def keep_running(
     data = cluster.data
     check_format(data)
     with startup_lock(data):
-        if (data / DOWN_MARKER).exists() and is_attached(data):
+        if DOWN.exists(data) and is_attached(data):
             raise OpenError(
                 f"the node in {data} is not running, because `kvorum down` stopped it while its"
                 " application has it open: run `kvorum node restart`, or stop the application"
@@ -49,5 +50,5 @@ def create_closed(data: Path) -> None:
     make_directory(data)
     with startup_lock(data):
         if directory.is_empty(data):
-            mark_closed_start(data)
+            FIRST_START.write(data, CLOSED)
             directory.create(data)

@@ -23,7 +23,8 @@ from ...config import (
     without_address,
 )
 from ...host import members_file
-from ...host.markers import first_start, last_address
+from ...host.markers.first_start import FIRST_START
+from ...host.markers.last_address import LAST_ADDRESS
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
@@ -34,7 +35,7 @@ DEBIAN_OWN_HOST = "127.0.1.1"
 """What a Debian or Ubuntu machine resolves its own name to. Other hosts get its real address."""
 
 _HARMLESS_FILES = {"lost+found", ".DS_Store", ".gitkeep", ".keep", GITIGNORE}
-_SETUP_FILES = (first_start.FILE, keys.FILE, members_file.FILE, EMBEDDED_CONFIG, SOCKETS)
+_SETUP_FILES = (FIRST_START.name, keys.FILE, members_file.FILE, EMBEDDED_CONFIG, SOCKETS)
 """The prefixes of the files that an interrupted setup can leave behind."""
 
 
@@ -82,21 +83,21 @@ def _shares_secret(installed: keys.ClusterKey, key: keys.ClusterKey) -> bool:
 
 def is_empty(data: Path) -> bool:
     """Return whether the directory has yet to create or join a cluster."""
-    return not (data / EMBEDDED_CONFIG).exists() or first_start.is_first_start(data)
+    return not (data / EMBEDDED_CONFIG).exists() or FIRST_START.exists(data)
 
 
 def create(data: Path) -> None:
     """Set up an empty directory so that its supervisor bootstraps a cluster of one node."""
     if (data / EMBEDDED_CONFIG).exists():
         return
-    if (data / keys.FILE).exists() and not first_start.is_first_start(data):
+    if (data / keys.FILE).exists() and not FIRST_START.exists(data):
         raise ForeignDirectory(
             f"{data} has the {keys.FILE} of an existing cluster: pass address, join and key to join"
             " it, restore it with `kvorum bootstrap --embedded --from`, or choose an empty"
             " directory"
         )
     _make_private(data)
-    first_start.mark_first_start(data)
+    FIRST_START.create(data)
     keys.make_key(data)
     _write_config(data, _new_settings(Config().cluster), without_address("node1", 1))
 
@@ -106,7 +107,7 @@ def create_member(
 ) -> None:
     """Set up an empty directory so that `node` joins the existing `members`."""
     _make_private(data)
-    first_start.end_first_start(data)
+    FIRST_START.remove(data)
     keys.install_key(data, key)
     members_file.write_members_file(data, members_file.KnownMembers(key.cluster, members))
     _write_config(data, _new_settings(cluster), node)
@@ -114,7 +115,7 @@ def create_member(
 
 def set_address(data: Path, node: NodeAddress) -> None:
     """Record a new address for the directory's node, which must be stopped."""
-    last_address.forget_address(data / node.name)
+    LAST_ADDRESS.remove(data / node.name)  # the caller has checked the move
     settings = yaml.safe_load((data / EMBEDDED_CONFIG).read_text())
     zone = settings["nodes"][0].get("zone", "")
     _write_config(data, settings, node._replace(zone=zone))

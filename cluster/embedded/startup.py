@@ -11,13 +11,13 @@ from pathlib import Path
 import zmq
 
 from ...config import EMBEDDED_CONFIG, NodeAddress
-from ...host.markers.outdated import describe_outdated, is_outdated
+from ...host.markers.embedded import UNINSTALLED
+from ...host.markers.outdated import OUTDATED, describe_outdated
 from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until
 from ...platforms.processes import reap_daemons
 from ..files.data_directory import (
-    UNINSTALLED_MARKER,
     has_running_node,
     has_supervisor,
     try_lock,
@@ -101,7 +101,7 @@ def check_installed(data: Path) -> None:
 
 
 def should_take_over(data: Path) -> bool:
-    return (data / UNINSTALLED_MARKER).exists() and is_installed()
+    return UNINSTALLED.exists(data) and is_installed()
 
 
 def restart(cluster: ClusterHandle) -> None:
@@ -149,7 +149,7 @@ def _wait_for_supervisor(cluster: ClusterHandle) -> bool:
 
 def _check_can_start(cluster: ClusterHandle) -> None:
     data, name = cluster.data, cluster.embedded_node
-    if is_outdated(data / name):
+    if OUTDATED.exists(data / name):
         raise ForeignDirectory(describe_outdated(data / name))
     if not cluster.local_nodes:
         raise OpenError(

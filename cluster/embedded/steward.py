@@ -10,9 +10,10 @@ from ...client import Clerk, KvorumError
 from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config.raft import LAG_MAX
+from ...host.markers.embedded import UNINSTALLED
 from ...messages.client import ListedMember
 from ...messages.supervisor import ChildState
-from ..files.data_directory import ATTACH_LOCK, UNINSTALLED_MARKER, is_same_file, try_lock
+from ..files.data_directory import ATTACH_LOCK, is_same_file, try_lock
 from ..handle import ClusterHandle
 from ..launch.supervisor import Observer
 from .joining import VOTERS_MIN
@@ -71,12 +72,11 @@ class Steward:
 
         It keeps serving meanwhile, because they may all come from the same deleted installation.
         """
-        marker = self._cluster.data / UNINSTALLED_MARKER
         with suppress(OSError):
             if is_installed():
-                marker.unlink(missing_ok=True)
-            elif not marker.exists():
-                marker.touch()
+                UNINSTALLED.remove(self._cluster.data)
+            elif not UNINSTALLED.exists(self._cluster.data):
+                UNINSTALLED.create(self._cluster.data)
                 self.on_event("this installation was deleted: waiting for a process with another")
 
     def _reason_to_stop(self, view: ClusterStatus) -> str:

@@ -27,12 +27,6 @@ SOCKET = "launcher.ipc"
 ATTACH_LOCK = "embedded.lock"
 """Each process that has opened an embedded node holds a shared lock on this file."""
 
-DOWN_MARKER = "embedded.down"
-"""Keeps attached processes from starting a node again after `kvorum down`."""
-
-UNINSTALLED_MARKER = "embedded.uninstalled"
-"""Asks attached processes to replace a supervisor whose installation has been deleted."""
-
 RECOVERY_MARKER = "recovery.incomplete"
 """Exists from the start of `kvorum recover` until the new cluster's data is complete."""
 

@@ -13,23 +13,26 @@ from pathlib import Path
 from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
 from ...host import members_file
 from ...host.audit import audit_files
-from ...host.markers import failed_entry, first_start, key_generation, last_address, outdated
+from ...host.markers.embedded import DOWN, UNINSTALLED
+from ...host.markers.failed_entry import FAILED_ENTRY
+from ...host.markers.first_start import FIRST_START
+from ...host.markers.key_generation import KEY_GENERATION
+from ...host.markers.last_address import LAST_ADDRESS
+from ...host.markers.outdated import OUTDATED
 from ...net import keys
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
 from .data_directory import (
     ATTACH_LOCK,
-    DOWN_MARKER,
     GITIGNORE,
     GITIGNORE_TEXT,
     LOCK,
     SOCKET,
-    UNINSTALLED_MARKER,
     try_lock,
 )
 
 NODE_FILES = (
     *("log", "state", "state.new", "state.damaged", "regions", "creating", "crash.log"),
-    *(failed_entry.FILE, last_address.FILE, outdated.FILE, "member.key", MEMBER_FILE),
+    *(FAILED_ENTRY.name, LAST_ADDRESS.name, OUTDATED.name, "member.key", MEMBER_FILE),
 )
 """What a node creates in its own directory.
 
@@ -38,8 +41,8 @@ The file that identifies the directory is deleted last, so that a deletion can b
 
 SHARED_FILES = (
     *("launcher.log", "launcher.log.1", LAUNCHER_RECORD, SOCKET),
-    *(members_file.FILE, first_start.FILE, key_generation.FILE),
-    *(EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS, DOWN_MARKER, UNINSTALLED_MARKER, keys.FILE, LOCK),
+    *(members_file.FILE, FIRST_START.name, KEY_GENERATION.name),
+    *(EMBEDDED_CONFIG, ATTACH_LOCK, SOCKETS, DOWN.name, UNINSTALLED.name, keys.FILE, LOCK),
 )
 """The files that belong to the cluster or its supervisor, and not to one node."""
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import yaml
 
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
-from ...host.markers.first_start import is_first_start
+from ...host.markers.first_start import FIRST_START
 from ...net.keys import FILE as KEY_FILE
 from ...platforms.files import make_directory
 from ...storage.identity import has_joined
@@ -57,7 +57,7 @@ def private_node(directory: Path, settings: Mapping[str, object]) -> Iterator[Ch
     data = _claim(directory.absolute())
     config = _write_config(data, settings)
     ClusterHandle(config, Selector()).ensure_key()
-    is_new = is_first_start(data)
+    is_new = FIRST_START.exists(data)
     if not is_new and not has_data(directory):
         raise ConfigError(
             f"{data} has lost its node's data: check that its volume is mounted, or restore it. To"

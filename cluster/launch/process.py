@@ -4,6 +4,7 @@ import math
 import signal
 
 from ...config import LAUNCHER_RECORD, ConfigError
+from ...host.markers.embedded import DOWN, UNINSTALLED
 from ...platforms.signals import stop_signals
 from ...platforms.systemd import Notifier
 from ..embedded.steward import Steward
@@ -32,8 +33,8 @@ def supervise(
     """
     if not (embedded or data_directory.acquire_supervisor_lock(cluster.data)):
         raise ConfigError(f"a cluster is already running in {cluster.data}: see `kvorum status`")
-    for marker in (data_directory.DOWN_MARKER, data_directory.UNINSTALLED_MARKER):
-        (cluster.data / marker).unlink(missing_ok=True)
+    DOWN.remove(cluster.data)
+    UNINSTALLED.remove(cluster.data)
     notifier = Notifier() if waiter else Notifier.from_environment()  # only in the foreground
     waiter = waiter or StartupWaiter(math.inf, lambda error: None if error else notifier.ready())
 

@@ -11,7 +11,7 @@ from ...client.admin.status import (
     Leadership,
 )
 from ...config import NodeAddress, is_loopback
-from ...host.markers.first_start import is_closed_start, is_first_start
+from ...host.markers.first_start import CLOSED, FIRST_START
 from ...host.members_file import write_members_file
 from ...messages.hello import MemberStage
 from ...messages.supervisor import (
@@ -307,13 +307,13 @@ class Supervisor:
 
     def _may_bootstrap(self) -> bool:
         is_local_cluster = all(is_loopback(node.host) for node in self._config.nodes)
-        return is_local_cluster and is_first_start(self._config.data_directory)
+        return is_local_cluster and FIRST_START.exists(self._config.data_directory)
 
     def _permit_bootstrap(self) -> None:
         """Allow the nodes to form a new cluster, if all are local and this is their first start."""
         if not self._may_bootstrap():
             return
-        closed = is_closed_start(self._config.data_directory)
+        closed = FIRST_START.read(self._config.data_directory) == CLOSED
         for node in self._status.nodes:
             if node.report and node.report.status.role == MemberStage.WAITING:
                 self._monitor.poller.permit_bootstrap(node.endpoint, closed=closed)

@@ -11,6 +11,7 @@ from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
+from ...host.markers.embedded import DOWN
 from ...messages.client import Status
 from ...messages.supervisor import SERVING_STATES, ChildState, ProcessReport
 from ...net.curve import NoPublicKey
@@ -184,7 +185,7 @@ def keep_down(cluster: ClusterHandle) -> bool:
     """Like `shut_down`, but also keep attached processes from starting an embedded node again."""
     with startup.startup_lock(cluster.data) if cluster.embedded_node else nullcontext():
         if data_directory.is_attached(cluster.data):
-            (cluster.data / data_directory.DOWN_MARKER).touch()
+            DOWN.create(cluster.data)
         return shut_down(cluster)
 
 

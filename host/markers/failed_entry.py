@@ -9,8 +9,9 @@ from pathlib import Path
 from msgspec import DecodeError, Struct, json
 
 from ...messages.peer import SYSTEM_REGION
+from .marker import Marker
 
-FILE = "failed-entry"
+FAILED_ENTRY = Marker("failed-entry")
 
 ERROR_LENGTH_MAX = 300
 
@@ -46,17 +47,17 @@ class FailedEntryFile:
 
     def __init__(self, node: Path) -> None:
         self.entry: FailedEntry | None = None
-        self._path = node / FILE
+        self._node = node
         with suppress(OSError, DecodeError):
-            self.entry = json.decode(self._path.read_bytes(), type=FailedEntry)
+            self.entry = json.decode(FAILED_ENTRY.read(node), type=FailedEntry)
 
     def save(self, entry: FailedEntry) -> None:
-        if entry != self.entry:  # a reader must not find the file empty at each restart
+        if entry != self.entry:
             self.entry = entry
             with suppress(OSError):
-                self._path.write_bytes(json.encode(entry))
+                FAILED_ENTRY.write(self._node, json.encode(entry).decode())
 
     def remove(self) -> None:
         self.entry = None
         with suppress(OSError):
-            self._path.unlink()
+            FAILED_ENTRY.remove(self._node)

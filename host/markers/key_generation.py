@@ -8,8 +8,9 @@ from pathlib import Path
 
 from ...config import ConfigError
 from ...net import keys
+from .marker import Marker
 
-FILE = "key-generation"
+KEY_GENERATION = Marker("key-generation")
 
 
 def check_generation(data: Path, key: keys.ClusterKey) -> None:
@@ -25,12 +26,12 @@ def record_generation(data: Path, key: keys.ClusterKey) -> None:
     """Record that a node uses this key. Call it repeatedly, because the disk may be full."""
     if key.generation and key.generation > _recorded(data, key.cluster):
         with suppress(OSError):
-            keys.write_private_file(data / FILE, f"{key.cluster} {key.generation}\n")
+            KEY_GENERATION.write(data, f"{key.cluster} {key.generation}\n")
 
 
 def _recorded(data: Path, cluster: str) -> int:
     try:
-        recorded_cluster, generation = (data / FILE).read_text().split()
+        recorded_cluster, generation = KEY_GENERATION.read(data).split()
         return int(generation) if recorded_cluster == cluster else 0
     except (OSError, ValueError):
         return 0

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...config import NodeAddress, is_loopback, split_endpoint
-from ...platforms.files import write_private_file
+from .marker import Marker
 
-FILE = "address"
+LAST_ADDRESS = Marker("address")
 
 
 class Addressing(NamedTuple):
@@ -36,12 +36,7 @@ def record_address(directory: Path, addressing: Addressing) -> None:
     with suppress(OSError):
         record = addressing, directory.stat().st_ino
         if record != _read(directory):
-            write_private_file(directory / FILE, json.dumps(record) + "\n")
-
-
-def forget_address(directory: Path) -> None:
-    """Let a node start at any address, because the caller has checked its move."""
-    (directory / FILE).unlink(missing_ok=True)
+            LAST_ADDRESS.write(directory, json.dumps(record) + "\n")
 
 
 def previous_address(data: Path, node: NodeAddress) -> LastAddress | None:
@@ -59,7 +54,7 @@ def previous_address(data: Path, node: NodeAddress) -> LastAddress | None:
 
 def _read(directory: Path) -> tuple[Addressing, int] | None:
     try:
-        fields, inode = json.loads((directory / FILE).read_text())
+        fields, inode = json.loads(LAST_ADDRESS.read(directory))
         return Addressing(*fields), inode
     except (OSError, ValueError, TypeError):
         return None

@@ -1,22 +1,10 @@
 """The marker file that keeps a node stopped once it is known to be an outdated copy."""
 
-from contextlib import suppress
 from pathlib import Path
 
-from ...platforms.files import sync_directory
+from .marker import Marker
 
-FILE = "outdated"
-
-
-def mark_outdated(node: Path) -> None:
-    """Mark a node's directory. If the disk refuses that, the other members stop the node again."""
-    with suppress(OSError):
-        (node / FILE).touch()
-        sync_directory(node)
-
-
-def is_outdated(node: Path) -> bool:
-    return (node / FILE).exists()
+OUTDATED = Marker("outdated")
 
 
 def describe_outdated(node: Path) -> str:

@@ -11,7 +11,7 @@ from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.embedded.attachment import Attachment
 from kvorum.cluster.files.data_directory import is_same_file
 from kvorum.cluster.operations.rotation import advance_unchecked
-from kvorum.host.markers.first_start import end_first_start, mark_first_start
+from kvorum.host.markers.first_start import FIRST_START
 from kvorum.net.keys import export_key, make_key, read_key
 from tests.support.ports import reserve_base_port
 
@@ -30,7 +30,7 @@ def data(tmp_path):
     (data / "node1" / "log").mkdir(parents=True)
     directory.create(data)
     directory.set_address(data, directory.node_at(f"127.0.0.1:{reserve_base_port() + 1}"))
-    end_first_start(data)
+    FIRST_START.remove(data)
     return data
 
 
@@ -39,7 +39,7 @@ def address(data: Path) -> str:
 
 
 def test_a_key_that_another_user_has_planted_is_refused(tmp_path, monkeypatch):
-    mark_first_start(tmp_path)
+    FIRST_START.create(tmp_path)
     make_key(tmp_path)
     monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
     with pytest.raises(kvorum.DirectoryUnwritable, match="belongs to user"):
