@@ -1,4 +1,4 @@
-"""A cluster's files and processes on this machine, and the socket of their supervisor.
+"""Locks, reads and deletes a cluster's files on this machine.
 
-Read `handle.py` first, through which commands find a local cluster.
+Read `data_directory.py` first.
 """

@@ -1,4 +1,4 @@
-"""Starts nodes, keeps them running, and creates a cluster from them.
+"""Starts the processes of nodes, keeps them running, and bootstraps a cluster from them.
 
 Read `supervisor.py` first.
 """

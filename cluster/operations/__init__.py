@@ -1,4 +1,4 @@
-"""What an operator does to a cluster: deploy it, change its members, restart it, rotate keys.
+"""Changes a cluster when an operator asks: its members, its processes or its key.
 
-Read `changes.py` first for members, and `deployment.py` for `kvorum init`.
+Read `members.py` first.
 """

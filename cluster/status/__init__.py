@@ -1,4 +1,4 @@
-"""Reads the status of a running cluster: its members, its regions and its health.
+"""Reports what a running cluster is doing: its members, its regions and their risks.
 
 Read `members.py` first.
 """
