@@ -11,11 +11,13 @@ docs/reference/api/stability.md says what is stable. The names are imported on f
 """
 
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-# Not a relative import, because pytest also loads this file, and cannot treat it as a package if
-# the checkout has a name such as kvorum-main.
-from kvorum.version import __version__ as __version__
+try:  # tools/hatch_build.py writes this file when Kvorum is built or installed
+    __version__ = Path(__file__).with_name("VERSION").read_text("ascii")
+except OSError:
+    __version__ = "0.1.dev0"
 
 if TYPE_CHECKING:
     from .client._sync.clerk import Clerk, Pipeline

@@ -20,10 +20,10 @@ from zlib import crc32
 import msgpack
 import zstandard
 
+from .. import __version__
 from ..client import Item
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
-from ..version import __version__
 
 MAGIC, VERSION = b"kvorum backup ", b"2\n"
 

@@ -19,13 +19,13 @@ from prometheus_client.core import (
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
+from .. import __version__
 from ..client import Status
 from ..client.admin.problems import ETCD_READINESS
 from ..messages.health import (
     NodeHealth,
     health_of,
 )
-from ..version import __version__
 from .readiness import readiness_problem
 
 Counters = Mapping[str, int]

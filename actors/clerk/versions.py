@@ -1,5 +1,6 @@
 """Finds out which version a server runs, once it and the client fail to understand each other."""
 
+from ... import __version__
 from ...messages.client import (
     VERSION,
     Counters,
@@ -10,7 +11,6 @@ from ...messages.client import (
 )
 from ...messages.client_codec import encode
 from ...messages.errors import ErrorCode
-from ...version import __version__
 
 VERSION_REQUEST = encode(CountersRequest(0))
 """Every version answers this. The core's requests never have the ID 0."""

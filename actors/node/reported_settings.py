@@ -1,9 +1,9 @@
 """The settings that a node reports with its counters, so that they can be checked remotely."""
 
+from ... import __version__
 from ...config import Config, NodeAddress, is_loopback
 from ...config.raft import raft_config
 from ...messages.client import VERSION, VERSION_PREFIX, CounterList
-from ...version import __version__
 
 VERSION_COUNTERS = (VERSION_PREFIX + __version__, 1), ("protocol", VERSION)
 

@@ -11,8 +11,8 @@ from io import TextIOWrapper
 
 import click
 
+from ... import __version__
 from ...platforms.sodium import avoid_slow_encryption
-from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..imports import own_process
 

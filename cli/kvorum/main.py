@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import click
 
+from ... import __version__
 from ...cluster.handle import OperationError
-from ...version import __version__
 from ..commands import CONTEXT_SETTINGS, Group, completion_command, run
 from ..interrupt import raise_on_interrupt
 

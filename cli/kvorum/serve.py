@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ... import __version__
 from ...cluster.launch.private_node import has_data, private_node
 from ...config import (
     EtcdSettings,
@@ -27,7 +28,6 @@ from ...gateways.etcd.serve.member import (
 )
 from ...gateways.etcd.version import SERVER_VERSION
 from ...platforms.processes import exit_with_parent
-from ...version import __version__
 from ..commands import Command
 from ..output import ExitCode, report, warn
 from .etcd import NAMES, prepare_gateway_process

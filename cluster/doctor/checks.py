@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+from ... import __version__
 from ...actors.node.limits import DESCRIPTORS_MIN
 from ...client import Status
 from ...client.admin.monitor import SILENT
@@ -35,7 +36,6 @@ from ...messages.health import (
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...platforms.descriptors import DESCRIPTORS_RESERVED
-from ...version import __version__
 from ..status.regions import LOST_QUORUM_ADVICE
 from ..status.survival import survival
 from .layout import Layout

@@ -1,8 +1,8 @@
 # See docs/guides/operations/kubernetes.md.
 
 # Required: an image of deploy/Dockerfile. Give a string, or a repository with a tag or a digest:
-#   image: registry.example.com/kvorum:0.1.1600
-#   image: {repository: registry.example.com/kvorum, tag: "0.1.1600"}
+#   image: registry.example.com/kvorum:0.1.0
+#   image: {repository: registry.example.com/kvorum, tag: "0.1.0"}
 # If both are set, the digest decides.
 image: null
 imagePullPolicy: IfNotPresent

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from ... import __version__
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
 from ...client.admin.monitor import ClusterMonitor, NodeStatus
 from ...client.admin.nodes import read_clients, read_peers, read_raft_view, read_samples
@@ -19,7 +20,6 @@ from ...client.link import perform
 from ...client.steps import ClientSteps
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.supervisor import Processes
-from ...version import __version__
 from .model.cluster import ClusterModel
 from .model.history import history
 from .model.regions import Catalog, RegionMap

@@ -14,7 +14,6 @@ MAY_IMPORT = {
     "raftstore": {"messages", "raft"},
     "kv": {"messages"},
     "platforms": set(),
-    "version": set(),
     "concurrency": {"platforms"},
     "storage": {"messages", "platforms"},
     "config": {"messages", "raft"},

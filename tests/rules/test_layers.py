@@ -102,7 +102,7 @@ class Import(NamedTuple):
 
 @pytest.mark.parametrize("package", MAY_IMPORT)
 def test_imports_point_down(package):
-    allowed = MAY_IMPORT[package] | {package, None, "version"}
+    allowed = MAY_IMPORT[package] | {package, None, "__version__"}
     upward = [each for each in imports(package) if each.package not in allowed]
     assert upward == []
 
@@ -143,6 +143,8 @@ def test_modules_have_no_import_cycle():
     modules = {_module(file).removesuffix(".__init__"): file for file in sources}
     for module, file in modules.items():
         for each in _imports_of(file):
+            if each.name == "kvorum.__version__":  # the root imports its other names lazily
+                continue
             graph.add(module, each.name if each.name in modules else each.name.rpartition(".")[0])
     graph.prepare()  # raises CycleError
 

@@ -81,14 +81,17 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
 
 @pytest.mark.exhaustive
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
-def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path):
+def test_an_archive_a_clone_an_sdist_and_a_tag_each_have_a_version(checkout, tmp_path):
+    assert built_version(checkout) == Version("0.1.dev0")
+
     git(checkout, "init")
+    (checkout / ".gitignore").write_text("dist/\n")
     git(checkout, "add", ".")
     git(checkout, "commit", "--message=first")
     first = built_version(checkout)
     git(checkout, "commit", "--allow-empty", "--message=second")
     second = built_version(checkout)
-    assert Version("0.1.0") < Version(first.public) < Version(second.public)
+    assert Version(first.public) < Version(second.public)
 
     with tarfile.open(build(checkout, "build_sdist")) as sdist:
         sdist.extraction_filter = lambda member, _: member
@@ -98,14 +101,5 @@ def test_versions_increase_with_commits_and_survive_an_sdist(checkout, tmp_path)
     git(tmp_path, "clone", "--depth=1", checkout.as_uri(), "shallow")
     assert built_version(tmp_path / "shallow").local == second.local
 
-    git(checkout, "tag", f"v{second.public}")
-    assert built_version(checkout) == Version(second.public)
-
-
-@pytest.mark.exhaustive
-def test_different_sources_without_history_get_different_versions(checkout):
-    first = built_version(checkout)
-    with (checkout / "platforms/__init__.py").open("a") as file:
-        file.write("# changed\n")
-
-    assert built_version(checkout) != first
+    git(checkout, "tag", "v1.2.3")
+    assert built_version(checkout) == Version("1.2.3")
