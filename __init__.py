@@ -78,9 +78,9 @@ if TYPE_CHECKING:
     from .cluster.testing import Cluster, ClusterFailed
     from .config import ConfigError
     from .kv.clerk import op
-    from .kv.clerk.login import Credentials
     from .kv.clerk.op.results import Event, Item, TxnResult
     from .kv.clerk.op.values import Codec
+    from .messages.access import Credentials
     from .platforms import UnsupportedPlatform
 
 __all__ = [

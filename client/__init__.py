@@ -14,14 +14,13 @@ imports a module would wait for that import forever.
 
 from ..actors.clerk.connections import Target
 from ..kv.clerk import op
-from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Consistency, Item, Page, Request, SpaceInfo, TxnResult, WithRevision
 from ..kv.clerk.op.admin import set_outage
 from ..kv.clerk.op.results import Event
 from ..kv.clerk.op.values import Codec, key_range, to_bytes
 from ..kv.commands.scan import SortOrder
 from ..kv.commands.transaction import Compare
-from ..messages.access import Permission
+from ..messages.access import Credentials, Permission
 from ..messages.client import ListedMember, RaftView, Status
 from ..messages.meta import Alarm
 from ..messages.regions import PeerReport

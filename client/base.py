@@ -11,11 +11,11 @@ from weakref import WeakSet, WeakValueDictionary, finalize
 from ..actors.clerk.connections import Target
 from ..kv.clerk import op
 from ..kv.clerk.interruptions import is_interruption
-from ..kv.clerk.login import Credentials
 from ..kv.clerk.op import Duration, Text
 from ..kv.clerk.op.requests import bind
 from ..kv.clerk.op.values import Codec, V, space_name
 from ..kv.clerk.txn_buffer import TxnBuffer
+from ..messages.access import Credentials
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.regions import Sharding
 from .errors import TransactionClosed, Unavailable

@@ -24,8 +24,8 @@ from ..config import (
     normalize_host,
 )
 from ..host.members_file import read_known_members
-from ..kv.clerk.login import Credentials
 from ..kv.clerk.op.values import space_name
+from ..messages.access import Credentials
 from ..net.curve import configured_encryption, encryption_with_key
 from ..net.keys import KeySource
 from .errors import make_error

@@ -1,4 +1,6 @@
-"""Runs and operates clusters. Each subpackage does one kind of thing to a cluster:
+"""Runs and operates clusters.
+
+Each subpackage does one kind of thing to a cluster:
 
 launch/      Starts the processes of its nodes, and keeps them running.
 embedded/    Decides when an application's own node is created, started and stopped.

@@ -35,7 +35,7 @@ from .files.data_directory import (
     read_record,
 )
 
-LAUNCHER = Path(__file__).parents[2] / "launcher.py"
+LAUNCHER = Path(__file__).parents[1] / "launcher.py"
 """The script that supervisors, nodes and gateways are started with."""
 
 SUPERVISOR_TIMEOUT_S = 5.0

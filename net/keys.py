@@ -22,8 +22,7 @@ import zmq
 from zmq.utils import z85
 
 from ..config import ConfigError
-from ..kv.clerk.login import Credentials
-from ..messages.access import operator_secret
+from ..messages.access import Credentials, operator_secret
 from ..platforms.files import write_private_file
 
 FILE = "cluster.key"

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 
 from ...kv.clerk import op
 from ...kv.clerk.admin import UNREACHABLE_S, NodeRequest
-from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Completion, Failed, Ok, Outcome
 from ...kv.commands import encode
+from ...messages.access import Credentials
 from ...messages.client import (
     LINEARIZABLE,
     BootstrapRequest,

@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
-from ...kv.clerk.login import Credentials
+from ...messages.access import Credentials
 from ...messages.client import ListedMember, Status
 from ...messages.health import (
     NOT_REPORTED,

@@ -6,10 +6,10 @@ from math import ceil
 from random import Random
 
 from ...kv.clerk.core import ClerkCore
-from ...kv.clerk.login import Credentials
 from ...kv.clerk.outcomes import NEVER, Outcome, Token
 from ...kv.clerk.reads import ReadCall
 from ...kv.clerk.watch import WatchCall
+from ...messages.access import Credentials
 from ...messages.client import ClientReply
 from ...messages.client_codec import decode_reply, encode
 from .node import Environment, endpoints

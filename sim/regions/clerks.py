@@ -6,7 +6,6 @@ from typing import Any, NamedTuple
 
 from ...kv.clerk import op
 from ...kv.clerk.core import ClerkCore
-from ...kv.clerk.login import Credentials
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
@@ -18,6 +17,7 @@ from ...kv.commands.backups import Cut
 from ...kv.commands.command import Bound, Command
 from ...kv.commands.leases import Grant, Revoke
 from ...kv.placement.placement import FRESH_REPORTS
+from ...messages.access import Credentials
 from ...messages.client import LINEARIZABLE, Operation, WriteRequest
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange

@@ -14,7 +14,7 @@ from kvorum.config import NodeAddress
 from kvorum.gateways.etcd.services.table import TXN_OPS_MAX, ServedCluster, serving
 from kvorum.gateways.etcd.services.watch import PROGRESS_S
 from kvorum.gateways.etcd.transport.port import Port
-from kvorum.kv.clerk.login import Credentials
+from kvorum.messages.access import Credentials
 
 STARTUP_TIMEOUT_S = 60.0
 """Generous, because many clusters may be starting at once."""

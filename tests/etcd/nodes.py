@@ -14,8 +14,7 @@ from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.files.logs import log_path
 from kvorum.cluster.launch.bootstrap import bootstrap_new_nodes
 from kvorum.config import NodeAddress, load, local_nodes
-from kvorum.kv.clerk.login import Credentials
-from kvorum.messages.access import operator_secret
+from kvorum.messages.access import Credentials, operator_secret
 from kvorum.net.keys import make_key
 from tests.etcd import gateways
 from tests.etcd.gateways import Flags

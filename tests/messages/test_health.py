@@ -3,9 +3,9 @@
 import pytest
 
 import kvorum
+from kvorum import __version__
 from kvorum.messages.gateway_health import GatewayHealth, GatewayState
 from kvorum.messages.health import NOT_REPORTED, health_of
-from kvorum.version import __version__
 from tests.support.waiting import DEADLINE_S, until
 
 

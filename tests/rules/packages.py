@@ -25,7 +25,7 @@ MAY_IMPORT = {
     "backup": PUBLIC | {"messages", "kv", "host"},
     "gateways": PUBLIC | {"jobs", "messages", "kv", "net", "host"},
     "cluster": NODE | PUBLIC | {"jobs"},
-    "torture": PUBLIC | {"jobs", "backup", "cluster", "host"},
+    "torture": PUBLIC | {"jobs", "backup", "cluster", "host", "messages"},
     "cli": NODE | PUBLIC | {"jobs", "backup", "gateways", "cluster", "torture"},
     "sim": CORES | {"storage"},
 }

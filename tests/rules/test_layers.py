@@ -221,6 +221,7 @@ def test_directories_are_created_durably():
     files = [file for package in SHIPPED for file in (ROOT / package).rglob("*.py")]
     assert {str(file.relative_to(ROOT)) for file in files if ".mkdir(" in file.read_text()} == {
         "cli/kvorum/torture.py",
+        "platforms/files.py",
         "storage/directory.py",
         "storage/lmdb_env.py",
     }

@@ -3,13 +3,13 @@
 from random import Random
 
 from kvorum.kv.clerk.core import ClerkCore
-from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Completion
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.command import Key, Value
 from kvorum.kv.commands.get import Get
 from kvorum.kv.commands.put import Put
+from kvorum.messages.access import Credentials
 from kvorum.messages.client import (
     LINEARIZABLE,
     BatchResult,

@@ -1,8 +1,7 @@
 """Logging in when a server demands authentication."""
 
-from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Failed, Ok
-from kvorum.messages.access import password_secret
+from kvorum.messages.access import Credentials, password_secret
 from kvorum.messages.client import (
     ErrorResponse,
     Hello,

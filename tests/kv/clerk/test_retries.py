@@ -9,12 +9,12 @@ import pytest
 
 from kvorum.kv.clerk.core import ClerkCore
 from kvorum.kv.clerk.decisions import Reason
-from kvorum.kv.clerk.login import Credentials
 from kvorum.kv.clerk.outcomes import Failed, Ok
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.leases import Renew
 from kvorum.kv.commands.two_phase import Finish
+from kvorum.messages.access import Credentials
 from kvorum.messages.client import (
     RENEW,
     STALE,
