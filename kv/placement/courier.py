@@ -141,7 +141,7 @@ class Courier:
                 del self._walks[region_id]
 
     def _empty_outboxes(self) -> None:
-        own = self._regions[SYSTEM_REGION].replica.server_id
+        own = self._system.server_id
         for store, addressed in self._outboxes.items():
             message = RegionNotices(SYSTEM_REGION, own, store, encode_notices(addressed))
             self._outbox.to_raft.append(message)
@@ -225,7 +225,7 @@ class Courier:
         return is_repeated
 
     def _send(self, source: int, notice: Notice) -> None:
-        system = self._regions[SYSTEM_REGION].replica
+        system = self._system
         target = notice.region
         catalog = system.machine.catalog.regions
         record = catalog.regions.get(target)

@@ -278,7 +278,8 @@ class Region:
         self.compaction.on_compacted(machine.compacted)
         self.compaction.update(now_ms, replica.now_ms, is_full=self.fullness.is_reclaiming)
         writes.do_periodic_work(now_ms)
-        replica.release_parked()
+        if replica.parked:
+            replica.release_parked()
         self.applier.report()
         self.watches.run(self.watches.expire, now_ms)
         if now_ms >= self._busy_due_ms:
