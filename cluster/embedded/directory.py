@@ -28,6 +28,7 @@ from ...host.markers.last_address import LAST_ADDRESS
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
+from ...platforms.files import write_private_file
 from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, check_format, has_supervisor
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
@@ -181,4 +182,4 @@ def _write_config(data: Path, settings: dict[str, Any], node: NodeAddress) -> No
         and look_up(node.host)[0] == DEBIAN_OWN_HOST
     ):
         settings.setdefault("host", {"listen_address": "::"})
-    keys.write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))
+    write_private_file(data / EMBEDDED_CONFIG, yaml.safe_dump(settings, sort_keys=False))

@@ -5,8 +5,8 @@ import resource
 
 import pytest
 
-from kvorum.actors.node import resources
 from kvorum.actors.node.resources import measure
+from kvorum.platforms.descriptors import has_descriptors_for_clients
 from tests.support.needs import HAS_PROC
 
 
@@ -56,6 +56,6 @@ def test_measuring_without_free_descriptors_returns_nothing(data):
     resource.setrlimit(resource.RLIMIT_NOFILE, (taken, limits[1]))
     try:
         assert measure(data, 0) == ()
-        assert not resources.has_descriptors_for_clients()
+        assert not has_descriptors_for_clients()
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)

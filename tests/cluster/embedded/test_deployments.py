@@ -18,12 +18,12 @@ from kvorum.cluster.embedded import attachment, startup
 from kvorum.cluster.files.data_directory import (
     ATTACH_LOCK,
     SOCKET,
-    UNINSTALLED_MARKER,
     has_supervisor,
     read_record,
 )
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
+from kvorum.host.markers.embedded import UNINSTALLED
 from kvorum.platforms.processes import command_line
 from tests import ROOT
 from tests.cluster.embedded.processes import run, supervisor_pid
@@ -101,7 +101,7 @@ def test_a_release_replaces_the_supervisor_and_the_node(stack, tmp_path):
 
     for name in ("first", "second"):
         shutil.rmtree(tmp_path / name)
-    until((data / UNINSTALLED_MARKER).exists)
+    until(lambda: UNINSTALLED.exists(data))
     assert old("db.get('k')") == "v", "a process that cannot start a node must not stop one"
 
     assert App(stack, third, data=data)("db.get('k')") == "v"
