@@ -6,7 +6,7 @@ from typing import NamedTuple
 class Benchmark(NamedTuple):
     """A benchmark, with its default options on a machine with two cores."""
 
-    command: str  # follows `python -m kvorum.bench.`
+    name: str  # follows `python -m kvorum.bench.`
     question: str
     duration: str
     needs: str = "nothing else"
@@ -56,7 +56,7 @@ def main() -> None:
     """Print the list."""
     for benchmark in BENCHMARKS:
         print(benchmark.question)
-        print(f"    python -m kvorum.bench.{benchmark.command}")
+        print(f"    python -m kvorum.bench.{benchmark.name}")
         print(f"    Takes about {benchmark.duration}. Needs {benchmark.needs}.\n")
     print("Run `make env` first. Each has --help, and docs/reference/benchmarks has the results.")
 

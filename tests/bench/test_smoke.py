@@ -68,7 +68,7 @@ def test_the_list_has_every_benchmark():
     scripts = {file.stem for file in bench.glob("[a-z]*.py") if '"__main__"' in file.read_text()}
     packages = {file.parent.name for file in bench.glob("*/__main__.py")}
 
-    assert {each.command.split()[0] for each in BENCHMARKS} == scripts | packages
+    assert {each.name for each in BENCHMARKS} == scripts | packages
 
 
 def test_the_first_benchmark_prints_one_table_and_leaves_only_its_chart(run, tmp_path):

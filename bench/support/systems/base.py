@@ -41,7 +41,6 @@ class Load(NamedTuple):
     total: int = 0  # the number of operations, or 0 to run for `seconds`
     seconds: float = 0.0
     timeout_s: float = 30.0
-    consistency: str = "linearizable"
     idle_watches: int = 0
     is_python: bool = False  # the clients are the tasks of one Python process
 
@@ -52,7 +51,7 @@ class Load(NamedTuple):
             *("--json", "--op", self.op, *length),
             *("--clients", self.clients, "--conns", self.conns),
             *("--value-bytes", self.value_bytes, "--keys", self.keys),
-            *("--timeout", self.timeout_s, "--consistency", self.consistency),
+            *("--timeout", self.timeout_s),
             *("--endpoints", ",".join(endpoints)),
         ]
         if self.idle_watches:

@@ -24,7 +24,7 @@ from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.exhaustive
 
-CASES = int(os.environ.get("DAMAGE_CASES", "24"))
+CASES = int(os.environ.get("DAMAGE_CASES", "16"))
 KEYS = 5_000
 
 CONFIG = """

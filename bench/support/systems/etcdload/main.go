@@ -1,4 +1,4 @@
-// Runs closed-loop clients against etcd, with the same flags and the same result as bench/load.py.
+// Runs closed-loop clients against etcd, with the main flags and the result of bench/load.py.
 //
 // bench/support/systems/etcd.py builds it with the dependencies in tests/etcd/reference/go.mod.
 package main
@@ -28,14 +28,13 @@ import (
 const reconnectMax = 100 * time.Millisecond
 
 var (
-	op          = flag.String("op", "put", "put, txn, get, mixed, keepalive, watch or prefixes")
+	op          = flag.String("op", "put", "put, txn, get, keepalive, watch or prefixes")
 	clients     = flag.Int("clients", 1, "concurrent requests")
 	conns       = flag.Int("conns", 1, "connections that the clients share")
 	total       = flag.Int64("total", 0, "number of operations (alternative to -seconds)")
 	seconds     = flag.Float64("seconds", 0, "duration (alternative to -total)")
 	valueBytes  = flag.Int("value-bytes", 256, "size of each value")
 	keyCount    = flag.Int("keys", 100000, "number of distinct keys")
-	consistency = flag.String("consistency", "linearizable", "linearizable or stale")
 	timeout     = flag.Float64("timeout", 30, "seconds per operation")
 	idleWatches = flag.Int("idle-watches", 0, "watches on distinct prefixes that are never written")
 	announce    = flag.Bool("announce", false, "print a line when the clock starts")
@@ -141,12 +140,12 @@ func connect(key, value string) []*clientv3.Client {
 	return connections
 }
 
-// do performs one operation. Its sequence number selects the key and, for -op mixed, put or get.
+// do performs one operation. Its sequence number selects the key.
 func (worker *client) do(number int64, keys []string, value string) error {
 	if worker.renew != nil {
 		return worker.renew()
 	}
-	isPut := *op == "put" || *op == "txn" || (*op == "mixed" && number%2 == 0)
+	isPut := *op == "put" || *op == "txn"
 	return call(worker.connection, isPut, keys[number%int64(len(keys))], value)
 }
 
@@ -160,8 +159,6 @@ func call(connection *clientv3.Client, isPut bool, key, value string) error {
 		_, err = connection.Txn(ctx).If(exists).Then(clientv3.OpPut(key, value)).Commit()
 	case isPut:
 		_, err = connection.Put(ctx, key, value)
-	case *consistency == "stale":
-		_, err = connection.Get(ctx, key, clientv3.WithSerializable())
 	default:
 		_, err = connection.Get(ctx, key)
 	}
