@@ -23,11 +23,11 @@ STEP_KEYS = 20_000
 SHORT_PAGE_KEYS = 10
 """The page size where a queue's jobs may come next. One of their keys identifies the queue."""
 
-_RECIPE_KEY = re.compile(
+_OWNED_KEY = re.compile(
     rb"queue/(waiting-+|dead-+|taken|id|start|wake)/.* | job/.+//state | history/.+//\d+",
     re.DOTALL | re.VERBOSE,
 )
-"""Matches the part of a recipe's key after `NAME//`, but not a key such as `http://queue/7`."""
+"""Matches a queue's or scheduler's key after `NAME//`, but not a key such as `http://queue/7`."""
 
 
 class Names(NamedTuple):
@@ -38,7 +38,7 @@ class Names(NamedTuple):
     is_complete: bool = True  # False while some keys have never been searched
 
 
-class _Recipe(NamedTuple):
+class _Owner(NamedTuple):
     name: bytes
     kind: bytes
 
@@ -58,8 +58,8 @@ class Search:
         self._everything = _Range(*key_range(prefix), len(prefix), SHORT_PAGE_KEYS)
         self._lock = threading.Lock()
         self._unread = deque([self._everything])
-        self._found: set[_Recipe] = set()
-        self._found_in_last_pass: set[_Recipe] = set()
+        self._found: set[_Owner] = set()
+        self._found_in_last_pass: set[_Owner] = set()
         self._is_complete = False
 
     def step(self) -> Names:
@@ -70,10 +70,10 @@ class Search:
                 unrelated_keys += self._read_page()
             if not self._unread:
                 self._end_pass()
-            recipes = sorted(self._found | self._found_in_last_pass)
+            owners = sorted(self._found | self._found_in_last_pass)
             return Names(
-                queues=[each.name for each in recipes if each.kind == b"queue"],
-                schedulers=[each.name for each in recipes if each.kind == b"job"],
+                queues=[each.name for each in owners if each.kind == b"queue"],
+                schedulers=[each.name for each in owners if each.kind == b"job"],
                 is_complete=self._is_complete,
             )
 
@@ -95,22 +95,22 @@ class Search:
         keys = self._unread[0]  # it stays there if the request fails
         page = self._clerk.call(op.page(keys.start, keys.end, limit=keys.page_keys, keys_only=True))
         self._unread.popleft()
-        recipes = [_recipe_of(item.key) for item in page.items]
-        self._found.update(recipe for recipe in recipes if recipe)
+        owners = [_owner_of(item.key) for item in page.items]
+        self._found.update(owner for owner in owners if owner)
         if page.rest is None:
-            return recipes.count(None)
+            return owners.count(None)
 
         next_start, _ = page.rest
         rest = keys._replace(start=next_start, page_keys=PAGE_KEYS)
-        last_recipe = recipes[-1] if recipes else None
-        if last_recipe:
-            recipe_prefix = b"%s//%s/" % (last_recipe.name, last_recipe.kind)
-            self._unread.extendleft(_beyond(recipe_prefix, rest))
-        elif len(recipes) == PAGE_KEYS and len(rest.start) > rest.shared_bytes:
+        last_owner = owners[-1] if owners else None
+        if last_owner:
+            owner_prefix = b"%s//%s/" % (last_owner.name, last_owner.kind)
+            self._unread.extendleft(_beyond(owner_prefix, rest))
+        elif len(owners) == PAGE_KEYS and len(rest.start) > rest.shared_bytes:
             self._postpone_similar_keys(rest)
         else:
             self._unread.appendleft(rest)
-        return recipes.count(None)
+        return owners.count(None)
 
     def _postpone_similar_keys(self, keys: _Range) -> None:
         prefix = keys.start[: keys.shared_bytes + 1]
@@ -124,11 +124,11 @@ def as_text(name: bytes) -> str:
     return name.decode(errors="backslashreplace")
 
 
-def _recipe_of(key: bytes) -> _Recipe | None:
+def _owner_of(key: bytes) -> _Owner | None:
     name, _, rest = key.partition(b"//")
-    if not _RECIPE_KEY.fullmatch(rest):
+    if not _OWNED_KEY.fullmatch(rest):
         return None
-    return _Recipe(name, kind=rest.partition(b"/")[0])
+    return _Owner(name, kind=rest.partition(b"/")[0])
 
 
 def _beyond(prefix: bytes, keys: _Range) -> Iterator[_Range]:
