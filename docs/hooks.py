@@ -31,6 +31,7 @@ API_SOURCES = (
     "platforms",
     "client",
     "cluster",
+    "jobs",
     "kv",
     "messages",
 )
