@@ -20,7 +20,7 @@ from tests.support import preloaded
 
 COPIED = (
     *("messages", "raft", "raftstore", "kv", "storage", "sim", "bench", "tests", "docs"),
-    *("actors", "client", "host", "net"),
+    *("actors", "client", "concurrency", "host", "jobs", "net"),
     *("__init__.py", "config", "platforms", "pyproject.toml"),
 )
 IGNORED = shutil.ignore_patterns("__pycache__", "mutants")
