@@ -73,7 +73,7 @@ class StorageSettings(Struct, frozen=True):
 
     # The state is flushed when one of these three is reached; see docs/internals/storage.md.
     flush_bytes: Annotated[int, Meta(ge=4 * KIB, le=BYTES_MAX)] = 64 * MIB
-    flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 100_000
+    flush_keys: Annotated[int, Meta(ge=1, le=10**8)] = 50_000
     flush_ms: Timeout = 5_000
     history_ms: Annotated[int, Meta(ge=0, le=10**12)] = 600_000
     history_bytes: Size = 256 * MIB
