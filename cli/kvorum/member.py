@@ -9,12 +9,7 @@ import click
 from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus
 from ...client.target import operator_target
 from ...cluster.handle import OperationError, Selector
-from ...cluster.operations.members import (
-    ChangeListener,
-    ChangeResult,
-    MemberChanges,
-    change_members,
-)
+from ...cluster.operations.members import ChangeResult, MemberChanges
 from ...cluster.operations.processes import check_directory
 from ...config import ConfigError
 from ..commands import Group
@@ -75,10 +70,10 @@ def member_change(*, needs_directory: bool) -> Callable[[Change], Callable[..., 
                 check_directory(cluster)
             target = connection.target(lambda: operator_target(cluster.config))
             with status_bar("Checking the members") as update:
-                listener = ChangeListener(update, warn)
-                with change_members(
-                    cluster, target, listener, force=force, timeout_s=timeout
-                ) as changes:
+                changes = MemberChanges(
+                    cluster, target, update, warn, force=force, timeout_s=timeout
+                )
+                with changes.connected():
                     result = change(changes, **kwargs)
             report_node(result.message, result.node, done=result.done)
 

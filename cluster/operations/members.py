@@ -17,7 +17,7 @@ from ...client._sync.clerk import Clerk
 from ...client.admin.monitor import ClusterStatus, describe_silent
 from ...client.admin.region_info import RegionInfo
 from ...client.errors import ErrorCode, KvorumError, MembershipRejected, Unavailable
-from ...client.target import TIMEOUT_S, operator_target
+from ...client.target import operator_target
 from ...config import (
     DAMAGED,
     PEER_PORT_OFFSET,
@@ -91,23 +91,11 @@ class ChangeResult(NamedTuple):
     done: bool = True
 
 
-class ChangeListener(NamedTuple):
-    """The functions that receive updates while a membership change waits."""
+class MemberChanges:
+    """Changes the membership of a running cluster. Use it inside `with changes.connected()`.
 
-    on_progress: OnProgress
-    on_notice: Callable[[str], None]  # tells the operator what they must do for it to complete
-
-
-@contextmanager
-def change_members(
-    cluster: ClusterHandle,
-    target: Target,
-    listener: ChangeListener,
-    *,
-    force: bool = False,
-    timeout_s: float = TIMEOUT_S,
-) -> Iterator["MemberChanges"]:
-    """Yield an object that adds and removes a running cluster's nodes, or changes their addresses.
+    Each change waits until it has taken effect, and returns a result that is not `done` if the wait
+    times out. It raises `ConfigError` if it is invalid or could lose the quorum.
 
     Concurrent use from several machines is safe, because the cluster itself rejects any change that
     could make it lose its quorum.
@@ -115,54 +103,52 @@ def change_members(
     Args:
         cluster: The cluster to change.
         target: The credentials and encryption for requests. Its endpoints are ignored.
-        listener: Receives progress updates.
+        on_progress: Receives updates while a change waits.
+        on_notice: Tells the operator what they must do for a change to complete.
         force: Skip the checks that protect the quorum.
         timeout_s: How long to wait for a node that accepts the connection.
-
-    Raises:
-        ConfigError: The change is invalid or unsafe.
-        OperationError: The cluster has no leader.
-    """
-    operator = operator_target(cluster.config)  # another login might see only some of the regions
-    with (
-        LocalMonitor(cluster, timeout_s) as monitor,
-        RegionReader(lambda: operator if operator.credentials else target, timeout_s) as regions,
-    ):
-        try:
-            yield MemberChanges(cluster, target, monitor, regions, listener, force=force)
-        except Unavailable:
-            raise OperationError(
-                "cannot change the membership without a leader, even with --force: "
-                + monitor.read().no_leader_advice
-            ) from None
-
-
-class MemberChanges:
-    """Changes the membership of a running cluster. Create it with `change_members`.
-
-    Each method waits for its change to take effect, and returns a result that is not `done` if the
-    wait times out. It raises `ConfigError` if the change is invalid or could lose the quorum.
     """
 
     def __init__(
         self,
         cluster: ClusterHandle,
         target: Target,
-        monitor: LocalMonitor,
-        regions: RegionReader,
-        listener: ChangeListener,
+        on_progress: OnProgress,
+        on_notice: Callable[[str], None],
         *,
         force: bool,
+        timeout_s: float,
     ) -> None:
         self._cluster = cluster
         self._target = target
-        self._monitor = monitor
-        self._regions = regions
-        self._listener = listener
+        self._on_progress = on_progress
+        self._on_notice = on_notice
         self._force = force
-        self._snapshot = monitor.read()
-        if not self._snapshot.listed:
-            raise ConfigError(self._snapshot.silence)
+        operator = operator_target(cluster.config)  # another login might see only some regions
+        self._regions = RegionReader(
+            lambda: operator if operator.credentials else target, timeout_s
+        )
+        self._monitor = LocalMonitor(cluster, timeout_s)
+
+    @contextmanager
+    def connected(self) -> Iterator[None]:
+        """Read the members, and close the connections after the block.
+
+        Raises:
+            ConfigError: No node responds.
+            OperationError: The cluster has no leader.
+        """
+        with self._monitor, self._regions:
+            try:
+                self._snapshot = self._monitor.read()
+                if not self._snapshot.listed:
+                    raise ConfigError(self._snapshot.silence)
+                yield
+            except Unavailable:
+                raise OperationError(
+                    "cannot change the membership without a leader, even with --force: "
+                    + self._monitor.read().no_leader_advice
+                ) from None
 
     def add(self, name: str, *, learner: bool = False, zone: str | None = None) -> ChangeResult:
         """Add a node as a learner and, unless `learner` is set, promote it once it has caught up.
@@ -466,12 +452,11 @@ class MemberChanges:
             snapshot.addresses.get(node.node_id) == node and node.node_id in snapshot.statuses
         )
         if not is_supervised and not is_running:
-            self._listener.on_notice(
+            self._on_notice(
                 f"waiting for {node.name}: start it at {node.client} (peer_port {node.peer_port}),"
                 " and make sure that it runs nowhere else"
             )
-        listener = self._listener
-        is_done = self._monitor.wait_for(node, condition, listener.on_progress, listener.on_notice)
+        is_done = self._monitor.wait_for(node, condition, self._on_progress, self._on_notice)
         self._refresh()
         return is_done
 
@@ -498,7 +483,7 @@ class MemberChanges:
         self, name: str, find_pending: Callable[[RegionMap], list[RegionInfo]]
     ) -> str:
         maps = poll_regions(self._monitor, self._regions)
-        return wait_for_regions(maps, name, find_pending, self._listener.on_progress)
+        return wait_for_regions(maps, name, find_pending, self._on_progress)
 
     def _is_down(self, node_id: int) -> bool:
         return bool(
