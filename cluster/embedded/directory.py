@@ -6,7 +6,6 @@ directory's own node, and members.json lists the others.
 
 import os
 import secrets
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +28,7 @@ from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory
 from ...platforms.files import write_private_file
-from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, check_format, has_supervisor
+from ..files.data_directory import GITIGNORE, check_format, has_supervisor, make_private
 from .errors import DirectoryLocked, DirectoryUnwritable, ForeignDirectory, WrongKey
 
 DEBIAN_OWN_HOST = "127.0.1.1"
@@ -97,7 +96,8 @@ def create(data: Path) -> None:
             " it, restore it with `kvorum bootstrap --embedded --from`, or choose an empty"
             " directory"
         )
-    _make_private(data)
+    make_private(data)
+    make_private_directory(data / SOCKETS)
     FIRST_START.create(data)
     keys.make_key(data)
     _write_config(data, _new_settings(Config().cluster), without_address("node1", 1))
@@ -107,7 +107,8 @@ def create_member(
     data: Path, key: keys.ClusterKey, cluster: str, node: NodeAddress, members: members_file.Nodes
 ) -> None:
     """Set up an empty directory so that `node` joins the existing `members`."""
-    _make_private(data)
+    make_private(data)
+    make_private_directory(data / SOCKETS)
     FIRST_START.remove(data)
     keys.install_key(data, key)
     members_file.write_members_file(data, members_file.KnownMembers(key.cluster, members))
@@ -150,14 +151,6 @@ def ensure_file(data: Path, file: Path) -> None:
             os.fchown(descriptor, owner.st_uid, owner.st_gid)
     finally:
         os.close(descriptor)
-
-
-def _make_private(data: Path) -> None:
-    with suppress(PermissionError):  # a volume may belong to root; the files are private as well
-        data.chmod(0o700)
-    make_private_directory(data / SOCKETS)
-    if not (data / GITIGNORE).exists():
-        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
 
 
 def _new_settings(cluster: str) -> dict[str, Any]:

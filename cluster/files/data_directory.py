@@ -7,6 +7,7 @@ import fcntl
 import json
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -62,6 +63,14 @@ def acquire_supervisor_lock(data: Path) -> bool:
         os.close(lock)
         return False
     return True
+
+
+def make_private(data: Path) -> None:
+    """Keep other users and Git out of a directory that is about to get a cluster.key."""
+    with suppress(PermissionError):  # a volume may belong to root; the files are private as well
+        data.chmod(0o700)
+    if not (data / GITIGNORE).exists():
+        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
 
 
 def check_recovery_finished(data: Path) -> None:

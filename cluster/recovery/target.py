@@ -6,7 +6,7 @@ names the new cluster and its node, so that the next attempt deletes only what t
 
 import fcntl
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from ...config import EMBEDDED_CONFIG, ConfigError
@@ -15,7 +15,7 @@ from ...host.audit import audit_files
 from ...net import keys
 from ...platforms.files import make_directory, sync, sync_directory
 from ..files import deletion
-from ..files.data_directory import GITIGNORE, GITIGNORE_TEXT, RECOVERY_MARKER, try_lock
+from ..files.data_directory import RECOVERY_MARKER, make_private, try_lock
 
 
 def check_recovery_target(data: Path) -> None:
@@ -52,7 +52,7 @@ def recovery_target(data: Path, name: str) -> Iterator[None]:
         sync(marker.fileno())
         sync_directory(data)
         try:
-            _make_private(data)
+            make_private(data)
             keys.install_key(data, key)
             yield
         except BaseException:
@@ -62,13 +62,6 @@ def recovery_target(data: Path, name: str) -> Iterator[None]:
         sync_directory(data)
         (data / RECOVERY_MARKER).unlink()
         sync_directory(data)
-
-
-def _make_private(data: Path) -> None:
-    with suppress(PermissionError):  # a volume may belong to root; the files are private as well
-        data.chmod(0o700)
-    if not (data / GITIGNORE).exists():
-        (data / GITIGNORE).write_text(GITIGNORE_TEXT)
 
 
 def _files_of_attempt(data: Path, name: str) -> list[Path]:
