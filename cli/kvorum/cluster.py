@@ -51,7 +51,7 @@ def down(selector: Selector) -> None:
     """
     cluster = select_local(selector)
     with spinner("Stopping the nodes"):
-        was_running = processes.keep_down(cluster)
+        was_running = processes.shut_down(cluster)
     if data_directory.is_attached(cluster.data):
         warn(
             f"an application has {cluster.data} open: its requests fail until a process opens the"

@@ -165,11 +165,18 @@ def rolling_restart(
 def shut_down(cluster: ClusterHandle) -> bool:
     """Stop the supervisor and its nodes, and wait. Return False if no supervisor was running.
 
+    Attached processes are kept from starting an embedded node again.
+
     Raises:
         OperationError: The supervisor did not exit in time and was killed, or nodes are running
             that it does not manage.
     """
-    if not data_directory.has_supervisor(cluster.data):
+    with startup.startup_lock(cluster.data) if cluster.embedded_node else nullcontext():
+        if data_directory.is_attached(cluster.data):
+            DOWN.create(cluster.data)
+        if data_directory.has_supervisor(cluster.data):
+            cluster.stop_supervisor()
+            return True
         if running := _responding_nodes(cluster):
             raise OperationError(
                 f"found {', '.join(running)} still running, but no `kvorum up` in {cluster.data}:"
@@ -177,16 +184,6 @@ def shut_down(cluster: ClusterHandle) -> bool:
                 " example with `systemctl stop kvorum`"
             )
         return False
-    cluster.stop_supervisor()
-    return True
-
-
-def keep_down(cluster: ClusterHandle) -> bool:
-    """Like `shut_down`, but also keep attached processes from starting an embedded node again."""
-    with startup.startup_lock(cluster.data) if cluster.embedded_node else nullcontext():
-        if data_directory.is_attached(cluster.data):
-            DOWN.create(cluster.data)
-        return shut_down(cluster)
 
 
 def check_directory(cluster: ClusterHandle) -> None:
