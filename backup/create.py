@@ -100,7 +100,7 @@ class Backup:
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         self._without = set(without)
-        revision, spaces, record = self._take_cut(clerk, without)
+        revision, spaces, record = self._take_cut(clerk)
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
         if unknown := set(without).difference(space.name for space in spaces):
             names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
@@ -140,9 +140,7 @@ class Backup:
         self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 
-    def _take_cut(
-        self, clerk: Clerk, without: Collection[bytes]
-    ) -> tuple[int, tuple[ListedSpace, ...], BackupRecord]:
+    def _take_cut(self, clerk: Clerk) -> tuple[int, tuple[ListedSpace, ...], BackupRecord]:
         """Note every region's revision and clock. Return the revision, spaces and record."""
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         reads = [op.in_space("", read) for read in reads]
@@ -174,7 +172,7 @@ class Backup:
             self._clock_ms: int = next(results)
             record: BackupRecord = next(results)
             catalog: CatalogPage = next(results)
-            excluded = {*without, *(each.name for each in catalog.spaces if each.is_dropping)}
+            excluded = self._without | {each.name for each in catalog.spaces if each.is_dropping}
             sharded = [
                 each.name for each in spaces if each.is_sharded and each.name not in excluded
             ]
@@ -219,11 +217,8 @@ class Backup:
         """Record in the cluster that this backup has succeeded. This changes no key or revision."""
         clerk.call(record_backup(self.header.time_ms))
 
-    def _revision_of(self, space: bytes) -> int:
-        return self._users_revision if space == USERS else self.header.revision
-
     def _entries(self, clerk: Clerk, space: bytes) -> Iterator[Entries]:
-        revision = self._revision_of(space)
+        revision = self._users_revision if space == USERS else self.header.revision
         pages = PageReader(clerk.space(space), Paginator(revision=revision, consistency="stale"))
         while pages.request_next():
             previous_revision = pages.latest_revision or revision

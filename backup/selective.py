@@ -122,8 +122,8 @@ class SelectiveRestore:
         if region := self._selection.region:
             record = RecordRegionRestore(space_name(self._space.name), region)
             self._clerk.space("").call(Request(record))
-        if self.is_space_missing:
-            self._create_space(on_slow_split)
+        if self.is_space_missing and create_space(self._clerk, self._backup, self._space):
+            split_space(self._clerk, self._space, on_slow_split)
         with self._leases() as leases:
             for entries in self._batches():
                 self._restore(entries, leases, force=force)
@@ -132,10 +132,6 @@ class SelectiveRestore:
     def _batches(self) -> Iterator[list[Entry]]:
         selection = self._selection
         return self._backup.entries_in(selection.space, selection.start, selection.end)
-
-    def _create_space(self, on_slow_split: OnSlowSplit) -> None:
-        if create_space(self._clerk, self._backup, self._space):
-            split_space(self._clerk, self._space, on_slow_split)
 
     @contextmanager
     def _leases(self) -> Iterator[RestoredLeases]:

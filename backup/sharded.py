@@ -1,38 +1,15 @@
-"""Recreates a sharded space of a backup, and its regions."""
+"""Recreates the regions of a backup's sharded space."""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any
 
-from ..client import Clerk, ErrorCode, NotApplied, OutcomeUnknown, RegionBusy, op
-from ..client.admin.revisions import LONG_CLOCK
+from ..client import Clerk, ErrorCode, NotApplied, OutcomeUnknown, RegionBusy
 from ..client.bulk import NOTICE_S
-from .file import BackupReader, SpaceSummary
+from .file import SpaceSummary
 
 OnSlowSplit = Callable[[bytes], object]
 """Called with the name of a space once one of its splits has taken several seconds."""
-
-
-def create_sharded_space(clerk: Clerk, backup: BackupReader, space: SpaceSummary) -> bool:
-    """Create a sharded space with one region. Return False if it already exists.
-
-    It starts at a higher revision than the original space can have reached, so that clients never
-    see the revision go backwards.
-    """
-    assert space.sharding is not None
-    request = op.create_space(
-        space.name,
-        history=space.history,
-        value_bytes_max=space.value_bytes_max,
-        sharded=True,
-        shard_separator=space.sharding.separator,
-        replicas=space.sharding.replicas,
-        splittable=space.sharding.splittable,
-    )
-    command: Any = request.command
-    revision = LONG_CLOCK.fresh_revision(space.sharding.revision, backup.header.created_at_us)
-    return clerk.call(request._replace(command=command._replace(revision=revision)))
 
 
 def split_space(clerk: Clerk, space: SpaceSummary, on_slow_split: OnSlowSplit) -> None:

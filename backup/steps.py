@@ -3,16 +3,16 @@
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
+from functools import partial
 from typing import Any
 
 from ..client import Clerk, NotApplied, Request, Unavailable, op
-from ..client.admin.revisions import fresh_unsharded_revision, to_long_clock
+from ..client.admin.revisions import LONG_CLOCK, fresh_unsharded_revision, to_long_clock
 from ..kv.clerk.op.admin import backup_record, raise_revision, record_restore
 from ..messages.access import AUTH_ENABLED, USERS
 from .create import OnProgress
 from .file import BackupBlock, BackupReader, Entry, SpaceSummary
 from .leases import RestoredLeases
-from .sharded import create_sharded_space
 
 BLOCKS_IN_FLIGHT = 8
 
@@ -33,14 +33,27 @@ def leases_of(clerk: Clerk, backup: BackupReader, first_id: int) -> RestoredLeas
 
 
 def create_space(clerk: Clerk, backup: BackupReader, space: SpaceSummary) -> bool:
-    """Create a space with its saved options. Return False if it already exists."""
+    """Create a space with its saved options. Return False if it already exists.
+
+    A sharded space gets one region. It starts at a higher revision than the original space can have
+    reached, so that clients never see the revision go backwards.
+    """
     if not space.name:
         return False
-    if space.sharding:
-        return create_sharded_space(clerk, backup, space)
-    return clerk.call(
-        op.create_space(space.name, history=space.history, value_bytes_max=space.value_bytes_max)
+    create = partial(
+        op.create_space, space.name, history=space.history, value_bytes_max=space.value_bytes_max
     )
+    if space.sharding is None:
+        return clerk.call(create())
+    request = create(
+        sharded=True,
+        shard_separator=space.sharding.separator,
+        replicas=space.sharding.replicas,
+        splittable=space.sharding.splittable,
+    )
+    command: Any = request.command
+    revision = LONG_CLOCK.fresh_revision(space.sharding.revision, backup.header.created_at_us)
+    return clerk.call(request._replace(command=command._replace(revision=revision)))
 
 
 def write_keys(
