@@ -38,20 +38,11 @@ data_option = click.option(
 )
 
 
-class _Directory(click.Path):
-    def convert(
-        self,
-        value: str | os.PathLike[str],
-        param: click.Parameter | None,
-        ctx: click.Context | None,
-    ) -> str | bytes | os.PathLike[str]:
-        if value == "":  # usually an unset shell variable; pathlib would read it as "."
-            self.fail("the path is empty; use `.` for the current directory", param, ctx)
-        return super().convert(value, param, ctx)
-
-
-OUTPUT_DIRECTORY = _Directory(path_type=Path, file_okay=False, readable=False)
-"""The click type of a directory that a command writes to. It need not exist yet."""
+def refuse_empty_path(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:
+    """Refuse "", which pathlib would read as ".". Use this as a parameter's callback."""
+    if text == "":  # usually an unset shell variable
+        raise click.BadParameter("the path is empty; use `.` for the current directory")
+    return text
 
 
 @contextmanager

@@ -13,20 +13,18 @@ from ...backup.location import Location, is_bucket_url, open_location
 from ...config import ConfigError
 from ...messages.meta import BackupRecord
 from ..durations import UNITS
-from ..files import STANDARD_STREAM, seekable_input
+from ..files import STANDARD_STREAM, refuse_empty_path, seekable_input
 from ..output import format_table, warn
 from .backup_files import describe_omissions, verify_backup
 
 DIVERGED = "the backups are of several clusters or lineages, and none descends from all the others"
 
 
-def check_path_or_url(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:
+def check_path_or_url(ctx: click.Context, param: click.Parameter, text: str | None) -> str | None:
     """Refuse an unusable argument before a command does anything. Use this as its callback."""
-    if text == "":  # usually an unset shell variable; pathlib would read it as "."
-        raise click.BadParameter("the path is empty; use `.` for the current directory")
     if text is not None:
         is_bucket_url(text)
-    return text
+    return refuse_empty_path(ctx, param, text)
 
 
 def _parse_time(_ctx: click.Context, _param: click.Parameter, text: str | None) -> datetime | None:

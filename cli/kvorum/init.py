@@ -14,7 +14,7 @@ from ...config import Config, ConfigError, NodeAddress, bracketed
 from ...messages.codec import MEMBERS_MAX
 from ...messages.domains import fatal_domains
 from ..commands import Command
-from ..files import OUTPUT_DIRECTORY
+from ..files import refuse_empty_path
 from ..output import report, warn
 from .selection import require_etcd_extra
 
@@ -102,7 +102,8 @@ INSTALL = f"     sh {bundle.INSTALL_HOSTS}"
 @click.option(
     "-o",
     "--output",
-    type=OUTPUT_DIRECTORY,
+    type=click.Path(file_okay=False, readable=False),
+    callback=refuse_empty_path,
     metavar="DIR",
     help=f"The output directory. Default: ./{DIRECTORY}, or . if `kvorum init` created it.",
 )
@@ -114,7 +115,7 @@ def init(  # noqa: PLR0913 - one for each option
     nodes_per_host: int | None,
     backups: str | None,
     program: str | None,
-    output: Path | None,
+    output: str | None,
     *,
     update: bool,
     etcd: bool,
@@ -136,7 +137,7 @@ def init(  # noqa: PLR0913 - one for each option
         _check_backups(backups)
     if etcd:
         require_etcd_extra()
-    directory = output or (Path() if bundle.is_deployment(Path()) else DIRECTORY)
+    directory = Path(output or ("." if bundle.is_deployment(Path()) else DIRECTORY))
     previous = bundle.previous_options(directory)
     options = bundle.UnitOptions(program or previous.program, backups or previous.backups)
     if hosts is None:
