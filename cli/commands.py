@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from importlib import import_module
 from io import StringIO
 from itertools import pairwise, takewhile
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
@@ -20,6 +20,8 @@ from .global_options import global_options_end
 from .imports import importing
 from .interrupt import exit_on_interrupt
 from .output import JSON_FLAG, ExitCode, print_json, report
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 EXIT_CODES = {
     ExitCode.OK: "Success.",
@@ -143,6 +145,17 @@ class Group(click.Group):
             if matches := matches or [f"'{ctx.command_path} {other}'" for other in similar]:
                 ctx.fail(f"No such command '{name}'. Did you mean {' or '.join(matches)}?")
         return super().resolve_command(ctx, args)
+
+
+def combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    """Return one decorator with the effect of these, written in this order."""
+
+    def apply(command: F) -> F:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return apply
 
 
 def completion_command(program: str) -> click.Command:

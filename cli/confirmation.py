@@ -5,7 +5,7 @@ import sys
 
 from ..client import Clerk, KvorumError, NoSuchSpace
 from .commands import CommandError
-from .output import ExitCode
+from .output import ExitCode, format_count
 
 
 def confirm_whole_space(clerk: Clerk, space: bytes, verb: str) -> None:
@@ -24,7 +24,7 @@ def confirm_whole_space(clerk: Clerk, space: bytes, verb: str) -> None:
     if not count:
         return
     where = f"space {os.fsdecode(space)}" if space else "the default space"
-    loss = f"everything in {where} ({count:,} {'key' if count == 1 else 'keys'})"
+    loss = f"everything in {where} ({format_count(count, 'key')})"
     if not sys.stdin.isatty():
         raise CommandError(f"this would {verb} {loss}: add --yes to confirm", ExitCode.INVALID)
     print(f"{verb.capitalize()} {loss}? [y/N] ", end="", file=sys.stderr, flush=True)

@@ -80,6 +80,11 @@ def format_bytes(size: int) -> str:
     return f"{size / 1024**exponent:.1f} {' KMGT'[exponent]}iB" if exponent else f"{size} B"
 
 
+def format_count(number: int, noun: str) -> str:
+    """Return a text such as "1 key" or "1,000 keys"."""
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
+
+
 def format_table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     """Lay out a plain-text table. Integers get thousands separators and are right-aligned."""
     columns = []

@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterable
+from datetime import datetime
 from itertools import islice
 from json import JSONEncoder
 from typing import Any, NamedTuple
@@ -41,9 +42,9 @@ class Result(NamedTuple):
             warn(self.hint)
 
 
-def format_key_count(keys: int) -> str:
-    """Return "1 key", or a text such as "1,000 keys"."""
-    return "1 key" if keys == 1 else f"{keys:,} keys"
+def local_time(moment: datetime) -> str:
+    """Return a date and time in this machine's time zone."""
+    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def missing_key(key: bytes, fields: dict[str, Any]) -> Result:

@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from itertools import islice
 from typing import Any
 
@@ -12,9 +11,9 @@ from ...jobs import Queue
 from ...jobs.monitoring.discovery import Search
 from ...jobs.monitoring.queues import ListedJob, QueueReader
 from ..commands import Group
-from ..output import ExitCode, format_table, warn
+from ..output import ExitCode, format_count, format_table, warn
 from ..termination import if_interrupted
-from .output import Result, json_field, write_line
+from .output import Result, json_field, local_time, write_line
 from .session import BYTES, WRITE_EXIT_CODES, CliSession, pass_session
 
 MISSING_JOB = WRITE_EXIT_CODES | {ExitCode.NOT_FOUND: "One of the jobs was not found."}
@@ -115,9 +114,7 @@ def discard(session: CliSession, name: bytes, ids: tuple[str, ...], *, everythin
         raise click.UsageError("give either the IDs of dead letters or --all")
     jobs = _queue(session, name)
     if everything:
-        count = jobs.discard_all()
-        noun = "dead letter" if count == 1 else "dead letters"
-        session.finish(Result({"deleted": count}, f"deleted {count:,} {noun}\n".encode()))
+        session.finish(_deleted(jobs.discard_all(), "dead letter"))
     else:
         _for_each(session, ids, jobs.discard, "deleted", "is not a dead letter")
 
@@ -139,9 +136,11 @@ def cancel(session: CliSession, name: bytes, ids: tuple[str, ...]) -> None:
 @if_interrupted("some of the jobs may be left. Repeat the command for them")
 def purge(session: CliSession, name: bytes) -> None:
     """Delete all waiting jobs and dead letters. Running jobs continue."""
-    count = _queue(session, name).purge()
-    noun = "job" if count == 1 else "jobs"
-    session.finish(Result({"deleted": count}, f"deleted {count:,} {noun}\n".encode()))
+    session.finish(_deleted(_queue(session, name).purge(), "job"))
+
+
+def _deleted(count: int, noun: str) -> Result:
+    return Result({"deleted": count}, f"deleted {format_count(count, noun)}\n".encode())
 
 
 def _queue(session: CliSession, name: bytes) -> Queue[bytes]:
@@ -194,17 +193,13 @@ def _row(job: ListedJob) -> list[object]:
     return [
         _cell(job.id, 0),
         job.state,
-        _local(job.due_at),
+        local_time(job.due_at),
         job.failures,
         _cell(job.worker or absent, 0),
-        _local(job.claimed_at) if job.claimed_at else absent,
+        local_time(job.claimed_at) if job.claimed_at else absent,
         _cell(job.value),
         _cell(last_error_line),
     ]
-
-
-def _local(moment: datetime) -> str:
-    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _cell(data: bytes | str, width: int = CELL_CHARACTERS_MAX) -> str:

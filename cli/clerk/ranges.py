@@ -1,15 +1,14 @@
 """The arguments that select a range of keys, and the options for reading it."""
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import click
 
 from ...client import Clerk, Consistency, Item, Request, SortOrder, op
 from ...kv.clerk.op.values import encode_key, key_range
+from ..commands import F, combine
 from .session import BYTES
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 KeyRange = tuple[bytes, bytes]
 """The key range `[start, end)`. An empty `start` or `end` means no bound on that side."""
@@ -27,27 +26,18 @@ class AliasedChoice(click.Choice[str]):
         return super().convert(self._aliases.get(value.lower(), value), param, ctx)
 
 
-def _combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
-    def apply(command: F) -> F:
-        for decorator in reversed(decorators):
-            command = decorator(command)
-        return command
-
-    return apply
-
-
 def _revision_option(*names: str, description: str) -> Callable[[F], F]:
     return click.option(*names, type=click.IntRange(0), default=0, metavar="N", help=description)
 
 
-etcdctl_range = _combine(
+etcdctl_range = combine(
     click.argument("end", type=BYTES, required=False),
     click.option("--prefix", is_flag=True, help="Select all keys that start with KEY."),
     click.option("--from-key", is_flag=True, help="Select all keys from KEY onwards."),
 )
 """A decorator that adds END, --prefix and --from-key, which turn KEY into a key range."""
 
-prefix_or_bounds = _combine(
+prefix_or_bounds = combine(
     click.argument("prefix", type=BYTES, required=False),
     click.option("--start", type=BYTES, default="", metavar="KEY", help="Inclusive lower bound."),
     click.option("--end", type=BYTES, default="", metavar="KEY", help="Exclusive upper bound."),
@@ -62,7 +52,7 @@ consistency_option = click.option(
     help="The read consistency. Also accepts etcdctl's l and s.",
 )
 
-snapshot_options = _combine(
+snapshot_options = combine(
     _revision_option("revision", "--rev", "--revision", description="Read at this revision."),
     consistency_option,
     _revision_option(
@@ -84,7 +74,7 @@ snapshot_options = _combine(
 )
 """A decorator that adds the options for a read's revision, consistency and revision filters."""
 
-listing_options = _combine(
+listing_options = combine(
     click.option(
         "--limit",
         type=click.IntRange(0),

@@ -31,10 +31,10 @@ def repl(session: CliSession) -> None:
     """
     if session.is_nested:
         raise ValueError("repl cannot be used in a REPL or a transaction")
-    _load_all_commands()
+    commands = _load_all_commands()
     is_terminal = sys.stdin.isatty()
     if is_terminal:
-        _enable_completion(session.clerk)
+        _enable_completion(session.clerk, commands)
         write_line(GREETING)
     first_failure: int = ExitCode.OK
     while True:
@@ -56,12 +56,14 @@ def repl(session: CliSession) -> None:
         raise click.exceptions.Exit(first_failure)
 
 
-def _load_all_commands() -> None:
-    """Load now what the session may need, because the package may be upgraded during it."""
+def _load_all_commands() -> list[str]:
+    """Load the commands now, because the package may be upgraded later. Return their names."""
     root = click.get_current_context().find_root()
     assert isinstance(root.command, click.Group)
-    for name in root.command.list_commands(root):
+    names = root.command.list_commands(root)
+    for name in names:
         root.command.get_command(root, name)
+    return names
 
 
 def _run_line(session: CliSession, line: str) -> int:
@@ -80,13 +82,10 @@ def _run_line(session: CliSession, line: str) -> int:
     return ExitCode.OK
 
 
-def _enable_completion(clerk: Clerk) -> None:
-    root = click.get_current_context().find_root()
-    assert isinstance(root.command, click.Group)
+def _enable_completion(clerk: Clerk, commands: Sequence[str]) -> None:
     with suppress(ImportError):
         import readline  # noqa: PLC0415 - importing it changes the terminal's settings
 
-        commands = root.command.list_commands(root)
         readline.set_completer(_completer(clerk, commands, readline.get_begidx))
         readline.set_completer_delims(" ")
         is_libedit = "libedit" in (readline.__doc__ or "")

@@ -1,6 +1,5 @@
 """`clerk schedule`: inspect and trigger scheduled jobs."""
 
-from datetime import datetime
 from typing import Any
 
 import click
@@ -11,7 +10,7 @@ from ...jobs import Attempt, Scheduler
 from ...jobs.monitoring.schedules import ScheduleStatus, read_schedules
 from ..commands import Group
 from ..output import ExitCode, format_table
-from .output import Result, write_line
+from .output import Result, local_time, write_line
 from .session import WRITE_EXIT_CODES, CliSession, pass_session
 
 MISSING_JOB = {ExitCode.NOT_FOUND: "No process has registered the job."}
@@ -105,22 +104,20 @@ def _job_fields(status: ScheduleStatus) -> dict[str, Any]:
 def _job_row(status: ScheduleStatus) -> list[str]:
     job = status.job
     last = job.last
-    cells = [_local(last.started_at), last.outcome, last.holder] if last else ["never", "-", "-"]
-    cells.append(_local(status.last_success_at) if status.last_success_at else "never")
+    cells = (
+        [local_time(last.started_at), last.outcome, last.holder] if last else ["never", "-", "-"]
+    )
+    cells.append(local_time(status.last_success_at) if status.last_success_at else "never")
     note = " (overdue)" if status.is_overdue else ""
-    return list(map(_printable, [job.name, job.schedule, *cells, _local(job.next_at) + note]))
+    return list(map(_printable, [job.name, job.schedule, *cells, local_time(job.next_at) + note]))
 
 
 def _attempt_row(attempt: Attempt) -> list[object]:
-    scheduled = _local(attempt.scheduled_at) + (" (manual)" if attempt.is_manual else "")
+    scheduled = local_time(attempt.scheduled_at) + (" (manual)" if attempt.is_manual else "")
     end = None if attempt.outcome == "lost" else attempt.finished_at
     duration = f"{(end - attempt.started_at).total_seconds():.1f} s" if end else "-"
     texts = map(_printable, (attempt.outcome, attempt.holder, attempt.error))
     return [scheduled, attempt.attempt, attempt.coalesced, duration, *texts]
-
-
-def _local(moment: datetime) -> str:
-    return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _printable(text: str) -> str:

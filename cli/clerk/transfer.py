@@ -24,9 +24,9 @@ from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
 from ...platforms.signals import raise_terminated
 from ..commands import Command
 from ..files import FILE, STANDARD_STREAM, atomic_output, is_standard_output
-from ..output import ExitCode, print_json, wait_reporter, warn
+from ..output import ExitCode, format_count, print_json, wait_reporter, warn
 from ..termination import if_interrupted, on_termination
-from .output import encode_json, format_key_count, json_field
+from .output import encode_json, json_field
 from .ranges import Query, prefix_or_bounds, snapshot_options
 from .session import WRITE_EXIT_CODES, CliSession, is_sharded, pass_session
 
@@ -139,7 +139,7 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
                     if size and chunk.end_offset:
                         bar.set_total(keys * size // chunk.end_offset)  # an estimate
         except BaseException:
-            done = format_key_count(keys)
+            done = format_count(keys, "key")
             warn(f"stopped after at least {done}; it is safe to run the import again")
             raise
     _summarize(session, "imported", keys - sum(skipped.values()), started, skipped)
@@ -214,7 +214,7 @@ def _summarize(
     if session.as_json:
         print_json({"keys": keys, **skipped, "seconds": round(elapsed, 3)}, stderr=stderr)
     else:
-        message = f"{action} {format_key_count(keys)} in {elapsed:,.1f} s"
+        message = f"{action} {format_count(keys, 'key')} in {elapsed:,.1f} s"
         if any(skipped.values()):
             counts = " and ".join(f"{count:,} {kind}" for kind, count in skipped.items() if count)
             message += f"; skipped {counts}"

@@ -18,7 +18,7 @@ from ...config import ConfigError
 from ...kv.clerk.op.values import key_range
 from ...messages.access import ADMIN, Permission
 from ...platforms.files import sync, sync_directory
-from ..commands import Group, as_invalid_input
+from ..commands import Group, as_invalid_input, combine
 from ..files import FILE, STANDARD_STREAM
 from ..options import ConnectionOptions, connection_options, read_new_password
 from ..output import format_table, report
@@ -40,16 +40,13 @@ def with_admin(command: Callable[..., None]) -> Callable[..., None]:
     return wrapper
 
 
-def permission_arguments(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the arguments that identify a permission."""
-    for decorator in (
-        click.option("--space", help="Limit it to one space; '' is the default space."),
-        click.option("--prefix", help="Limit it to keys with this prefix."),
-        click.argument("access", type=click.Choice(list(ACCESS_BITS))),
-        click.argument("name", metavar="ROLE"),
-    ):
-        command = decorator(command)
-    return command
+permission_arguments = combine(
+    click.argument("name", metavar="ROLE"),
+    click.argument("access", type=click.Choice(list(ACCESS_BITS))),
+    click.option("--prefix", help="Limit it to keys with this prefix."),
+    click.option("--space", help="Limit it to one space; '' is the default space."),
+)
+"""A decorator that adds the arguments that identify a permission."""
 
 
 @click.group(cls=Group)
