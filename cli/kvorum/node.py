@@ -72,10 +72,8 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     # This precedes the gateways, which would forward requests to the original of a copy.
     addressing = _check_address(cluster, name, notifier, is_unattended=not supervisor_pid)
     connect_locally(config, address)
-    log, partitioned = (
-        EventLog(name, config.logging.level, config.logging.format),
-        threading.Event(),
-    )
+    log = EventLog(name, config.logging.level, config.logging.format)
+    partitioned = threading.Event()
     gateways = []
     if config.web_port(address):
         supervisor = partial(send_request, cluster.data) if supervisor_pid else None

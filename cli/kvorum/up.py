@@ -91,10 +91,10 @@ def up(
             detach.result_writer(result_fd)("")
             return
     cluster = _prepare(selector, has_lock=embedded)
+    printer = EventPrinter(cluster.config.logging.format)
     if result_fd:
         notify = detach.result_writer(result_fd)
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
-        printer = EventPrinter(cluster.config.logging.format)
         raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=embedded))
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
@@ -113,7 +113,6 @@ def up(
         with LiveScreen("\n".join(lines), f"Stopped. {location}") as live:
             raise click.exceptions.Exit(supervise(cluster, live))
     else:
-        printer = EventPrinter(cluster.config.logging.format)
         if addresses.page:
             printer.on_event(f"web page: {addresses.page}")
         raise click.exceptions.Exit(supervise(cluster, printer))
