@@ -1,17 +1,17 @@
-"""Runs gateways, such as the web UI, on background threads in a node's process.
+"""Runs the web gateway on a background thread in a node's process.
 
-A gateway is imported when the node starts, because the package may be upgraded while the node runs.
-It starts serving when its first client connects. A failure in a gateway never stops the node.
+It is imported when the node starts, because the package may be upgraded while the node runs.
+It starts serving when its first client connects. Its failure never stops the node.
 """
 
 import select
 import socket
 import threading
 import traceback
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from importlib import import_module
-from typing import Any, NamedTuple
+from typing import Any
 
 from ...host.logging import EventLog
 from ...net.sockets import PortUnavailable, listen
@@ -25,51 +25,37 @@ STOP_S = 1.0
 Serve = Callable[[socket.socket, socket.socket, Any], None]
 
 
-class Gateway(NamedTuple):
-    """The address and settings of an optional service of a node, such as the web UI.
+def start_web_gateway(
+    stack: ExitStack, module: str, address: tuple[str, int], settings: object, log: EventLog
+) -> None:
+    """Run the gateway until `stack` is closed.
 
-    `module` names the module that implements the service. Its function
-    `serve(listener, stopping, settings)` must run until the socket `stopping` becomes readable.
+    `module` must have a function `serve(listener, stopping, settings)`, which runs until the socket
+    `stopping` becomes readable.
     """
-
-    name: str
-    host: str
-    port: int
-    module: str
-    settings: Any
-
-
-@contextmanager
-def run_sidecars(gateways: Iterable[Gateway], log: EventLog) -> Iterator[None]:
-    """Run a node's extra services, such as the web page, during the `with` block."""
-    stopping, stop = socket.socketpair()
-    threads = []
-    for gateway in gateways:
-        try:
-            serve: Serve = import_module(gateway.module).serve
-        except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
-            _log_failure(gateway, log)
-            continue
-        listener = None
-        try:
-            listener = listen(gateway.host, gateway.port)
-        except PortUnavailable as error:
-            log.event("gateway_unavailable", "warning", gateway=gateway.name, reason=error)
-        arguments = (gateway, serve, listener, stopping, log)
-        threads.append(threading.Thread(target=_run, args=arguments, daemon=True))
-        threads[-1].start()
     try:
-        yield
-    finally:
-        stop.close()
-        for thread in threads:
-            thread.join(STOP_S)
-        stopping.close()
+        serve: Serve = import_module(module).serve
+    except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
+        _log_failure(log)
+        return
+    listener = None
+    try:
+        listener = listen(*address)
+    except PortUnavailable as error:
+        log.event("gateway_unavailable", "warning", gateway="web", reason=error)
+    stopping, stop = socket.socketpair()
+    arguments = (serve, settings, address, listener, stopping, log)
+    thread = threading.Thread(target=_run, args=arguments, daemon=True)
+    thread.start()
+    stack.callback(stopping.close)
+    stack.callback(thread.join, STOP_S)
+    stack.callback(stop.close)
 
 
 def _run(
-    gateway: Gateway,
     serve: Serve,
+    settings: object,
+    address: tuple[str, int],
     listener: socket.socket | None,
     stopping: socket.socket,
     log: EventLog,
@@ -78,16 +64,16 @@ def _run(
         if select.select([stopping], [], [], RETRY_S)[0]:
             return
         with suppress(PortUnavailable):
-            listener = listen(gateway.host, gateway.port)
+            listener = listen(*address)
     with listener:
         readable, _, _ = select.select([listener, stopping], [], [])
         if stopping in readable:
             return
         try:
-            serve(listener, stopping, gateway.settings)
+            serve(listener, stopping, settings)
         except Exception:  # noqa: BLE001 - a gateway's failure must not stop the node
-            _log_failure(gateway, log)
+            _log_failure(log)
 
 
-def _log_failure(gateway: Gateway, log: EventLog) -> None:
-    log.event("gateway_failed", "error", gateway=gateway.name, trace=traceback.format_exc())
+def _log_failure(log: EventLog) -> None:
+    log.event("gateway_failed", "error", gateway="web", trace=traceback.format_exc())

@@ -9,7 +9,7 @@ from functools import partial
 
 import click
 
-from ...actors.node.sidecars import Gateway, run_sidecars
+from ...actors.node.sidecars import start_web_gateway
 from ...cluster.control import send_request
 from ...cluster.files.data_directory import is_detached
 from ...cluster.handle import ClusterHandle, Selector
@@ -74,12 +74,6 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
     connect_locally(config, address)
     log = EventLog(name, config.logging.level, config.logging.format)
     partitioned = threading.Event()
-    gateways = []
-    if config.web_port(address):
-        supervisor = partial(send_request, cluster.data) if supervisor_pid else None
-        settings = PageSettings(config, address, supervisor)
-        bind = config.listen_address(address, "web")
-        gateways.append(Gateway("web", *bind, "kvorum.gateways.web.server", settings))
     if supervisor_pid:
         listen_to_parent(partitioned, log)
     else:
@@ -88,7 +82,11 @@ def run(selector: Selector, name: str, supervisor_pid: int | None) -> None:
         with importing():
             from ...actors.node.wiring import run as run_node  # noqa: PLC0415 - loads the whole server
 
-            stack.enter_context(run_sidecars(gateways, log))  # loads the gateways
+            if config.web_port(address):
+                supervisor = partial(send_request, cluster.data) if supervisor_pid else None
+                settings = PageSettings(config, address, supervisor)
+                bind = config.listen_address(address, "web")
+                start_web_gateway(stack, "kvorum.gateways.web.server", bind, settings, log)
         gateway_counters = None
         if config.etcd_port(address):
             command = [*cluster.selector.command("etcd", "sidecar", name), "--"]

@@ -2,11 +2,12 @@
 
 import socket
 import sys
+from contextlib import ExitStack
 from types import ModuleType
 
 import pytest
 
-from kvorum.actors.node.sidecars import Gateway, run_sidecars
+from kvorum.actors.node.sidecars import start_web_gateway
 from kvorum.host.logging import EventLog
 from tests.support.waiting import until
 
@@ -33,7 +34,8 @@ def port() -> int:
 
 def test_a_gateway_that_cannot_be_imported_is_logged_at_the_start(port, capsys):
     log = EventLog("node1", "info", "human")
-    with run_sidecars([Gateway("web", HOST, port, "no_such_gateway", None)], log):
+    with ExitStack() as stack:
+        start_web_gateway(stack, "no_such_gateway", (HOST, port), None, log)
         assert "No module named" in capsys.readouterr().err
 
 
@@ -42,7 +44,8 @@ def test_a_gateway_is_imported_at_the_start_and_its_failure_is_logged(port, monk
     module.serve = greet_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)
     log = EventLog("node1", "info", "human")
-    with run_sidecars([Gateway("web", HOST, port, "a_gateway", b"hello")], log):
+    with ExitStack() as stack:
+        start_web_gateway(stack, "a_gateway", (HOST, port), b"hello", log)
         monkeypatch.delitem(sys.modules, "a_gateway")
         with socket.create_connection((HOST, port)) as client:
             assert client.recv(9) == b"hello"
@@ -56,9 +59,9 @@ def test_a_port_in_use_is_logged_and_retried(port, monkeypatch, capsys):
     module.serve = greet_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)
     other = socket.create_server((HOST, port))
-    with run_sidecars(
-        [Gateway("web", HOST, port, "a_gateway", b"hello")], EventLog("a", "info", "human")
-    ):
+    log = EventLog("node1", "info", "human")
+    with ExitStack() as stack:
+        start_web_gateway(stack, "a_gateway", (HOST, port), b"hello", log)
         assert f"cannot listen at {HOST}:{port}" in capsys.readouterr().err
         other.close()
         assert until(lambda: read_greeting(port), what="the gateway serves") == b"hello"
