@@ -1,7 +1,7 @@
 """Explains why a client's request failed, from the state of its connections."""
 
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from ...config import NO_ADDRESS
 from ...kv.clerk.admin import NodeRequest
@@ -60,27 +60,20 @@ class ConnectionState(Protocol):
     def incompatibility(self) -> str: ...
 
 
-class Diagnosis:
+class Diagnosis(NamedTuple):
     """Finds the details for an error message. It changes nothing, and sends nothing.
 
-    Args:
+    Attributes:
         core: The client's core.
         encryption: The client's keys and Unix sockets.
         connections: The client's connections, by endpoint.
         faults: Why connecting has failed, for the endpoints at which a probe has found out.
     """
 
-    def __init__(
-        self,
-        core: ClerkCore,
-        encryption: Encryption,
-        connections: Mapping[str, ConnectionState],
-        faults: Mapping[str, ErrorCode],
-    ) -> None:
-        self._core = core
-        self._encryption = encryption
-        self._connections = connections
-        self._faults = faults
+    core: ClerkCore
+    encryption: Encryption
+    connections: Mapping[str, ConnectionState]
+    faults: Mapping[str, ErrorCode]
 
     def explain(
         self, outcome: Failed | Unknown, request: Request[Any] | NodeRequest[Any]
@@ -106,25 +99,25 @@ class Diagnosis:
         elif isinstance(request, NodeRequest):
             details = f"tried {request.endpoint}"
         elif outcome.code is ErrorCode.CROSS_SHARD:
-            crossing = show_crossing(ranges_of(request.command), self._core.shards.sharding_of)
+            crossing = show_crossing(ranges_of(request.command), self.core.shards.sharding_of)
             details = f"{crossing}; {cross_shard_advice(request.command)}"
         elif outcome.code in _LISTS_ADDRESSES:
             details = f"tried {', '.join(self._tried())}"
-            if outcome.code is ErrorCode.UNAUTHENTICATED and self._core.is_operator:
+            if outcome.code is ErrorCode.UNAUTHENTICATED and self.core.is_operator:
                 details += _OUTDATED_KEY
         return outcome, details
 
     def _incompatibility(self, endpoint: str) -> str:
-        connection = self._connections.get(endpoint)
+        connection = self.connections.get(endpoint)
         return connection.incompatibility() if connection else ""
 
     def _tried(self) -> list[str]:
-        endpoints = self._core.endpoints
-        tried = [each for each in endpoints if each in self._connections or self._lacks_key(each)]
+        endpoints = self.core.endpoints
+        tried = [each for each in endpoints if each in self.connections or self._lacks_key(each)]
         return tried or list(endpoints)
 
     def _lacks_key(self, endpoint: str) -> bool:
-        return not self._encryption.trusted and self._encryption.covers(endpoint)
+        return not self.encryption.trusted and self.encryption.covers(endpoint)
 
     def _explain_timeout(
         self, endpoints: list[str], *, needs_leader: bool
@@ -137,8 +130,8 @@ class Diagnosis:
         now = monotonic()
         codes, states = [], []
         for endpoint in endpoints:
-            connection = self._connections.get(endpoint)
-            local = self._encryption.socket_of(endpoint)
+            connection = self.connections.get(endpoint)
+            local = self.encryption.socket_of(endpoint)
             if self._lacks_key(endpoint):
                 code = ErrorCode.UNREACHABLE
                 state = "skipped: it requires public_key"
@@ -146,12 +139,12 @@ class Diagnosis:
                 code = ErrorCode.UNREACHABLE
                 state = "not running" if local else NO_DIRECTORY
             elif not (connection and connection.is_up):
-                code = self._faults.get(endpoint, ErrorCode.UNREACHABLE)
+                code = self.faults.get(endpoint, ErrorCode.UNREACHABLE)
                 state = _STATES.get(code, "handshake failed")
             elif incompatibility := connection.incompatibility():
                 code = ErrorCode.BAD_VERSION
                 state = incompatibility.removeprefix(f"{endpoint} ")
-            elif needs_leader and endpoint in self._core.lineage.outdated:
+            elif needs_leader and endpoint in self.core.lineage.outdated:
                 code = ErrorCode.UNAVAILABLE
                 state = "skipped: it runs on an outdated copy"
             elif needs_leader and now - connection.received_at < RECENT_S:

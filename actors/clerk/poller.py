@@ -4,6 +4,7 @@ import math
 import select
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping
+from contextlib import closing
 from functools import partial
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -394,14 +395,11 @@ def poll_once(
     Nodes that do not respond within the timeout are omitted, as are incompatible ones.
     """
     interval_s = timeout_s / 4
-    poller = StatusPoller(endpoints, interval_s, encryption)
-    deadline = monotonic() + timeout_s
-    try:
+    with closing(StatusPoller(endpoints, interval_s, encryption)) as poller:
+        deadline = monotonic() + timeout_s
         while len(poller.reports()) < len(endpoints) and monotonic() < deadline:
             poller.turn(wait_s=interval_s)
         return poller.reports()
-    finally:
-        poller.close()
 
 
 def latest_members(reports: Iterable[NodeReport]) -> tuple[int, tuple[ListedMember, ...]]:

@@ -93,7 +93,7 @@ class NodeProcess:
         log: The node's event log.
         partitioned: While this is set, all traffic to and from other nodes is dropped.
         notifier: Notifies systemd when the node's ports are open, and when the node stops.
-        gateway_counters: Returns the health of the node's etcd gateway, if it has one.
+        gateway_counters: Returns the health of the node's etcd gateway, on any thread.
         addressing: What the node records as its last address.
 
     Attributes:
@@ -129,14 +129,10 @@ class NodeProcess:
         self.partitioned = partitioned
         self.repairs = 0
         self._notifier = notifier
-        self._gateway_counters = gateway_counters
+        self.gateway_counters: Callable[[], CounterList] = gateway_counters or tuple
         self._is_ready = False
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._is_stopping = False
-
-    def gateway_counters(self) -> CounterList:
-        """Return the health of the node's etcd gateway. It is thread-safe."""
-        return self._gateway_counters() if self._gateway_counters else ()
 
     def finish(self) -> None:
         """Stop the running actor threads, so that the node moves on to its next startup phase.

@@ -7,7 +7,7 @@ reports what it is waiting for.
 """
 
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import closing
 from functools import partial
 
@@ -71,7 +71,8 @@ def _replace_state(process: NodeProcess, member: MemberFile, damage: Damaged) ->
             download = StateDownload(
                 server, peers, index_min, open_stager, time.monotonic, process.log.event
             )
-            code = _run(process, partial(StateRepairActor, process, member, download))
+            actor = partial(StateRepairActor, process, member, download)
+            code = process.run_actors([("repair", actor)])
             if code != FINISHED:
                 return code
     switch_state(member)
@@ -82,16 +83,12 @@ def _replace_state(process: NodeProcess, member: MemberFile, damage: Damaged) ->
 def _rejoin(process: NodeProcess, member: MemberFile, damage: Damaged) -> int:
     if len(process.config.nodes) == 1 or member.state.stage is MemberStage.WAITING:
         raise _beyond_repair(process, damage)
-    code = _run(process, partial(LogRepairActor, process))
+    code = process.run_actors([("repair", partial(LogRepairActor, process))])
     if code == FINISHED:
         destination = process.path.with_name(process.path.name + DAMAGED)
         set_aside(process.path, destination, member.identity, member.state, create_member_key)
         process.on_repaired(LOG, moved_to=destination)
     return code
-
-
-def _run(process: NodeProcess, actor: Callable[[], Actor]) -> int:
-    return process.run_actors([("repair", actor)])
 
 
 def _beyond_repair(process: NodeProcess, damage: Damaged) -> StorageUnusable:
