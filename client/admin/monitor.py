@@ -1,7 +1,7 @@
 """The status of a whole cluster, and the monitor that discovers its nodes and polls them."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, Self
 
@@ -507,31 +507,19 @@ def identify(
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
     """
-    unique = {each: each for each in endpoints}
-    with closing(StatusPoller(unique, POLL_INTERVAL_S, encryption, timeout_s=timeout_s)) as poller:
+    unique = dict.fromkeys(endpoints)
+    for endpoint in unique:
+        encryption.check(endpoint)
+    addresses = tuple(_client_address(each, -index, each) for index, each in enumerate(unique))
+    with ClusterMonitor("", addresses, None, encryption, timeout_s=timeout_s) as monitor:
         started = monotonic()
         while True:
-            poller.turn(POLL_INTERVAL_S)
-            reports = poller.reports()
-            versions = poller.incompatibilities()
-            missing = unique.keys() - reports.keys() - versions.keys()
-            has_enough = reports and monotonic() - started >= others_s
-            if has_enough or all(map(poller.is_overdue, missing)):
-                break
-        silent = set(filter(poller.is_reachable, missing))
-        failing = set(filter(poller.has_internal_error, unique))
-    nodes = []
-    for index, endpoint in enumerate(unique):
-        report = reports.get(endpoint)
-        if report:
-            address = _client_address(report.status.name, report.status.node, endpoint)
-        else:
-            address = _client_address(endpoint, -index, endpoint)
-        node = NodeStatus(address, report, incompatibility=versions.get(endpoint, ""))
-        node.is_silent = endpoint in silent
-        node.has_internal_error = endpoint in failing
-        nodes.append(node)
-    return nodes
+            monitor.poller.turn(POLL_INTERVAL_S)  # `poll` would add the members that they list
+            nodes = monitor.status().nodes
+            missing = [node.endpoint for node in nodes if not (node.report or node.incompatibility)]
+            has_enough = any(node.report for node in nodes) and monotonic() - started >= others_s
+            if has_enough or all(map(monitor.poller.is_overdue, missing)):
+                return list(nodes)
 
 
 def monitor_of(
