@@ -13,6 +13,7 @@ imports a module would wait for that import forever.
 """
 
 from ..actors.clerk.connections import Target
+from ..actors.clerk.poller import NodeReport, StatusPoller, poll_once
 from ..kv.clerk import op
 from ..kv.clerk.op import Consistency, Item, Page, Request, SpaceInfo, TxnResult, WithRevision
 from ..kv.clerk.op.admin import set_outage
@@ -32,7 +33,7 @@ from .admin._sync.admin import Admin
 from .admin.admin import AsyncAdmin
 from .admin.auth import Access, UserInfo
 from .admin.region_info import PeerInfo, RegionInfo
-from .admin.status import NodeReport, StatusPoller, leadership, poll_once
+from .admin.status import leadership
 from .clerk import AsyncClerk, AsyncPipeline
 from .errors import (
     BatchFailed,

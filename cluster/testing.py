@@ -12,9 +12,10 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
+from ..actors.clerk.poller import poll_once
 from ..client import Target
 from ..client._sync.clerk import Clerk
-from ..client.admin.status import leadership, poll_once
+from ..client.admin.status import leadership
 from ..client.clerk import AsyncClerk
 from ..client.errors import KvorumError, PermissionDenied
 from ..client.target import TIMEOUT_S

@@ -71,7 +71,7 @@ class Regions(NamedTuple):
 
     def read(self) -> RegionMap:
         """Return the current regions, or raise `OperationError` if they cannot be read."""
-        self.status.discard_responses()
+        self.status.poller.discard_responses()
         members = self.status.read()
         if not members.listed:
             raise OperationError(members.silence)

@@ -7,7 +7,7 @@ from rich import box
 from rich.table import Table
 from rich.text import Text
 
-from ...client.admin.status import NodeReport
+from ...actors.clerk.poller import NodeReport
 
 POINT_S = 1.0
 """The interval between two points of a sparkline."""

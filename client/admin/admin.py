@@ -1,10 +1,9 @@
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
-from collections.abc import Awaitable, Iterable
-from typing import TypeVar
+from collections.abc import Iterable
 
 from ...actors.clerk.aio import AsyncTransport
-from ...kv.clerk.op import Consistency, Request, Text
+from ...kv.clerk.op import Consistency, Text
 from ...kv.clerk.op.admin import (
     compact,
     list_alarms,
@@ -26,8 +25,6 @@ from .nodes import STATUS_TIMEOUT_S, Node
 from .region_admin import REGION_TIMEOUT_S
 from .region_info import RegionInfo
 from .status import leadership
-
-T = TypeVar("T")
 
 
 class AsyncAdmin(Linked[AsyncTransport]):
@@ -150,7 +147,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         request = set_member(
             node, name, client, peer, learner=learner, new=new, force=force, timeout=timeout
         )
-        await self._call(request)
+        await self._transport.call(request)
 
     async def remove_member(
         self, node: int, *, force: bool = False, timeout: Duration | None = None
@@ -164,7 +161,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
                 the last voter.
             TooLarge: The ID is not between 1 and 65,535, or too many nodes have been removed.
         """
-        await self._call(remove_member(node, force=force, timeout=timeout))
+        await self._transport.call(remove_member(node, force=force, timeout=timeout))
 
     async def transfer_leadership(self, node: int = 0, *, timeout: Duration | None = None) -> None:
         """Ask the leader to transfer leadership to the node with this ID.
@@ -172,7 +169,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         With the default ID of 0, the most up-to-date voter is chosen. The call returns once the
         request is committed, before the transfer completes.
         """
-        await self._call(transfer_leadership(node, timeout=timeout))
+        await self._transport.call(transfer_leadership(node, timeout=timeout))
 
     # Regions of sharded spaces
 
@@ -324,7 +321,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
             FutureRevision: The store has not reached the revision.
         """
         try:
-            await self._call(bind(compact(revision, timeout=timeout), self._space, BYTES))
+            await self._transport.call(bind(compact(revision, timeout=timeout), self._space, BYTES))
         except CrossShard:
             raise InvalidRequest(
                 "a sharded space can be compacted only if it has splittable=False, because each"
@@ -334,7 +331,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
 
     async def alarms(self, *, timeout: Duration | None = None) -> list[Alarm]:
         """List the active alarms."""
-        return await self._call(list_alarms(timeout=timeout))
+        return await self._transport.call(list_alarms(timeout=timeout))
 
     async def set_alarm(
         self, kind: int, member: int = 0, *, active: bool, timeout: Duration | None = None
@@ -352,7 +349,7 @@ class AsyncAdmin(Linked[AsyncTransport]):
         Raises:
             TooLarge: 1,024 other alarms are already active.
         """
-        return await self._call(set_alarm(kind, member, active=active, timeout=timeout))
+        return await self._transport.call(set_alarm(kind, member, active=active, timeout=timeout))
 
     # Authentication
 
@@ -505,6 +502,3 @@ class AsyncAdmin(Linked[AsyncTransport]):
         """
         permission = auth.make_permission(access, prefix, start, end, space)
         await perform(self, auth.revoke_permission(role, permission))
-
-    def _call(self, request: Request[T]) -> Awaitable[T]:
-        return self._transport.call(request)

@@ -62,11 +62,6 @@ class UserInfo(NamedTuple):
     fingerprints: list[str]
 
 
-def new_salt() -> str:
-    """Return a random salt for a user's password, as hex digits."""
-    return secrets.token_hex(records.SALT_DIGITS // 2)
-
-
 def new_secret() -> bytes:
     """Return a random login key."""
     return secrets.token_bytes(SECRET_BYTES)
@@ -122,7 +117,7 @@ def add_user(
 ) -> ClientSteps[bytes]:
     roles = tuple(roles)
     yield from _check_roles(roles)
-    salt = new_salt()
+    salt = secrets.token_hex(records.SALT_DIGITS // 2)
     secret = records.password_secret(password, salt) if password else new_secret()
     user = User(
         salt, (records.digest_of(secret),), tuple(role.encode() for role in roles), etcd_hash

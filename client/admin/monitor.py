@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, Self
 
+from ...actors.clerk.poller import NodeReport, StatusPoller, latest_members
 from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.access import Credentials
@@ -23,15 +24,7 @@ from ...net.curve import Encryption
 from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
 from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, node_problems
-from .status import (
-    Leadership,
-    NodeReport,
-    StatusPoller,
-    draining_nodes,
-    is_from,
-    latest_members,
-    leadership,
-)
+from .status import Leadership, draining_nodes, is_from, leadership
 
 POLL_INTERVAL_S = 0.1
 
@@ -405,13 +398,9 @@ class ClusterMonitor:
             if may_extend and len(self._nodes) > polled:
                 deadline = monotonic() + timeout_s
                 may_extend = False
-                self.discard_responses()  # so that all of them are from the same moment
+                self.poller.discard_responses()  # so that all of them are from the same moment
             status = self.poll(processes=processes)
         return status
-
-    def discard_responses(self) -> None:
-        """Forget the nodes' cached statuses, which may be outdated after a change."""
-        self.poller.discard_responses()
 
     def can_connect(self, node: NodeAddress) -> bool:
         """Return whether the public key is known, or is not needed for this node."""

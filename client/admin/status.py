@@ -3,21 +3,8 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ...actors.clerk.poller import NodeReport, StatusPoller, latest_members, poll_once
 from ...config import NodeAddress
 from ...messages.client import Status
-
-__all__ = [
-    "Leadership",
-    "NodeReport",
-    "StatusPoller",
-    "draining_nodes",
-    "is_from",
-    "latest_members",
-    "leadership",
-    "poll_once",
-    "status_fields",
-]
 
 
 class Leadership(NamedTuple):

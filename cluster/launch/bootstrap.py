@@ -9,8 +9,9 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
 
+from ...actors.clerk.poller import StatusPoller
 from ...actors.node.bootstrap import AWAITING_BOOTSTRAP, CLUSTER_EXISTS, NOT_A_MEMBER, join_names
-from ...client.admin.status import StatusPoller, is_from, leadership
+from ...client.admin.status import is_from, leadership
 from ...config import Config, ConfigError
 from ...messages.client import Status
 from ...messages.hello import MemberStage

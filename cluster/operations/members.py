@@ -248,7 +248,7 @@ class MemberChanges:
         if not has_supervisor(cluster.data):
             return ChangeResult(f"start {name} to resync it{note}", node, done=False)
         apply_action(cluster, "start", name)
-        self._monitor.discard_responses()
+        self._monitor.poller.discard_responses()
         result = self._make_learner(node) if kind == "learner" else self._make_voter(node)
         if was_interrupted:  # it may have rejoined just before its outage was reserved
             self._release(node)

@@ -5,10 +5,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from ...actors.clerk.poller import NodeReport
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, identify
 from ...client.admin.problems import GATEWAY_STARTING, gateway_problem
 from ...client.admin.progress import ProgressWait
-from ...client.admin.status import NodeReport
 from ...client.target import TIMEOUT_S
 from ...config import ConfigError, NodeAddress
 from ...host.members_file import write_members_file

@@ -8,8 +8,8 @@ import pytest
 import zmq
 
 from kvorum import Clerk
+from kvorum.actors.clerk.poller import StatusPoller
 from kvorum.client import Target
-from kvorum.client.admin.status import StatusPoller
 from kvorum.config import ConfigError
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.login import Forwarding

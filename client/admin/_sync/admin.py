@@ -2,10 +2,9 @@
 """Cluster administration: node status, membership, maintenance, users and roles."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from ....actors.clerk.threaded import Transport
-from ....kv.clerk.op import Consistency, Request, Text
+from ....kv.clerk.op import Consistency, Text
 from ....kv.clerk.op.admin import (
     compact,
     list_alarms,
@@ -27,8 +26,6 @@ from ..nodes import STATUS_TIMEOUT_S, Node
 from ..region_admin import REGION_TIMEOUT_S
 from ..region_info import RegionInfo
 from ..status import leadership
-
-T = TypeVar("T")
 
 
 class Admin(Linked[Transport]):
@@ -151,7 +148,7 @@ class Admin(Linked[Transport]):
         request = set_member(
             node, name, client, peer, learner=learner, new=new, force=force, timeout=timeout
         )
-        self._call(request)
+        self._transport.call(request)
 
     def remove_member(
         self, node: int, *, force: bool = False, timeout: Duration | None = None
@@ -165,7 +162,7 @@ class Admin(Linked[Transport]):
                 the last voter.
             TooLarge: The ID is not between 1 and 65,535, or too many nodes have been removed.
         """
-        self._call(remove_member(node, force=force, timeout=timeout))
+        self._transport.call(remove_member(node, force=force, timeout=timeout))
 
     def transfer_leadership(self, node: int = 0, *, timeout: Duration | None = None) -> None:
         """Ask the leader to transfer leadership to the node with this ID.
@@ -173,7 +170,7 @@ class Admin(Linked[Transport]):
         With the default ID of 0, the most up-to-date voter is chosen. The call returns once the
         request is committed, before the transfer completes.
         """
-        self._call(transfer_leadership(node, timeout=timeout))
+        self._transport.call(transfer_leadership(node, timeout=timeout))
 
     # Regions of sharded spaces
 
@@ -325,7 +322,7 @@ class Admin(Linked[Transport]):
             FutureRevision: The store has not reached the revision.
         """
         try:
-            self._call(bind(compact(revision, timeout=timeout), self._space, BYTES))
+            self._transport.call(bind(compact(revision, timeout=timeout), self._space, BYTES))
         except CrossShard:
             raise InvalidRequest(
                 "a sharded space can be compacted only if it has splittable=False, because each"
@@ -335,7 +332,7 @@ class Admin(Linked[Transport]):
 
     def alarms(self, *, timeout: Duration | None = None) -> list[Alarm]:
         """List the active alarms."""
-        return self._call(list_alarms(timeout=timeout))
+        return self._transport.call(list_alarms(timeout=timeout))
 
     def set_alarm(
         self, kind: int, member: int = 0, *, active: bool, timeout: Duration | None = None
@@ -353,7 +350,7 @@ class Admin(Linked[Transport]):
         Raises:
             TooLarge: 1,024 other alarms are already active.
         """
-        return self._call(set_alarm(kind, member, active=active, timeout=timeout))
+        return self._transport.call(set_alarm(kind, member, active=active, timeout=timeout))
 
     # Authentication
 
@@ -506,6 +503,3 @@ class Admin(Linked[Transport]):
         """
         permission = auth.make_permission(access, prefix, start, end, space)
         perform(self, auth.revoke_permission(role, permission))
-
-    def _call(self, request: Request[T]) -> T:
-        return self._transport.call(request)

@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ....client import RaftView, Status
+from ....client import NodeReport, RaftView, Status
 from ....client.admin.monitor import ClusterStatus, NodeStatus
-from ....client.admin.status import NodeReport, leadership
+from ....client.admin.status import leadership
 from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
 from ....messages.health import (

@@ -1,8 +1,8 @@
 """Builds what the commands learn about the nodes and regions of a cluster."""
 
+from kvorum.actors.clerk.poller import NodeReport
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.client.admin.region_info import PeerInfo, PeerState, RegionInfo, describe_region
-from kvorum.client.admin.status import NodeReport
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import NodeAddress, local_nodes
 from kvorum.messages.client import ListedMember, Status

@@ -4,10 +4,10 @@ import errno
 
 import pytest
 
+from kvorum.actors.clerk.poller import NodeReport
 from kvorum.actors.connections.member_key import read_member_keys
 from kvorum.cli.kvorum.screen import lags
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
-from kvorum.client.admin.status import NodeReport
 from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes

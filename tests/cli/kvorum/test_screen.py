@@ -3,9 +3,9 @@
 import pytest
 from rich.console import Console
 
+from kvorum.actors.clerk.poller import NodeReport
 from kvorum.cli.kvorum.screen import headline, overview, table
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
-from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
 from kvorum.messages.client import Status
 from kvorum.messages.health import (

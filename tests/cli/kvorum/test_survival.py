@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from kvorum.actors.clerk.poller import NodeReport
 from kvorum.cli.kvorum.screen import console, overview, status_object
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
-from kvorum.client.admin.status import NodeReport
 from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import Survey
 from kvorum.cluster.status.regions import RegionMap

@@ -2,7 +2,7 @@
 
 from rich.console import Console
 
-from kvorum.actors.clerk.poller import Rates
+from kvorum.actors.clerk.poller import NodeReport, Rates
 from kvorum.cli.kvorum.trends import (
     POINT_S,
     POINTS_MAX,
@@ -11,7 +11,6 @@ from kvorum.cli.kvorum.trends import (
     samples_by_node,
     sparkline,
 )
-from kvorum.client.admin.status import NodeReport
 from kvorum.messages.client import Status
 
 LEADER = Status(1, "kvorum", 2, "node2", "leader", 2, 3, 9, 9, 9, 0, 5, 4711)

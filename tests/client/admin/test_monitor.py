@@ -4,11 +4,11 @@ from kvorum.actors.clerk.poller import (
     NO_RATES,
     PATIENCE_S_MIN,
     SLOW_MEMORY_S,
+    NodeReport,
     Patience,
     rates_between,
 )
 from kvorum.client.admin.monitor import ClusterMonitor
-from kvorum.client.admin.status import NodeReport
 from kvorum.config import local_nodes
 from kvorum.messages.client import ListedMember, Status
 from kvorum.net.curve import WITHOUT_KEY

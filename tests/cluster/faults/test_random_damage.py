@@ -15,8 +15,8 @@ from struct import Struct
 
 import pytest
 
+from kvorum.actors.clerk.poller import poll_once
 from kvorum.client import Clerk, KvorumError, op
-from kvorum.client.admin.status import poll_once
 from kvorum.cluster.testing import Cluster
 from kvorum.messages.client import Status
 from kvorum.storage.errors import LOG, STATE

@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 import yaml
 
+from kvorum.actors.clerk.poller import poll_once
 from kvorum.client import Target
-from kvorum.client.admin.status import poll_once
 from kvorum.config import SECTION_BY_SETTING
 from kvorum.messages.client import Status
 from kvorum.net.curve import Encryption

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from kvorum import Clerk
-from kvorum.client.admin.status import latest_members, poll_once
+from kvorum.actors.clerk.poller import latest_members, poll_once
 from kvorum.kv.clerk.op.admin import remove_member, transfer_leadership
 from tests.cluster.conftest import MakeCluster
 from tests.cluster.harness.clients import (

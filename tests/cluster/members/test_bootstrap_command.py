@@ -7,9 +7,9 @@ from contextlib import closing
 import pytest
 
 from kvorum import Clerk, PermissionDenied
+from kvorum.actors.clerk.poller import StatusPoller
 from kvorum.actors.node.bootstrap import AWAITING_BOOTSTRAP
 from kvorum.cli.kvorum.main import main
-from kvorum.client.admin.status import StatusPoller
 from kvorum.host.audit import AuditReader
 from kvorum.net.keys import FILE, KeySource, install_key
 from tests.support.ports import reserve_base_port

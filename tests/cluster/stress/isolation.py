@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 import msgpack
 
 from kvorum import Clerk, op
-from kvorum.client.admin.status import poll_once
+from kvorum.actors.clerk.poller import poll_once
 from kvorum.cluster.testing import Cluster
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Bound, Command, Key

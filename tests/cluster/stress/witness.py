@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from kvorum.client.admin.status import NodeReport, poll_once
+from kvorum.actors.clerk.poller import NodeReport, poll_once
 from kvorum.cluster.testing import Cluster
 from tests.cluster.harness.cluster import resident_bytes
 

@@ -25,9 +25,9 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from kvorum.actors.clerk.poller import StatusPoller, latest_members
 from kvorum.cli.commands import run
 from kvorum.cli.kvorum.serve import serve, serve_member
-from kvorum.client.admin.status import StatusPoller, latest_members
 from kvorum.cluster.handle import OperationError
 from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_node
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load

@@ -2,9 +2,8 @@
 
 import pytest
 
-from kvorum.actors.clerk.poller import NO_RATES, Rates
+from kvorum.actors.clerk.poller import NO_RATES, NodeReport, Rates
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
-from kvorum.client.admin.status import NodeReport
 from kvorum.config import load, local_nodes
 from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
 from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
