@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -182,6 +183,7 @@ class RangeReader:
         self._counts[span] = count
 
 
+@dataclass
 class RangeScan:
     """Reads the keys of one range response.
 
@@ -190,19 +192,13 @@ class RangeScan:
         more: Whether the limit left out matching keys. It is known once all have been read.
     """
 
-    def __init__(
-        self,
-        reader: RangeReader,
-        clerk: AsyncClerk,
-        request: RangeRequest,
-        first: Page,
-        consistency: Consistency,
-    ) -> None:
-        self.total = 0
-        self.more = False
-        self._reader, self._clerk, self._request = reader, clerk, request
-        self._first = first
-        self._consistency: Consistency = consistency
+    _reader: RangeReader
+    _clerk: AsyncClerk
+    _request: RangeRequest
+    _first: Page
+    _consistency: Consistency
+    total: int = 0
+    more: bool = False
 
     async def encoded(self, tag: bytes) -> AsyncIterator[bytes]:
         """Yield the keys in batches of about one page, as entries of the field with this `tag`."""

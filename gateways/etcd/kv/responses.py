@@ -111,30 +111,24 @@ class _Read(NamedTuple):
     tag: bytes
 
 
-class PageReader:
+class PageReader(NamedTuple):
     """Completes the results of one committed transaction or range delete.
 
     The transaction has returned at most the first page of each range that it read, and has left
     out large values. This reads the rest as the transaction saw it, and replaces the result of each
     read with a `RangeResult`.
 
-    Args:
+    Attributes:
         reader: Reads the remaining pages.
         clerk: The client of the user who ran the transaction.
         has_written: Whether the transaction has changed anything.
         consistency: The consistency of the reads.
     """
 
-    def __init__(
-        self,
-        reader: RangeReader,
-        clerk: AsyncClerk,
-        *,
-        has_written: bool,
-        consistency: Consistency = "linearizable",
-    ) -> None:
-        self._consistency: Consistency = consistency
-        self._reader, self._clerk, self._has_written = reader, clerk, has_written
+    reader: RangeReader
+    clerk: AsyncClerk
+    has_written: bool
+    consistency: Consistency = "linearizable"
 
     async def complete_txn(self, txn: Txn, result: TxnResult) -> None:
         """Complete an executed transaction's reads and `prev_kvs`, by updating `result`."""
@@ -156,11 +150,11 @@ class PageReader:
         """
         read = deleted_range(request)
         with self._reporting_failures():
-            return await self._reader.finish(self._clerk, read, first, _PREV_KVS_TAG)
+            return await self.reader.finish(self.clerk, read, first, _PREV_KVS_TAG)
 
     async def _spool_all(self, reads: list[_Read]) -> None:
         size = 0
-        async with self._reader.spool.admission():
+        async with self.reader.spool.admission():
             for results, position, request, tag in reads:
                 results[position] = await self._spool(request, results[position], tag)
                 size += sum(map(len, results[position].parts))
@@ -171,13 +165,13 @@ class PageReader:
     async def _spool(
         self, request: pb.RangeRequest, first: FirstResult | Request[FirstResult], tag: bytes
     ) -> RangeResult:
-        reader = self._reader
+        reader = self.reader
         if isinstance(first, Request):
-            repeated = first._replace(consistency=consistency_code(self._consistency))
+            repeated = first._replace(consistency=consistency_code(self.consistency))
             async with reader.page_slots:
-                first = await self._clerk.call(repeated)
+                first = await self.clerk.call(repeated)
         if isinstance(first, Page) and first.rest is not None:
-            with reader.scanning(self._clerk, request, first, self._consistency) as scan:
+            with reader.scanning(self.clerk, request, first, self.consistency) as scan:
                 return await scan.spooled(tag)
         (keys,), total, more = select(request, first, tag)
         assert isinstance(keys, bytes)
@@ -188,7 +182,7 @@ class PageReader:
         try:
             yield
         except (KvorumError, CallFailed):
-            if self._has_written:  # any other error would tell the client that nothing changed
+            if self.has_written:  # any other error would tell the client that nothing changed
                 raise failed(TIMED_OUT) from None
             raise
 

@@ -116,16 +116,15 @@ class LiveEtcd:
                 yield snapshot
 
     def _log_in(self) -> None:
+        if not self._login:
+            return
+        name, password = self._login
+        self._token, request = "", pb.AuthenticateRequest(name=name, password=password)
         try:
-            if self._login:
-                self._authenticate(*self._login)
+            self._token = self._call("Auth/Authenticate", request, pb.AuthenticateResponse).token
         except RefusedError as error:
             if error.reason != errors.AUTH_NOT_ENABLED.message:
                 raise
-
-    def _authenticate(self, name: str, password: str) -> None:
-        self._token, request = "", pb.AuthenticateRequest(name=name, password=password)
-        self._token = self._call("Auth/Authenticate", request, pb.AuthenticateResponse).token
 
     def _call(self, method: str, request: Message, response: type[M]) -> M:
         for message in self._stream(method, request, response):

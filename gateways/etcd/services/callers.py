@@ -286,7 +286,8 @@ class Callers:
 
     def close(self) -> None:
         """Close the Kvorum clients of all users."""
-        for clerk in self._clerks():
+        watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
+        for clerk in [self._anonymous, *self._pool, *watch_clerks]:
             clerk.close()
 
     async def _check(self, read: Request[Any]) -> None:
@@ -303,10 +304,6 @@ class Callers:
         self._secrets_checked_at = time()
         if self._credentials.operator_secrets:
             self._tokens.set_secrets(self._credentials.operator_secrets(b""))
-
-    def _clerks(self) -> list[AsyncClerk]:
-        watch_clerks = [clerk for counts in self._watch_clerks.values() for clerk in counts]
-        return [self._anonymous, *self._pool, *watch_clerks]
 
     async def _verify(self, name: str, password: str) -> str:
         secret = await self._log_in(name, password)  # first, because the nodes throttle guesses

@@ -28,14 +28,10 @@ class ClerkPool:
 
     def hold(self, key: ClerkKey) -> AsyncClerk:
         """Return a client, which stays open at least until the matching `release`."""
-        if key in self._calls:
-            self._calls[key] += 1
-        else:
-            if key in self._idle:
-                del self._idle[key]
-            else:
-                self._clerks[key] = self._connect(*key)
-            self._calls[key] = 1
+        if key not in self._clerks:
+            self._clerks[key] = self._connect(*key)
+        self._idle.pop(key, None)
+        self._calls[key] = self._calls.get(key, 0) + 1
         return self._clerks[key]
 
     def release(self, key: ClerkKey) -> None:

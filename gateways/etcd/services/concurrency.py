@@ -84,8 +84,10 @@ class Candidates:
         """
         try:
             while True:
-                header, predecessor = await self._find(
-                    name, pb.RangeRequest.DESCEND, max_create_revision=candidate.create_revision - 1
+                header, predecessor = await self.first(
+                    name,
+                    order=pb.RangeRequest.DESCEND,
+                    max_create_revision=candidate.create_revision - 1,
                 )
                 if predecessor is None:
                     break
@@ -106,15 +108,6 @@ class Candidates:
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return (await self.if_created_at(key, create_revision, delete)).header
 
-    async def first(
-        self, name: bytes, revision: int = 0
-    ) -> tuple[pb.ResponseHeader, KeyValue | None]:
-        """Return a response header and the key of the lock holder or election leader at `revision`.
-
-        The key is None if the queue is empty. A revision of 0 reads the current state.
-        """
-        return await self._find(name, pb.RangeRequest.ASCEND, revision=revision)
-
     async def wait_for_change(self, key: bytes, range_end: bytes, after: int) -> int:
         """Wait for a key range to change after revision `after`, and return the new revision.
 
@@ -125,13 +118,18 @@ class Candidates:
         except Compacted:
             return 0
 
-    async def _find(
+    async def first(
         self,
         name: bytes,
-        order: pb.RangeRequest.SortOrder,
-        max_create_revision: int = 0,
         revision: int = 0,
+        order: pb.RangeRequest.SortOrder = pb.RangeRequest.ASCEND,
+        max_create_revision: int = 0,
     ) -> tuple[pb.ResponseHeader, KeyValue | None]:
+        """Return a response header and the oldest key in a queue, or the newest if descending.
+
+        The oldest is that of the lock holder or election leader. The key is None if the queue is
+        empty. A revision of 0 reads the current state.
+        """
         start, end = key_range(name + b"/")
         request = pb.RangeRequest(
             key=start,

@@ -49,6 +49,10 @@ class ClusterView:
         client_url: Returns the etcd client URL to advertise for a node, or "" if it has none.
         own: The ID of the node that this gateway runs next to, or None for a standalone gateway.
         encryption: The encryption settings for connections to the nodes.
+
+    Attributes:
+        leader: The ID of the Raft leader that this gateway reports to clients, or 0 for none.
+        is_serving: Whether the gateway's own node responds or, for a standalone gateway, any node.
     """
 
     def __init__(
@@ -69,10 +73,10 @@ class ClusterView:
         self._cluster_id = 0
         self._term = 0
         self._restore_revision = 0  # the highest that any node has reported
-        self._leader = 0
+        self.leader = 0
         self._header_fields = b""  # serialized, without the revision
         self._leaderless_updates = 0
-        self._is_serving = False
+        self.is_serving = False
         self._on_serving_changed: set[Wakeup] = set()
 
     @asynccontextmanager
@@ -83,7 +87,7 @@ class ClusterView:
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(STARTUP_TIMEOUT_S):
-                while not self._leader:
+                while not self.leader:
                     await self._update()
         task = asyncio.ensure_future(self._poll())
         try:
@@ -95,19 +99,9 @@ class ClusterView:
             self._monitor.poller.close()
 
     @property
-    def leader(self) -> int:
-        """The ID of the Raft leader that this gateway reports to clients, or 0 if there is none."""
-        return self._leader
-
-    @property
-    def is_serving(self) -> bool:
-        """Whether the gateway's own node responds or, for a standalone gateway, any node."""
-        return self._is_serving
-
-    @property
     def member_id(self) -> int:
         """The member ID that this gateway reports as its own."""
-        return self.own or self._leader
+        return self.own or self.leader
 
     @property
     def long_read_timeout_s(self) -> float | None:
@@ -116,7 +110,7 @@ class ClusterView:
         While there is no leader, this is None (the client's shorter default timeout), so that the
         read fails sooner.
         """
-        return LONG_READ_TIMEOUT_S if self._leader else None
+        return LONG_READ_TIMEOUT_S if self.leader else None
 
     def reported_term(self, status: Status) -> int:
         """Return a node's term for etcd clients, which keeps growing across a restore.
@@ -130,7 +124,7 @@ class ClusterView:
         """Return the header for a response at this revision."""
         return ResponseHeader(
             cluster_id=self._cluster_id,
-            member_id=self.own or self._leader,
+            member_id=self.own or self.leader,
             revision=revision,
             raft_term=self._term,
         )
@@ -141,7 +135,7 @@ class ClusterView:
 
     def check_leader(self, context: Context) -> None:
         """Raise CallFailed if the call has etcd's require-leader flag and there is no leader."""
-        if not self._leader and context.metadata.get(REQUIRE_LEADER) == b"true":
+        if not self.leader and context.metadata.get(REQUIRE_LEADER) == b"true":
             raise failed(NO_LEADER)
 
     @contextmanager
@@ -174,7 +168,7 @@ class ClusterView:
         changed = Wakeup()
         self._on_serving_changed.add(changed)
         try:
-            while self._is_serving == is_serving:
+            while self.is_serving == is_serving:
                 await changed.wait()
         finally:
             self._on_serving_changed.remove(changed)
@@ -232,7 +226,7 @@ class ClusterView:
 
     async def _poll(self) -> None:
         for number in count():
-            relies_on_own = self._leader and self.own in self.statuses()
+            relies_on_own = self.leader and self.own in self.statuses()
             skips_peers = relies_on_own and number % UPDATES_PER_PEER_POLL
             own = [node.client for node in self.nodes.values() if node.node_id == self.own]
             await self._update(own if skips_peers else None)
@@ -248,15 +242,15 @@ class ClusterView:
         if latest is not None:
             self._cluster_id = int(latest.cluster_id[:CLUSTER_ID_DIGITS] or "0", 16)
             self._term = max(self._term, self.reported_term(latest))
-        self._leader = current_leader(statuses, self.own)
+        self.leader = current_leader(statuses, self.own)
         self._header_fields = self.header(0).SerializeToString()
-        self._leaderless_updates = 0 if self._leader else self._leaderless_updates + 1
+        self._leaderless_updates = 0 if self.leader else self._leaderless_updates + 1
         if self._leaderless_updates >= LEADERLESS_UPDATES_MAX:
             while self._on_leader_lost:
                 self._on_leader_lost.pop()(failed(NO_LEADER))
         is_serving = self.own in statuses if self.own else bool(statuses)
-        if is_serving != self._is_serving:
-            self._is_serving = is_serving
+        if is_serving != self.is_serving:
+            self.is_serving = is_serving
             for waiter in self._on_serving_changed:
                 waiter.notify()
         self._updated.set()

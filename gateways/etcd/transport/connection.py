@@ -8,6 +8,7 @@ from asyncio import Future, TimerHandle, Transport
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Self, cast
 
@@ -79,6 +80,7 @@ TOO_MANY_LONG_CALLS = CallFailed(
 )
 
 
+@dataclass(slots=True, eq=False)
 class OpenCall:
     """The state of a gRPC call in progress.
 
@@ -91,32 +93,19 @@ class OpenCall:
         work: The task that must be cancelled to stop the call.
     """
 
-    __slots__ = (
-        "context",
-        "deadline",
-        "headers_sent",
-        "is_long",
-        "method",
-        "requests",
-        "size",
-        "started_ns",
-        "stream",
-        "stream_bytes",
-        "unread",
-        "weight",
-        "work",
-    )
-
-    def __init__(self, stream: int, method: Method, context: Context, started_ns: int) -> None:
-        self.stream, self.method, self.context = stream, method, context
-        self.started_ns = started_ns
-        self.unread = bytearray()
-        self.requests: RequestStream | None = None
-        self.is_long = is_long(method)
-        self.size = self.stream_bytes = self.weight = 0
-        self.work: Future[Any] | None = None
-        self.deadline = NEVER
-        self.headers_sent = False
+    stream: int
+    method: Method
+    context: Context
+    started_ns: int
+    is_long: bool
+    unread: bytearray = field(default_factory=bytearray)
+    requests: "RequestStream | None" = None
+    size: int = 0
+    stream_bytes: int = 0
+    weight: int = 0
+    work: Future[Any] | None = None
+    deadline: float = NEVER
+    headers_sent: bool = False
 
 
 class RequestStream:
@@ -264,7 +253,7 @@ class GrpcConnection(asyncio.Protocol):
             self._fail(stream, CallFailed(StatusCode.UNIMPLEMENTED, f"unknown method {path:.200}"))
             return
         context, started_ns = Context(metadata, *self._identity), self._metrics.on_started(method)
-        call = self._calls[stream] = OpenCall(stream, method, context, started_ns)
+        call = self._calls[stream] = OpenCall(stream, method, context, started_ns, is_long(method))
         if call.is_long:
             if not self._long_calls.has_room(method):
                 self._fail(stream, TOO_MANY_LONG_CALLS)
@@ -561,5 +550,5 @@ class GrpcConnection(asyncio.Protocol):
 
 def _common_name(certificate: Mapping[str, Any]) -> str:
     """Return the common name in a client's TLS certificate, or "" if there is no verified name."""
-    names = (field for part in certificate.get("subject", ()) for field in part)
+    names = (name for part in certificate.get("subject", ()) for name in part)
     return next((value for kind, value in names if kind == "commonName"), "")
