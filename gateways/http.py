@@ -1,7 +1,6 @@
 """A small HTTP/1.1 server for the gateways, built on h11 and asyncio."""
 
 import asyncio
-import socket
 from asyncio import StreamReader, StreamWriter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
@@ -98,17 +97,6 @@ class HttpServer:
             if request is None or not await connection.respond(self._handler(request)):
                 return
             del request  # an idle connection must not keep a large body alive
-
-
-async def serve_until(
-    stopping: socket.socket, listener: socket.socket, handler: HttpHandler, body_bytes_max: int
-) -> None:
-    """Serve HTTP on `listener` until the `stopping` socket becomes readable."""
-    stopped = asyncio.Event()
-    asyncio.get_running_loop().add_reader(stopping, stopped.set)
-    server = HttpServer(handler, body_bytes_max)
-    await asyncio.start_server(server.serve, sock=listener)
-    await stopped.wait()
 
 
 class HttpConnection:

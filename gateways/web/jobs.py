@@ -27,33 +27,26 @@ class JobBrowser:
     """Serves the page's requests for queues and scheduled jobs. Reads run on threads."""
 
     def __init__(self, target: Target) -> None:
-        self._target = target
-        self._clerk: Clerk | None = None  # most nodes never serve this tab
+        self._clerk = Clerk(target, timeout=TIMEOUT_S)
         self._search = lru_cache(SEARCHES_MAX)(self._new_search)
 
     async def overview(self, query: Query) -> dict[str, Any]:
         """List the queues and the scheduled jobs whose keys start with `prefix`."""
         space = query.get("space", "")
         search = self._search(space, query.get("prefix", ""))
-        return await asyncio.to_thread(_read_overview, self._space(space), search)
+        return await asyncio.to_thread(_read_overview, self._clerk.space(space), search)
 
     async def queue(self, query: Query) -> dict[str, Any]:
         """List the running jobs of the queue `id`, and its dead letters from `cursor` on."""
-        reader = QueueReader(self._space(query.get("space", "")), from_base64(query["id"]))
+        reader = QueueReader(self._clerk.space(query.get("space", "")), from_base64(query["id"]))
         return await asyncio.to_thread(_read_queue, reader, from_base64(query.get("cursor", "")))
 
     def close(self) -> None:
         """Close the connections to the nodes."""
-        if self._clerk is not None:
-            self._clerk.close()
-
-    def _space(self, name: str) -> Clerk:
-        if self._clerk is None:
-            self._clerk = Clerk(self._target, timeout=TIMEOUT_S)
-        return self._clerk.space(name)
+        self._clerk.close()
 
     def _new_search(self, space: str, prefix: str) -> Search:
-        return Search(self._space(space), prefix.encode())
+        return Search(self._clerk.space(space), prefix.encode())
 
 
 def _read_overview(clerk: Clerk, search: Search) -> dict[str, Any]:

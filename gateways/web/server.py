@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from ...client import KvorumError, PermissionDenied, Target, follow_key, operator_target
 from ...host.logging import EventLog
-from ..http import HttpRequest, HttpResponse, serve_until
+from ..http import HttpRequest, HttpResponse, HttpServer
 from .jobs import JobBrowser
 from .keys import KeyBrowser, Query
 from .live import LiveCluster
@@ -72,8 +72,11 @@ def serve(listener: socket.socket, stopping: socket.socket, settings: PageSettin
     """Run the web gateway on `listener` until `stopping` becomes readable."""
 
     async def run() -> None:
-        with closing(PageServer(settings)) as server:
-            await serve_until(stopping, listener, server.handle, BODY_BYTES_MAX)
+        stopped = asyncio.Event()
+        with closing(PageServer(settings)) as page:
+            asyncio.get_running_loop().add_reader(stopping, stopped.set)
+            await asyncio.start_server(HttpServer(page.handle, BODY_BYTES_MAX).serve, sock=listener)
+            await stopped.wait()
 
     asyncio.run(run())
 
