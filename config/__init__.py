@@ -14,7 +14,7 @@ from .endpoints import (
     normalize_host,
     split_endpoint,
 )
-from .environment import PREFIX, VARIABLES, setting_variables, variable_warnings
+from .environment import PREFIX, setting_variables, variable_warnings
 from .file import find_config
 from .loading import load
 from .nodes import (
@@ -32,13 +32,10 @@ from .paths import CONFIG_FILE, DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER
 from .settings import (
     CLIENT_REQUESTS_MAX,
     INTERNAL,
-    SECTION_BY_SETTING,
-    SECTIONS,
     TESTING,
     Config,
     EtcdSettings,
     LimitSettings,
-    StorageSettings,
     WebSettings,
     check_ports,
 )
@@ -59,17 +56,13 @@ __all__ = [
     "PEER_PORT_OFFSET",
     "PORT_MAX",
     "PREFIX",
-    "SECTIONS",
-    "SECTION_BY_SETTING",
     "SOCKETS",
     "TESTING",
-    "VARIABLES",
     "Config",
     "ConfigError",
     "EtcdSettings",
     "LimitSettings",
     "NodeAddress",
-    "StorageSettings",
     "WebSettings",
     "bracketed",
     "check_ports",

@@ -12,10 +12,7 @@ from msgspec.structs import asdict
 
 from kvorum.config import (
     INTERNAL,
-    SECTION_BY_SETTING,
-    SECTIONS,
     TESTING,
-    VARIABLES,
     Config,
     ConfigError,
     NodeAddress,
@@ -25,8 +22,10 @@ from kvorum.config import (
     local_nodes,
     variable_warnings,
 )
+from kvorum.config.environment import VARIABLES
 from kvorum.config.file import _parse
 from kvorum.config.raft import raft_config
+from kvorum.config.settings import SECTION_BY_SETTING, SECTIONS
 from tests import ROOT
 
 NODE = "{name: a, id: 1, host: h, client_port: 1, peer_port: 2}"

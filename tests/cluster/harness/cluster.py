@@ -19,7 +19,7 @@ import yaml
 
 from kvorum.actors.clerk.poller import poll_once
 from kvorum.client import Target
-from kvorum.config import SECTION_BY_SETTING
+from kvorum.config.settings import SECTION_BY_SETTING
 from kvorum.messages.client import Status
 from kvorum.net.curve import Encryption
 from kvorum.net.keys import KeySource, make_key
