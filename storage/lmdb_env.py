@@ -79,6 +79,7 @@ class Disk:
         has_known_layout: Whether storage/lmdb_file.py can read the file. If not, `check_pages`
             checks nothing, and `find_large_value` and `page_finder` must not be called.
         map_bytes: The size that the file cannot exceed.
+        reserve_bytes: The free space that this file leaves for emergencies.
     """
 
     _delay_s = 0.0
@@ -94,7 +95,7 @@ class Disk:
         self.has_known_layout = lmdb_file.has_known_layout(self.path / "data.mdb")
         self.map_bytes = environment.info()["map_size"]
         self._directory = environment.path()  # checked on every write, and a Path is slower
-        self._reserve_bytes = reserve_bytes
+        self.reserve_bytes = reserve_bytes
         self._failed = self._is_busy = False
         self._unmap_at = 0.0
         self._addresses = mapped_addresses(self.path / "data.mdb")  # until it is reopened
@@ -109,15 +110,10 @@ class Disk:
         """
         self._databases = tuple(databases)
 
-    @property
-    def reserve_bytes(self) -> int:
-        """The free space that this file leaves for emergencies."""
-        return self._reserve_bytes
-
     def check_space(self) -> None:
         """Raise `OutOfSpace` if free disk space is below the amount reserved for emergencies."""
-        if not self.has_space(self._reserve_bytes):
-            raise OutOfSpace(f"{self.path}: less than {self._reserve_bytes} bytes are free")
+        if not self.has_space(self.reserve_bytes):
+            raise OutOfSpace(f"{self.path}: less than {self.reserve_bytes} bytes are free")
 
     def has_space(self, size: int) -> bool:
         """Return whether `size` bytes are available, counting reusable pages inside the file."""
@@ -215,10 +211,7 @@ class Disk:
         try:
             yield
             self.environment = _open(
-                self.path,
-                info["max_readers"],
-                info["map_size"],
-                metasync=self._lmdb_syncs_meta_page,
+                self.path, info["map_size"], metasync=self._lmdb_syncs_meta_page
             )
         except (OSError, OutOfSpace, StorageUnusable) as error:
             self._failed = True
@@ -382,7 +375,6 @@ def open_environment(
     path: Path,
     identity: Identity,
     *,
-    readers_max: int = READERS_MAX,
     must_exist: bool = False,
     map_bytes: int | None = None,
     metasync: bool = True,
@@ -392,7 +384,6 @@ def open_environment(
     Args:
         path: The environment's directory.
         identity: The expected owner.
-        readers_max: The limit on concurrent read transactions.
         must_exist: Fail instead of initializing an empty environment.
         map_bytes: The address space to reserve, which limits the size of the file. The default is
             the share of the log or the system region's state.
@@ -414,7 +405,7 @@ def open_environment(
         raise StorageUnusable(f"cannot use {path}: {error.strerror}") from error
     if is_foreign:
         raise StorageUnusable(f"{path} is not empty, and does not contain Kvorum data")
-    environment = _open(path, readers_max, map_bytes, metasync=metasync)
+    environment = _open(path, map_bytes, metasync=metasync)
     try:
         _check_length(environment)
         environment.reader_check()  # a killed reader would pin its pages forever
@@ -443,12 +434,12 @@ def copy_environment(source: lmdb.Environment, path: Path, identity: Identity) -
         source.copy(str(path), compact=True)
     except lmdb.Error as error:
         raise StorageUnusable(f"cannot copy {source.path()} to {path}: {error}") from error
-    copy = _open(path, READERS_MAX, source.info()["map_size"], metasync=True)
+    copy = _open(path, source.info()["map_size"], metasync=True)
     with closing(copy), Disk(copy).transaction() as txn:
         txn.put(IDENTITY_KEY, identity.encode())
 
 
-def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:
+def _open(path: Path, map_bytes_max: int, *, metasync: bool) -> lmdb.Environment:
     """Open the environment with the largest memory map that the system allows."""
     file = path / "data.mdb"
     # An existing file is opened by the LMDB that wrote it.
@@ -461,7 +452,7 @@ def _open(path: Path, readers_max: int, map_bytes_max: int, *, metasync: bool) -
                 map_size=map_bytes,
                 subdir=True,
                 mode=0o700,  # by default every user of the machine could read all values
-                max_readers=readers_max,
+                max_readers=READERS_MAX,
                 max_dbs=DATABASES_MAX,
                 metasync=metasync,
                 sync=True,  # if false, a power cut may mix old and new pages

@@ -118,7 +118,6 @@ class StateStore:
     ) -> None:
         self.disk = Disk(environment, reserve_bytes)
         self._open_slots(numbers)
-        self._reserve_bytes = reserve_bytes
         self._is_system = numbers is ALL_DATABASES  # only that state holds back disk space
         self._frozen: Frozen | None = None
         self.has_garbage = False  # the last flush left compacted versions for the next to delete
@@ -189,7 +188,7 @@ class StateStore:
 
     def _needed_bytes(self, flushes: int) -> int:
         size = self.memtable_bytes + (self._frozen.size if self._frozen else 0)
-        return self._reserve_bytes * 3 // 2 + flushes * size
+        return self.disk.reserve_bytes * 3 // 2 + flushes * size
 
     def _fits_map(self, size: int) -> bool:
         return self._data_pages * self._page_bytes + size <= self.disk.map_bytes
@@ -252,7 +251,7 @@ class StateStore:
                     installed=False, snapshot=frozen.snapshot, meta=frozen.meta
                 )
                 write_header(txn, written)
-        if not self.disk.has_space(2 * self._reserve_bytes):
+        if not self.disk.has_space(2 * self.disk.reserve_bytes):
             self._reuse_freed_pages()
         self._preallocate()
         self.disk.unmap_pages()
@@ -369,7 +368,7 @@ class StateStore:
         self.disk.track_databases(each for slot in self.slots for each in slot.values())
 
     def _preallocate(self) -> None:
-        self.disk.preallocate(self._reserve_bytes // 2 if self._is_system else 0)
+        self.disk.preallocate(self.disk.reserve_bytes // 2 if self._is_system else 0)
 
     def _reuse_freed_pages(self) -> None:
         """Commit a dummy write, so that the next flush can reuse recently freed pages.
