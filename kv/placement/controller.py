@@ -71,9 +71,7 @@ class Controller:
         self.settings = settings
         self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
         self._observer = Observer()
-        self.merging: set[int] = set()  # the regions that the last decision wanted to merge
-        self.cramped: dict[int, set[int]] = {}  # by node, the regions that it has no room to copy
-        self.waits: Waits = {}
+        self.plan = Plan(commands=[], merging=set(), cramped={}, waits={})  # the latest one
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
         """Record a store's report, and return whether it changed enough to run `decide` now."""
@@ -84,11 +82,8 @@ class Controller:
     def decide(self, cluster: Cluster, now_ms: int) -> list[Command]:
         """Return the catalog commands to propose. Call this again once they have been applied."""
         self.statuses = {key: each for key, each in self.statuses.items() if key in cluster.servers}
-        plan = make_plan(self._observer.observe(cluster, self.settings, self.statuses, now_ms))
-        self.merging = plan.merging
-        self.cramped = plan.cramped
-        self.waits = plan.waits
-        return plan.commands
+        self.plan = make_plan(self._observer.observe(cluster, self.settings, self.statuses, now_ms))
+        return self.plan.commands
 
 
 def _milestones(status: StoreStatus) -> list[tuple[object, ...]]:

@@ -73,9 +73,7 @@ class ClusterReports:
     def __init__(self, controller: Controller, cluster: Cluster, now_ms: int) -> None:
         self._cluster = cluster
         self._settings = controller.settings
-        self._merging = controller.merging
-        self._cramped = controller.cramped
-        self._waits = controller.waits
+        self._plan = controller.plan
         self._reports = RecentReports(controller.statuses, controller.settings.report_ms, now_ms)
         self._up = set(self._reports.up)
 
@@ -123,12 +121,12 @@ class ClusterReports:
         return (
             ("regions_without_leader", leaderless),
             ("regions_short_of_replicas", short),
-            *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._cramped.items()),
+            *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._plan.cramped.items()),
         )
 
     def waits(self) -> CounterList:
         """Name the splits, merges and repairs that are due but have not begun, and the reasons."""
-        return wait_counters(self._waits)
+        return wait_counters(self._plan.waits)
 
     def repairs_without_room(self) -> int:
         """Count the regions that need another peer, which only a lack of disk space prevents."""
@@ -244,7 +242,7 @@ class ClusterReports:
 
     def _goal(self, command: MovePeer, record: RegionRecord) -> str:
         """Return what the move of a healthy peer achieves."""
-        if record.id in self._merging:
+        if record.id in self._plan.merging:
             return "prepares a merge"
         before = {peer.node for peer in record.peers}
         after = (before - {command.source}) | {command.target}

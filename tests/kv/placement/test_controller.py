@@ -333,7 +333,7 @@ def test_a_region_does_not_split_onto_a_full_disk():
     stores.sizes[1] = 500 * MIB
 
     assert not any(isinstance(command, SplitRegion) for command in stores.run())
-    assert stores.controller.cramped == {2: {1}}
+    assert stores.controller.plan.cramped == {2: {1}}
 
 
 def split_with_one_unprepared_follower(flag):
@@ -355,7 +355,7 @@ def test_a_split_that_would_fill_one_disk_is_abandoned_and_not_repeated():
     stores = split_with_one_unprepared_follower(CRAMPED)
 
     assert list(stores.catalog.regions) == [1] and stores.catalog.last_region == 3
-    assert stores.controller.cramped == {3: {1}}
+    assert stores.controller.plan.cramped == {3: {1}}
 
 
 @pytest.mark.parametrize(("flag", "kept"), [(0, [3]), (SCANNED, [1, 3]), (WATCHED, [1, 3])])
