@@ -170,23 +170,18 @@ class Auditor:
         self, user: bytes | None, source: str, action: Action, code: int, attempts: int = 1
     ) -> None:
         with self._recording():
-            self._count_or_record(user, source, action, code, attempts)
-
-    def _count_or_record(
-        self, user: bytes | None, source: str, action: Action, code: int, attempts: int
-    ) -> None:
-        name, details = action
-        kind, repeats = _Kind(actor_of(user), source, name, code), self._repeats
-        if kind not in repeats and len(repeats) >= KINDS_MAX and code in _UNVERIFIED:
-            kind = kind._replace(actor=VARIOUS)
-        if kind not in repeats and len(repeats) >= 2 * KINDS_MAX:
-            kind = kind._replace(source=VARIOUS)
-        if kind in repeats:
-            repeats[kind] += attempts
-        else:
-            repeats[kind] = 0
-            self._timers.call_within(WINDOW_MS, self._end_window)
-            self.records.append(_record(kind, attempts)._replace(details=details))
+            name, details = action
+            kind, repeats = _Kind(actor_of(user), source, name, code), self._repeats
+            if kind not in repeats and len(repeats) >= KINDS_MAX and code in _UNVERIFIED:
+                kind = kind._replace(actor=VARIOUS)
+            if kind not in repeats and len(repeats) >= 2 * KINDS_MAX:
+                kind = kind._replace(source=VARIOUS)
+            if kind in repeats:
+                repeats[kind] += attempts
+            else:
+                repeats[kind] = 0
+                self._timers.call_within(WINDOW_MS, self._end_window)
+                self.records.append(_record(kind, attempts)._replace(details=details))
 
     def _end_window(self) -> None:
         for kind, count in self._repeats.items():

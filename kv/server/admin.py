@@ -40,7 +40,7 @@ from ..region.shared import NodeServices
 from ..region.watches import RANGES_MAX
 from ..shares import is_within_share
 from .admission import Admission
-from .metrics import SAMPLE_MS, OperationTotals, ProcessProbe, SampleHistory, ServerMetrics
+from .metrics import SAMPLE_MS, SAMPLES_MAX, OperationTotals, ProcessProbe, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
 JOINING_NO_LEADER = "the node does not vote yet, and has found no leader to catch up from"
@@ -142,7 +142,7 @@ class AdminService:
         self._audit = node.audit
         self._placement = placement
         self._totals = OperationTotals()
-        self._samples = SampleHistory()
+        self._samples: deque[tuple[int, ...]] = deque(maxlen=SAMPLES_MAX)
         self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
         self._listings: deque[tuple[bytes, ListingRequest]] = deque()
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
@@ -337,14 +337,13 @@ class AdminService:
     def _changing_members(self) -> list[tuple[str, int]]:
         """Return a `(kind, node ID)` pair for each node that is draining or about to stop."""
         system = self._system
-        machine = system.machine
         catalog = system.machine.catalog
         removed = {node for node, member in catalog.members.items() if member is None}
         draining = sorted(removed & catalog.regions.nodes()) if removed else ()
         changing = [("draining", node) for node in draining]
         if system.is_leader:  # only the leader's clock advances between log entries
             reserved = catalog.reserved_servers(system.now_ms)
-            stopping = sorted(reserved & machine.membership.servers())
+            stopping = sorted(reserved & system.machine.membership.servers())
             changing += [("stopping", node_of(server)) for server in stopping]
         return changing
 
@@ -425,7 +424,7 @@ class AdminService:
         totals = self._totals
         latency = self._metrics.latency
         totals.update(self._regions.values())
-        self._samples.add(
+        sample = (  # docs/internals/wire.md lists the columns
             now_ms,
             system.role.term,
             node_of(system.role.leader_id),
@@ -437,6 +436,7 @@ class AdminService:
             *self._probe.memory_and_disk_bytes(),
             *([totals.leader_writes] if self._placement.is_needed else ()),
         )
+        self._samples.append(sample)
 
     def _serve_listing(self, client: bytes, request: ListingRequest, now_ms: int) -> None:
         if isinstance(request, MembersRequest):
@@ -445,7 +445,8 @@ class AdminService:
             rows = tuple(map(encode_row, self._placement.reports()))
             self._reply(client, PeerList(request.request_id, rows))
         elif isinstance(request, SamplesRequest):
-            self._reply(client, Samples(request.request_id, self._samples.rows(now_ms)))
+            samples = tuple([(now_ms - at_ms, *values) for at_ms, *values in self._samples])
+            self._reply(client, Samples(request.request_id, samples))
         elif self._admission.require_admin(client, request.request_id, "list_clients"):
             self._reply(client, self._list_clients(request.request_id))  # it reveals key names
 

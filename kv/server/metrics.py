@@ -6,11 +6,10 @@ iteration. Times are summed per client request: a batch of ten requests counts t
 in the mean latency that clients see.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from ...messages.client import CounterList, Durations, TraceRow
+from ...messages.client import CounterList, Durations
 from ...messages.peer import SYSTEM_REGION
 from ..region.region import Region
 
@@ -193,21 +192,3 @@ class OperationTotals:
     def forget(self, region: int) -> None:
         """Stop tracking the metrics of a region whose replica has been removed from this node."""
         self._counted.pop(region, None)
-
-
-class SampleHistory:
-    """One row of metrics per second for the last ten minutes.
-
-    docs/internals/wire.md lists the columns.
-    """
-
-    def __init__(self) -> None:
-        self._rows: deque[TraceRow] = deque(maxlen=SAMPLES_MAX)
-
-    def add(self, now_ms: int, *values: int) -> None:
-        """Add a sample of the metrics."""
-        self._rows.append((now_ms, *values))
-
-    def rows(self, now_ms: int) -> tuple[TraceRow, ...]:
-        """Return one (age in milliseconds, *metrics) tuple per sample, oldest first."""
-        return tuple([(now_ms - at_ms, *values) for at_ms, *values in self._rows])

@@ -103,14 +103,11 @@ def combine_results(command: Command, results: Sequence[Any]) -> object:
     if isinstance(command, Cut):
         return tuple(region for result in results for region in result)
     if isinstance(command, Count):
-        return _combine_counts(results)
+        revision = max(each.revision for each in results)
+        return CountResult(revision, sum(each.total for each in results))
     if isinstance(command, Scan):
         return _combine_pages(command, results)
     return sum(results)
-
-
-def _combine_counts(counts: Sequence[CountResult]) -> CountResult:
-    return CountResult(max(each.revision for each in counts), sum(each.total for each in counts))
 
 
 def _combine_pages(scan: Scan, pages: Sequence[ScanResult]) -> ScanResult:
