@@ -117,6 +117,7 @@ async def test_clerks_on_one_loop_send_together(cluster, monkeypatch):
     assert steps[:10] == ["step"] * 5 + ["flush"] * 5  # later batches only receive
 
 
+@pytest.mark.slow
 async def test_every_response_is_received_without_the_timer(cluster, monkeypatch):
     """ZeroMQ signals only once for several frames, so the clerk has to look for more."""
 

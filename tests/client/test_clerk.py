@@ -365,6 +365,7 @@ def test_a_log_handler_may_use_the_clerk_that_logs(caplog, monkeypatch):
         assert isinstance(errors.get(timeout=DEADLINE_S), Unavailable)
 
 
+@pytest.mark.slow
 def test_reads_that_name_no_revision_work_beside_a_writer_without_history(clerk):
     def write():
         while not has_finished.is_set():
@@ -437,6 +438,7 @@ def test_an_idle_clerk_acknowledges_its_results(clerk):
     until(lambda: connections.due() == float("inf"))
 
 
+@pytest.mark.slow
 def test_a_write_to_a_hung_node_has_an_unknown_outcome():
     with Cluster(nodes=1) as cluster, cluster.clerk(timeout=30) as clerk:
         clerk.put("k", "1")

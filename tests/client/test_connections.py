@@ -36,6 +36,7 @@ def many_descriptors() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("many_descriptors")
 def test_a_process_may_have_a_thousand_clerks():
     """With libzmq's default socket limit, the last ones could never connect."""
@@ -86,6 +87,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_running_out_of_file_descriptors_is_reported_at_once():
     process = subprocess.run(
         [sys.executable, "-c", WITHOUT_DESCRIPTORS],

@@ -76,6 +76,7 @@ def finish():
 """
 
 
+@pytest.mark.slow
 def test_an_exit_handler_can_use_clerks_locks_and_watches(cluster):
     command = [sys.executable, "-c", EXIT_HANDLER, cluster.endpoints[0]]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)

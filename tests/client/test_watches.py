@@ -144,6 +144,7 @@ def test_an_abandoned_watch_is_closed_on_the_server(cluster, clerk):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 async def test_one_clerk_watches_thousands_of_keys(cluster):
     """All requests are sent in one turn, and exceed a socket's default queue."""
     async with asyncio.timeout(DEADLINE_S), cluster.async_clerk(DEADLINE_S) as clerk:

@@ -29,6 +29,7 @@ def contents(data: Path) -> dict[Path, bytes | None]:
     return {path: path.read_bytes() if path.is_file() else None for path in data.rglob("*")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["up", "node run node1"])
 def test_a_cluster_does_not_start_but_can_be_wiped(command, tmp_path):
     data = tmp_path / "data"
@@ -43,6 +44,7 @@ def test_a_cluster_does_not_start_but_can_be_wiped(command, tmp_path):
     assert not data.exists()
 
 
+@pytest.mark.slow
 def test_an_embedded_node_does_not_open(tmp_path):
     data = tmp_path / "data"
     write_data(data, directory.create)

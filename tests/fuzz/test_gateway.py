@@ -7,7 +7,7 @@ from tests.fuzz.gateway.costs import Cost, check_growth
 from tests.fuzz.gateway.fuzzer import run_seed
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [0, 1], ids=["without authentication", "with authentication"])
 def test_no_request_causes_a_traceback_or_costs_more_than_its_size_explains(seed):
     seen = run_seed(seed, extreme_rounds=1, growing_shapes=2)

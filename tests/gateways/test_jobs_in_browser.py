@@ -92,6 +92,7 @@ def test_the_tab_follows_queues_and_schedules_and_shows_their_text_verbatim(tmp_
         expect(status).to_contain_text("Healthy.")
 
 
+@pytest.mark.exhaustive
 def test_a_user_sees_only_the_queues_that_they_may_read():
     with kvorum.Cluster(nodes=1) as cluster, cluster.clerk(30) as db:
         for name in "mails", "secret":

@@ -10,6 +10,7 @@ from tests import ROOT
 NODE = shutil.which("node")
 
 
+@pytest.mark.slow
 def test_javascript_unit_tests_pass():
     if NODE is None or node_version() < (20, 19):
         pytest.skip("the JavaScript tests need Node.js 20.19 or newer")

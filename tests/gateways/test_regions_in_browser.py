@@ -181,6 +181,7 @@ def test_regions_with_problems_are_counted_and_shown_without_a_quorum(cluster, c
             expect(region_row(page, regions[0].id).locator(".mark.down")).to_have_count(2)
 
 
+@pytest.mark.exhaustive
 def test_the_map_shows_the_zones_and_one_that_is_down(cluster, clerk, page):
     zones = ["eu-1a", "eu-1a", "eu-1b", "eu-1c"]
     clerk.batch(map(set_zone, NODES, zones))

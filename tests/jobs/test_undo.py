@@ -25,6 +25,7 @@ def restore(clerk: Clerk, items: list[Item], *, overwrite: bool = False) -> None
             write(item.key, item.value, ttl=3_600 if item.deadline_ms else None)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(5))
 def test_no_job_is_stuck_after_random_deletions_and_restores(clerk, seed):
     def handle(job):

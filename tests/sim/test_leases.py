@@ -90,6 +90,7 @@ def test_a_write_does_not_overtake_one_that_waits_for_its_pin(scenario):
     assert scenario.swept_values(b"c/log") == [b"second"]
 
 
+@pytest.mark.slow
 def test_without_a_system_quorum_keys_stay_but_none_is_attached(scenario):
     scenario.cut_off(SYSTEM_REGION)
     call = scenario.other.write(op.put("c/n", "1", lease=LEASE))

@@ -122,6 +122,7 @@ def test_a_gap_fails_an_assertion(log):
         log.write(0, HARD_STATE, None, 3, commands(1, b"c"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_random_writes_match_the_model(seed, environment):
     random = Random(seed)

@@ -101,6 +101,7 @@ def store(directory):
     store.peers.close()
 
 
+@pytest.mark.slow
 def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_the_seal(store):
     store.write(PutWithOptions(KEYS[1], Value(b"v"), 0, 1_000, 0, SPACE))
     store.start_copy()
@@ -131,6 +132,7 @@ def test_children_get_the_parents_final_keys_and_only_the_last_changes_wait_for_
     assert [child.keyspaces[0].live_keys for child in children] == [9_999, 9_999], "one TTL is left"
 
 
+@pytest.mark.slow
 def test_a_copy_gives_way_to_a_snapshot_until_its_parent_is_sealed(store, monkeypatch):
     def step_for_a_second(copy, step=StateCopy.step):
         store.now += 1

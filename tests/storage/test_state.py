@@ -208,6 +208,7 @@ def test_a_flush_after_adopt_is_a_no_op(state):
     assert (state.keyspaces[0].get(b"a"), state.applied_index) == (None, 0)
 
 
+@pytest.mark.slow
 def test_reads_continue_during_a_background_flush(state):
     old = {b"%d" % number: b"old" for number in range(20_000)}
     fill(state, 1, old)
@@ -229,6 +230,7 @@ def test_reads_continue_during_a_background_flush(state):
     assert state.keyspaces[0].get(b"other") == b"%d" % (reads - 1)
 
 
+@pytest.mark.slow
 def test_an_old_read_transaction_does_not_outlive_a_flush(environment, state):
     """Flushing the same keys repeatedly reuses pages, so the file stops growing."""
     sizes = []

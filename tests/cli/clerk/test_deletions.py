@@ -56,6 +56,7 @@ def test_a_nested_deletion_needs_a_confirmation_too(clerk, run, stdin, name, com
     assert clerk.space(name).exists("a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"sharded": True, "shard_separator": "/"}])
 def test_the_printed_command_undoes_a_deletion(clerk, run, monkeypatch, name, options):
     clerk.create_space(name, **options)

@@ -113,6 +113,7 @@ def test_endpoints_variable_can_be_a_url_with_a_space(cluster, clerk, monkeypatc
     clerk.drop_space("from-url")
 
 
+@pytest.mark.slow
 def test_config_is_selected_by_option_variable_or_stdin(tmp_path, stdin, monkeypatch, capsys):
     def contacted(*options: str) -> str:
         main(["status", "--json", "--timeout", "0.05", *options])

@@ -198,6 +198,7 @@ def test_status_shows_every_node(run, cluster):
     )
 
 
+@pytest.mark.slow
 def test_unreachable_cluster_exits_with_1(capfd):
     options = ["--endpoints", "127.0.0.1:1", "--timeout", "0.2"]
     assert main([*options, "put", "k", "v"]) == ExitCode.FAILED

@@ -30,6 +30,7 @@ def start(cluster):
         process.communicate()
 
 
+@pytest.mark.slow
 def test_each_event_is_one_line_until_ctrl_c(start, clerk):
     revision = clerk.put("watch-a/1", "red")
     watch = start("--prefix", "watch-a/", "--rev", str(revision))
@@ -73,6 +74,7 @@ def test_idle_watch_exits_when_its_pipe_is_closed(start, clerk):
     assert (watch.wait(DEADLINE_S), watch.stderr.read()) == (ExitCode.OK, b"")
 
 
+@pytest.mark.slow
 def test_terminal_output_is_escaped_and_truncated(start, clerk):
     revision = clerk.put("watch-c", "\x1b[31m" + "x" * 200)
     terminal, end = pty.openpty()

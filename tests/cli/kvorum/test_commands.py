@@ -540,6 +540,7 @@ def test_unusable_data_directory_is_rejected(sandbox, capsys):
     sandbox.data.unlink()
 
 
+@pytest.mark.slow
 def test_node_run_exits_cleanly_on_sigterm(sandbox):
     process = sandbox.spawn("node", "run", "node2", *sandbox.up_arguments)
     assert process.stderr

@@ -113,6 +113,7 @@ def test_git_ignores_the_deployment_files():
     assert subprocess.check_output(["git", "status", "--porcelain"]) == b""
 
 
+@pytest.mark.slow
 def test_changes_keep_the_settings_and_never_reuse_an_id(monkeypatch):
     assert main(["init", "--hosts", "a,no,c", "--program", "/usr/bin/kvorum"]) == 0
     monkeypatch.chdir(OUTPUT)
@@ -172,6 +173,7 @@ def units(host: str) -> list[str]:
     return listed
 
 
+@pytest.mark.slow
 def test_a_new_host_gets_its_zone_and_as_many_nodes_as_the_others():
     assert main(["init", "--hosts", "a=1,b=no,c=z", "--nodes-per-host", "2", "--etcd"]) == 0
     assert main(["init", "--add", "d=Z.2", "--remove", "c"]) == 0
@@ -196,6 +198,7 @@ def test_a_further_node_inherits_the_zone_and_outlives_its_neighbor(capsys):
     assert "Erase /var/lib/kvorum/node1 on a," in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "etcd",
     [

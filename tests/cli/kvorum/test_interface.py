@@ -66,6 +66,7 @@ def test_commands_and_node_names_are_completed(typed, expected, monkeypatch, cap
     assert [line.partition(",")[2] for line in capfd.readouterr().out.split()] == expected
 
 
+@pytest.mark.slow
 def test_config_and_data_can_come_from_the_environment(sandbox, tmp_path, monkeypatch, capsys):
     (tmp_path / "shop.yaml").write_text("cluster: shop")
     monkeypatch.setenv("KVORUM_CONFIG", str(tmp_path / "shop.yaml"))
@@ -76,6 +77,7 @@ def test_config_and_data_can_come_from_the_environment(sandbox, tmp_path, monkey
     assert json.loads(capsys.readouterr().out)["cluster"] == "shop"
 
 
+@pytest.mark.slow
 def test_config_of_another_program_is_ignored(sandbox, tmp_path, capsys):
     (tmp_path / "config.yaml").write_text("database: {url: postgres://db}")
     assert sandbox.up() == 0
@@ -91,6 +93,7 @@ def test_etcd_gateway_without_its_extra_is_one_sentence(sandbox, monkeypatch, ca
         assert capsys.readouterr().err == expected
 
 
+@pytest.mark.slow
 def test_node_imports_no_client_terminal_ui_or_etcd_extra():
     imports = "kvorum.cli.kvorum.main, kvorum.cli.kvorum.node, kvorum.actors.node.wiring"
     program = f"import sys, {imports}; print(*sys.modules)"

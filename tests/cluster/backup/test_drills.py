@@ -79,6 +79,7 @@ def fail_two_uploads(s3_server, bucket, selected):
     assert names_in(bucket) == before
 
 
+@pytest.mark.exhaustive
 def test_a_sharded_cluster_with_authentication(
     make_cluster, s3_server, bucket, values, monkeypatch
 ):

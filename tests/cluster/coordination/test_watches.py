@@ -18,6 +18,7 @@ WRITES = 100
 """Writes per phase: enough that a node that was offline needs a snapshot."""
 
 
+@pytest.mark.exhaustive
 def test_watchers_receive_every_event_once_and_in_order(make_cluster):
     """The watch invariants hold on every node and through a clerk, even for a slow watcher."""
     cluster = make_cluster(NODES, **SNAPSHOTS)

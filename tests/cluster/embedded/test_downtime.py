@@ -90,7 +90,7 @@ def test_the_history_survives_a_restart_but_ages_while_the_node_is_stopped(
             db.get("key", revision=first)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_stops_and_kills_add_up_and_open_waits_for_the_expiry(data, set_hour):
     with kvorum.open(data, timeout=60) as db:
         lease = start_timers(db, hours=3)

@@ -76,6 +76,7 @@ def node(tmp_path, monkeypatch):
         yield BuggyNode(stack)
 
 
+@pytest.mark.exhaustive
 def test_a_node_keeps_serving_and_reports_its_bugs(node, internal_errors):
     until(lambda: node.fetch("web", "/readyz") == "ok\n")
     assert "internal error" not in node.run("doctor")
@@ -120,6 +121,7 @@ def test_a_node_keeps_serving_and_reports_its_bugs(node, internal_errors):
     internal_errors.unlink()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("space", "region"), [("", 0), ("sharded", 1)])
 def test_both_ways_out_of_a_crash_loop(node, space, region):
     keys = node.clerk.space(space)

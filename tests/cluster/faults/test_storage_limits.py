@@ -40,6 +40,7 @@ def output_of(cluster: Cluster, command: str) -> str:
     return " ".join((result.stdout + result.stderr).split())
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
 def test_a_region_that_exceeds_the_address_space_waits_while_the_others_serve(make_cluster):
     cluster = make_cluster(1, start=False, history_ms=1_000)

@@ -202,7 +202,7 @@ def test_admin_commands_need_only_the_cluster_key(tmp_path, machines):
         assert "authentication is disabled" in cluster.kvorum("auth", "status")
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_gateways_work_with_encrypted_nodes(tmp_path, machines):
     with RemoteCluster(tmp_path, machines) as cluster:
         for port in (7301, 7302, 7303):

@@ -28,7 +28,7 @@ def deployment(tmp_path) -> Iterator[Deployment]:
         yield deployment
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_zones_come_from_the_config_or_from_member_add(deployment):
     deployment.configure(1, 2)
     deployment.set_zones("a")

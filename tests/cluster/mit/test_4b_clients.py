@@ -113,7 +113,7 @@ def test_persist_partition_4b(make_cluster):
     generic(make_cluster, clients=5, crash=True, partitions=True, rounds=2)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_persist_partition_unreliable_4b(make_cluster):
     """Also covers TinyKV's TestPersistPartitionUnreliable2B."""
     generic(make_cluster, clients=5, crash=True, partitions=True, unreliable=True, rounds=2)

@@ -62,6 +62,7 @@ def test_a_test_cluster_can_be_paused_and_resumed(python):
     assert python("-c", USE_TEST_CLUSTER) == "vv\n"
 
 
+@pytest.mark.exhaustive
 def test_a_cluster_serves_reports_and_dies_with_its_supervisor(python, tmp_path, request):
     data, port, names = tmp_path / "data", reserve_base_port(), ("node1", "node2", "node3")
     web_port, etcd_port = port + 201, port + 301

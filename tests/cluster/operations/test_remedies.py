@@ -51,7 +51,7 @@ def test_a_lost_key_is_not_replaced_but_the_data_can_be_recovered(site):
         assert clerk.get("a") == b"kept"
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_a_cluster_keeps_its_leases_when_every_address_changes(site):
     site.up(1)
     for name in NAMES[1:]:

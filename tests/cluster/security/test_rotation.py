@@ -16,6 +16,7 @@ from tests.support.waiting import DEADLINE_S, until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.exhaustive
 @pytest.mark.nodes_may_fail
 def test_a_node_that_misses_steps_blocks_them_or_is_shut_out_until_it_gets_the_key(
     make_cluster, tmp_path, capsys

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from kvorum import op
 from kvorum.gateways.etcd.protobuf import etcdserverpb_pb2 as pb
 from kvorum.gateways.etcd.protobuf.v3electionpb_pb2 import CampaignRequest, ProclaimRequest
@@ -10,6 +12,7 @@ from kvorum.kv.commands.backups import ReissueLeases
 from tests.etcd.gateway.in_process import Gateway, with_gateway
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_neither_a_holder_nor_a_waiter_has_a_lock_after_a_recovery(gateway: Gateway):
     await gateway.clerk.batch([op.grant(600, lease=7), op.grant(600, lease=8)])
@@ -29,6 +32,7 @@ async def test_neither_a_holder_nor_a_waiter_has_a_lock_after_a_recovery(gateway
     assert await gateway.clerk.count("door/") == 2
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_proclaiming_without_a_lease_leaves_the_leaders_key_on_its_lease(gateway: Gateway):
     await gateway.clerk.call(op.grant(600, lease=7))

@@ -38,6 +38,7 @@ def test_a_member_change_while_voters_are_down_fails_with_etcds_error():
     assert (error.code, error.message) == (StatusCode.UNAVAILABLE, "etcdserver: unhealthy cluster")
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(
     gateway: Gateway, monkeypatch
@@ -55,6 +56,7 @@ async def test_serializable_read_succeeds_on_a_lagging_node_without_a_quorum(
     assert (await gateway.call(pb.RangeRequest(key=b"a", serializable=True))).count == 1
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_paginated_list_is_counted_only_once(gateway: Gateway, monkeypatch):
     """Counting it for every page would take quadratic time."""
@@ -167,6 +169,7 @@ async def test_range_of_the_current_state_survives_a_compaction_between_its_page
     assert "compacted" in await gateway.error(request)
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_merged_range_stream_equals_the_range(gateway: Gateway):
     async def streamed(gateway: Gateway, request: pb.RangeRequest) -> list[pb.RangeResponse]:
@@ -210,6 +213,7 @@ def test_request_size_limit_follows_the_clusters_setting(tmp_path):
     run(scenario, config=config)
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_renewals_share_a_request_and_are_answered_in_order(gateway: Gateway, monkeypatch):
     requests = []
@@ -228,6 +232,7 @@ async def test_renewals_share_a_request_and_are_answered_in_order(gateway: Gatew
     assert [(each.ID, each.TTL) for each in received] == [(3, 300), (2, 0), (1, 100)]
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_in_order(
     gateway: Gateway, monkeypatch
@@ -251,6 +256,7 @@ async def test_keep_alive_stream_stops_reading_while_its_client_lags_and_fails_i
         await anext(responses)
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_a_denied_renewal_does_not_fail_the_others_in_its_request(gateway: Gateway):
     await gateway.clerk.admin.grant_permission("admins", "admin")
@@ -270,6 +276,7 @@ async def test_a_denied_renewal_does_not_fail_the_others_in_its_request(gateway:
         assert allowed.outcome == (ann.revision, 200)
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_health_service_knows_only_the_empty_service_name(gateway: Gateway):
     assert (await gateway.call(HealthCheckRequest())).status == HealthCheckResponse.SERVING
@@ -280,6 +287,7 @@ async def test_health_service_knows_only_the_empty_service_name(gateway: Gateway
             assert await anext(responses) == HealthCheckResponse(status=status)
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_alarm_takes_effect_at_once_for_all_clients_and_does_not_use_spaces(gateway: Gateway):
     member = 2**64 - 2
@@ -355,6 +363,7 @@ async def test_defragment_returns_the_space_that_a_compaction_has_just_freed(gat
     assert file.stat().st_size < full_bytes - 29_000_000
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_status_and_health_report_active_alarms(gateway: Gateway):
     async def health(**query: str) -> tuple[int, str]:
@@ -370,6 +379,7 @@ async def test_status_and_health_report_active_alarms(gateway: Gateway):
     assert (await health(exclude="CORRUPT,NOSPACE"))[0] == 200
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_checksum_covers_the_keys_at_a_revision(gateway: Gateway):
     first = await gateway.clerk.put("a", "1")
@@ -380,6 +390,7 @@ async def test_checksum_covers_the_keys_at_a_revision(gateway: Gateway):
     assert (await gateway.call(pb.HashKVRequest())).hash != before
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_snapshot_turns_ttls_into_leases(gateway: Gateway):
     await gateway.clerk.grant(500, lease=1)
@@ -399,6 +410,7 @@ async def test_snapshot_turns_ttls_into_leases(gateway: Gateway):
     assert 40 < dict(buckets[b"lease"])[(2).to_bytes(8)][-1] <= 100
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_transactions_without_writes_bypass_the_log(gateway):
     async def raft_index():
@@ -418,6 +430,7 @@ async def test_transactions_without_writes_bypass_the_log(gateway):
     assert native.results == [value]
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_compacting_at_revision_zero_fails_only_after_a_compaction(gateway: Gateway):
     revision = (await gateway.call(pb.PutRequest(key=b"k"))).header.revision
@@ -427,6 +440,7 @@ async def test_compacting_at_revision_zero_fails_only_after_a_compaction(gateway
     assert "compacted" in await gateway.error(pb.CompactionRequest())
 
 
+@pytest.mark.slow
 @with_gateway
 async def test_status_reflects_what_happened_before_the_call(gateway: Gateway):
     indexes = set()

@@ -41,7 +41,7 @@ def test_a_shortened_error_keeps_its_last_line(describe, length):
     assert text.startswith("Traceback") and "\nModuleNotFoundError" in text and len(text) <= length
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("handler", "processes"),
     [

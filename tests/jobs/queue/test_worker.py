@@ -76,6 +76,7 @@ def test_a_job_costs_the_same_however_many_workers_are_idle(
         assert counts["writes"] <= (5 if delay else 4) * jobs and counts["reads"] <= 4 * jobs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 8])
 def test_short_jobs_share_their_writes(cluster, clerk, concurrency):
     counts, done = Counter[str](), list[bytes]()
@@ -283,6 +284,7 @@ def test_a_lost_job_keeps_its_place_but_is_not_claimed_ahead(clerk):
     assert queue.take(timeout=0).value == b"lost 2"
 
 
+@pytest.mark.slow
 def test_a_second_worker_in_the_process_repeats_no_job_of_the_first(clerk):
     queue = Queue(clerk, "backlog")
     ids = queue.put_many(["job"] * 600)

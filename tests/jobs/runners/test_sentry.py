@@ -87,6 +87,7 @@ def events_of(cluster, tmp_path):
     return run
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("condition", ['__name__ == "__main__"', "True"], ids=["parent", "both"])
 def test_each_exception_arrives_once_with_its_type_and_frames(events_of, condition):
     events = events_of(WORKER.format(condition=condition))
@@ -99,6 +100,7 @@ def test_each_exception_arrives_once_with_its_type_and_frames(events_of, conditi
     assert events[1]["logentry"]["message"] == "cannot charge %s"
 
 
+@pytest.mark.exhaustive
 def test_the_examples_for_users_of_rq_work(events_of):
     page = (ROOT / "docs/guides/applications/rq.md").read_text()
     examples = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)

@@ -56,6 +56,7 @@ def test_paused_run_is_superseded_and_fenced(clerk, run, name, attempt):
     assert (successor.scheduled_at == first.scheduled_at) == (name == "again")
 
 
+@pytest.mark.slow
 def test_hung_run_fails_once_at_its_time_limit_and_delays_the_stop(clerk):
     release = threading.Event()
     runs = list[Run]()
@@ -77,6 +78,7 @@ def test_hung_run_fails_once_at_its_time_limit_and_delays_the_stop(clerk):
     assert attempt.error.startswith("it exceeded its time limit of 0.5 s in defined_late (")
 
 
+@pytest.mark.slow
 def test_both_schedulers_run_both_kinds_of_function(cluster, clerk):
     is_on_main_thread = {}
 
@@ -100,6 +102,7 @@ def test_both_schedulers_run_both_kinds_of_function(cluster, clerk):
     assert [key for key, is_main in is_on_main_thread.items() if is_main] == [("async", "async")]
 
 
+@pytest.mark.slow
 def test_forked_child_starts_its_own_scheduler(clerk):
     def child():
         has_run = threading.Event()
@@ -122,6 +125,7 @@ def outcome_of(scheduler, function):
     return scheduler.history("job")[0].outcome
 
 
+@pytest.mark.slow
 def test_a_run_does_not_end_when_its_forked_child_exits(clerk):
     def job():
         if not (child := os.fork()):

@@ -58,6 +58,7 @@ def test_a_transaction_cannot_multiply_its_size_by_repeating_prefixes():
     assert validator.first_too_large(((16, (), (put,), ()),)) is None
 
 
+@pytest.mark.slow
 def test_a_huge_transaction_is_refused_by_its_count_before_all_of_it_is_checked(validator):
     malformed = (1, "text key", b"v", None)
     wide = (16, (), (NOOP,) * 1_000, ())

@@ -47,6 +47,7 @@ def error_of(action):
     return raised.value.code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "replicas"), [(4, 1), (6, 3), (7, 5)])
 def test_peers_and_leaders_are_spread_evenly_and_then_stay(nodes, replicas):
     # TestReplicas13C, TestReplicas33C, TestReplicas53C, TestRegionCounts3C

@@ -102,6 +102,7 @@ def test_only_neighbors_can_merge(pair):
     assert raised.value.code == ErrorCode.NOT_ADJACENT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_the_regions_cover_each_key_once_whichever_step_a_recovery_interrupts(seed):
     stores, random = Stores(), Random(seed)

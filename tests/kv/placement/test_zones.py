@@ -77,6 +77,7 @@ def test_a_node_is_replaced_within_its_zone(state):
     assert stores.peer_counts()[4] == 12
 
 
+@pytest.mark.slow
 def test_regions_keep_three_replicas_without_a_zone_and_spread_when_it_returns():
     stores = in_zones("aabbcc")
 

@@ -84,6 +84,7 @@ a_step = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.lists(an_entry, min_size=1, max_size=15), st.lists(a_step, max_size=80))
 @example([((encode(put(b"v")),), 0, 0)], [(0, "flush"), (1, "install")])

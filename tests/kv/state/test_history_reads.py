@@ -91,6 +91,7 @@ def random_transaction(random, oldest, revision):
     return op.txn(then=parts)
 
 
+@pytest.mark.slow
 def test_flushes_change_neither_results_nor_steps(model, transactions):
     random, state = Random(1), SimulatedStore(StateDisk(TINY_LAYOUT))
     machine = StateMachine(state.keyspaces, INITIAL, b"")

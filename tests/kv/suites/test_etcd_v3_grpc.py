@@ -40,6 +40,7 @@ def test_v3_put_overwrite(clerk):
     )
 
 
+@pytest.mark.slow
 def test_v3_put_restart():
     """A put succeeds after a follower restarts."""
     with Cluster(nodes=3) as cluster, cluster.clerk() as clerk:

@@ -206,6 +206,7 @@ def test_long_calls_are_refused_before_they_fill_the_memory_budget(method, other
     run_scenario(scenario, ConnectionTracker(10, buffered_bytes_max=500_000))
 
 
+@pytest.mark.slow
 def test_an_open_stream_survives_when_other_clients_exhaust_the_memory_budget():
     """The stalled clients are dropped, although each uses less memory than the healthy one."""
 
