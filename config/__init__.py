@@ -1,7 +1,7 @@
 """A cluster's settings, and how they are read and validated.
 
 Read `settings.py` first: it defines `Config`. `loading.py` builds one from config.yaml (`file.py`)
-and the KVORUM_* variables (`environment.py`). Other packages use the names that are listed here.
+and the KVORUM_* variables (`environment.py`). Other packages use the names that are imported here.
 Only `raft.py` is imported directly, so that clients do not load the Raft core.
 """
 
@@ -40,46 +40,3 @@ from .settings import (
     check_ports,
 )
 from .values import BYTES_MAX, PORT_MAX, ConfigError, parse_public_key, seconds
-
-__all__ = [
-    "ALL_INTERFACES",
-    "BASE_PORT",
-    "BYTES_MAX",
-    "CLIENT_REQUESTS_MAX",
-    "CONFIG_FILE",
-    "DAMAGED",
-    "EMBEDDED_CONFIG",
-    "INTERNAL",
-    "LAUNCHER_RECORD",
-    "NO_ADDRESS",
-    "OLDER",
-    "PEER_PORT_OFFSET",
-    "PORT_MAX",
-    "PREFIX",
-    "SOCKETS",
-    "TESTING",
-    "Config",
-    "ConfigError",
-    "EtcdSettings",
-    "LimitSettings",
-    "NodeAddress",
-    "WebSettings",
-    "bracketed",
-    "check_ports",
-    "checked_node",
-    "find_config",
-    "is_ip_address",
-    "is_loopback",
-    "join_endpoint",
-    "load",
-    "local_nodes",
-    "member_address",
-    "normalize_host",
-    "parse_public_key",
-    "parse_zone",
-    "seconds",
-    "setting_variables",
-    "split_endpoint",
-    "variable_warnings",
-    "without_address",
-]
