@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 from weakref import WeakSet, ref
 
 from ..actors.clerk.aio import AsyncTransport
@@ -339,6 +339,11 @@ class _Renewer:
         if lease.process.is_current:
             self._post(partial(self._schedule.remove, lease))
 
+    def revoke(self, lease: RenewalState) -> Any:  # noqa: ANN401 - a bool, or its future
+        """Stop renewing a lease and revoke it. The result says whether it still existed."""
+        self.forget(lease)
+        return self._transport.call(op.revoke(lease.id))
+
     def _post(self, change: Callable[[], None]) -> None:
         self._inbox.append(change)
         self._wake()
@@ -396,7 +401,7 @@ class Lease(BaseLease):
         """
         if not self._state.begin_revocation():
             return False
-        was_alive = self._keeper.revoke(self._state)
+        was_alive: bool = self._keeper.revoke(self._state)
         self._state.on_revoked()
         return was_alive
 
@@ -447,17 +452,10 @@ class LeaseKeeper:
 
 
 class _ThreadRenewer(_Renewer):
-    _transport: Transport
-
     def __init__(self, transport: Transport) -> None:
         super().__init__(transport)
         self._running = threading.Lock()  # held by the thread; others only look at it
         self._wakeups = new_wakeups()
-
-    def revoke(self, lease: RenewalState) -> bool:
-        """Stop renewing a lease and revoke it. Return whether it still existed."""
-        self.forget(lease)
-        return self._transport.call(op.revoke(lease.id))
 
     def _ensure_running(self) -> None:
         if not self._running.locked():
@@ -502,7 +500,7 @@ class AsyncLease(BaseLease):
         """
         if not self._state.begin_revocation():
             return False
-        was_alive = await self._keeper.revoke(self._state)
+        was_alive: bool = await self._keeper.revoke(self._state)
         self._state.on_revoked()
         return was_alive
 
@@ -556,8 +554,6 @@ class AsyncLeaseKeeper:
 
 
 class _TaskRenewer(_Renewer):
-    _transport: AsyncTransport
-
     def __init__(self, transport: AsyncTransport) -> None:
         super().__init__(transport)
         self._loop = asyncio.get_running_loop()
@@ -567,11 +563,6 @@ class _TaskRenewer(_Renewer):
     @property
     def is_running(self) -> bool:
         return self._task is not None and not self._task.done()
-
-    async def revoke(self, lease: RenewalState) -> bool:
-        """Stop renewing a lease and revoke it. Return whether it still existed."""
-        self.forget(lease)
-        return await self._transport.call(op.revoke(lease.id))
 
     def _ensure_running(self) -> None:
         if not self.is_running:

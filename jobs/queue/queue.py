@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, Literal, Self, overload
+from typing import Any, Generic, Literal, Self, TypedDict, Unpack, overload
 
 from ...client.clerk import AsyncClerk
 from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloaded, Unavailable
@@ -42,6 +42,15 @@ from .keys import (
 from .worker import AsyncWorker, AsyncWorkerLoops
 
 logger = logging.getLogger("kvorum")
+
+
+class _WorkArguments(TypedDict, total=False):
+    """What the overloads of `work` have in common; see client/options.py."""
+
+    concurrency: int
+    grace: op.Duration
+    processes: bool
+    max_jobs_per_child: int | None
 
 
 class AsyncQueue(Generic[V]):
@@ -187,22 +196,16 @@ class AsyncQueue(Generic[V]):
         self,
         handler: Callable[[AsyncJob[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> None: ...
     @overload
     async def work(
         self,
         handler: Callable[[AsyncJob[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[True],
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> AsyncWorker: ...
     # async-only: begin
     @overload
@@ -210,22 +213,16 @@ class AsyncQueue(Generic[V]):
         self,
         handler: Callable[[Job[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> None: ...
     @overload
     async def work(
         self,
         handler: Callable[[Job[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[True],
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> AsyncWorker: ...
     # async-only: end
     async def work(

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic, Literal, Self, overload
+from typing import Any, Generic, Literal, Self, TypedDict, Unpack, overload
 
 from ....client._sync.clerk import Clerk
 from ....client._sync.txn import Transaction
@@ -42,6 +42,15 @@ from .job import Job
 from .worker import Worker, WorkerLoops
 
 logger = logging.getLogger("kvorum")
+
+
+class _WorkArguments(TypedDict, total=False):
+    """What the overloads of `work` have in common; see client/options.py."""
+
+    concurrency: int
+    grace: op.Duration
+    processes: bool
+    max_jobs_per_child: int | None
 
 
 class Queue(Generic[V]):
@@ -183,22 +192,16 @@ class Queue(Generic[V]):
         self,
         handler: Callable[[Job[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[False] = False,
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> None: ...
     @overload
     def work(
         self,
         handler: Callable[[Job[V]], object],
         *,
-        concurrency: int = 1,
-        grace: op.Duration = GRACE_S,
         background: Literal[True],
-        processes: bool = False,
-        max_jobs_per_child: int | None = None,
+        **options: Unpack[_WorkArguments],
     ) -> Worker: ...
     def work(
         self,
