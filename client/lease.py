@@ -16,13 +16,7 @@ from ..actors.clerk.threaded import Transport
 from ..concurrency.forks import Process, current_process
 from ..concurrency.relay import logger
 from ..concurrency.tasks import start_task
-from ..concurrency.threads import (
-    Domain,
-    current_domain,
-    new_wakeups,
-    start_thread,
-    wait_for_wakeup,
-)
+from ..concurrency.threads import Domain, current_domain, new_wakeups, start_thread, wait_for_wakeup
 from ..kv.clerk import op
 from ..kv.clerk.op.values import to_milliseconds
 from ..platforms.clocks import continuous_time

@@ -22,10 +22,7 @@ from prometheus_client.registry import Collector
 from .. import __version__
 from ..client import Status
 from ..client.admin.problems import ETCD_READINESS
-from ..messages.health import (
-    NodeHealth,
-    health_of,
-)
+from ..messages.health import NodeHealth, health_of
 from .readiness import readiness_problem
 
 Counters = Mapping[str, int]

@@ -11,14 +11,7 @@ from typing import NamedTuple
 
 import zmq
 
-from ..config import (
-    Config,
-    ConfigError,
-    NodeAddress,
-    is_loopback,
-    parse_public_key,
-    split_endpoint,
-)
+from ..config import Config, ConfigError, NodeAddress, is_loopback, parse_public_key, split_endpoint
 from ..messages.errors import ErrorCode
 from .keys import ClusterKey, CurveKeys, KeySource, client_port_keys, follow_key, format_public_keys
 from .local import local_sockets

@@ -55,13 +55,7 @@ from .membership import Action, Change, propose_membership
 from .reads import read
 from .ready import applied, persisted, ready
 from .roles import become_follower, reset_to_follower
-from .snapshot import (
-    snapshot_failed,
-    snapshot_refused,
-    snapshot_sent,
-    snapshot_staged,
-    state_saved,
-)
+from .snapshot import snapshot_failed, snapshot_refused, snapshot_sent, snapshot_staged, state_saved
 from .state.log import Log
 from .state.progress import ProgressState
 from .state.record import (

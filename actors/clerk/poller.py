@@ -30,11 +30,7 @@ from ...messages.client import (
     StatusRequest,
 )
 from ...messages.errors import ErrorCode
-from ...messages.health import (
-    NOT_REPORTED,
-    NodeHealth,
-    health_of,
-)
+from ...messages.health import NOT_REPORTED, NodeHealth, health_of
 from ...net.curve import WITHOUT_KEY, Encryption
 from ...platforms.clocks import monotonic
 from .connections import Connections, Target

@@ -11,12 +11,7 @@ from pathlib import Path
 from threading import Event
 from zlib import crc32
 
-from ...config import (
-    CLIENT_REQUESTS_MAX,
-    OLDER,
-    Config,
-    ConfigError,
-)
+from ...config import CLIENT_REQUESTS_MAX, OLDER, Config, ConfigError
 from ...config.raft import TRANSFER_TIMEOUT_MS, raft_config
 from ...host.audit import AuditLog
 from ...host.internal_errors import InternalErrorLog

@@ -25,16 +25,7 @@ from ..support.systems.gateway import EtcdGateway
 from ..support.systems.kvorum import Kvorum
 from ..support.turns import Turns
 from .tables import HEADLINES, Results, medians, results_table, summary_table
-from .workloads import (
-    FRESH_ROWS,
-    FULL,
-    LOADS,
-    QUICK,
-    WRITE_FACTOR,
-    Size,
-    fill_load,
-    row_load,
-)
+from .workloads import FRESH_ROWS, FULL, LOADS, QUICK, WRITE_FACTOR, Size, fill_load, row_load
 
 OTHER_SYSTEMS = (Etcd, PlainEtcd, EtcdGateway)
 PAGE = RESULTS_DIRECTORY / "versus.md"

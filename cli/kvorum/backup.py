@@ -26,11 +26,7 @@ from ...config import ConfigError
 from ...messages.codec import INTEGER_MAX
 from ..commands import Group, describe_error
 from ..durations import parse_duration
-from ..files import (
-    STANDARD_STREAM,
-    atomic_output,
-    is_standard_output,
-)
+from ..files import STANDARD_STREAM, atomic_output, is_standard_output
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_table, print_json, report, wait_reporter, wants_json, warn
 from ..progress import KeyCounter

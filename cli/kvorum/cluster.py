@@ -26,10 +26,7 @@ from ..termination import if_interrupted
 from . import screen
 from .actions import select_local
 from .connection import client_target, cluster_monitor, node_timeout_option
-from .selection import (
-    cluster_options,
-    node_argument,
-)
+from .selection import cluster_options, node_argument
 
 WATCH_INTERVAL_S = 0.5
 LOG_POLL_INTERVAL_S = 0.2

@@ -22,9 +22,7 @@ from ...cluster.status.regions import (
     show_key,
 )
 from ...config import ConfigError, seconds
-from ...messages.health import (
-    health_of,
-)
+from ...messages.health import health_of
 from ...messages.peer import SYSTEM_REGION
 from ..clerk.output import json_field
 from ..commands import Group, as_invalid_input

@@ -10,11 +10,7 @@ import click
 
 from ... import __version__
 from ...cluster.launch.private_node import has_data, private_node
-from ...config import (
-    EtcdSettings,
-    LimitSettings,
-    NodeAddress,
-)
+from ...config import EtcdSettings, LimitSettings, NodeAddress
 from ...gateways.etcd.serve.flags import read_flags
 from ...gateways.etcd.serve.member import (
     DEFAULT_QUOTA_BYTES,

@@ -24,12 +24,7 @@ from ...platforms.files import make_directory
 from ..commands import Command
 from ..output import ExitCode, wants_json
 from .ports import check_ports
-from .selection import (
-    cluster_options,
-    select_to_start,
-    startup_options,
-    warn_if_config_ignored,
-)
+from .selection import cluster_options, select_to_start, startup_options, warn_if_config_ignored
 
 
 class EventPrinter:

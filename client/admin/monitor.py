@@ -10,16 +10,9 @@ from ...config import NodeAddress, split_endpoint
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.access import Credentials
 from ...messages.client import ListedMember, Status
-from ...messages.health import (
-    NOT_REPORTED,
-    NodeHealth,
-)
+from ...messages.health import NOT_REPORTED, NodeHealth
 from ...messages.hello import DAMAGED_ROLE, MemberStage
-from ...messages.supervisor import (
-    SERVING_STATES,
-    ChildState,
-    Processes,
-)
+from ...messages.supervisor import SERVING_STATES, ChildState, Processes
 from ...net.curve import Encryption
 from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints

@@ -11,10 +11,7 @@ from typing import NamedTuple
 
 from ...host.markers.failed_entry import FailedEntry
 from ...messages.gateway_health import EXPIRY_WARNING_S, GatewayState
-from ...messages.health import (
-    GatewayReport,
-    NodeHealth,
-)
+from ...messages.health import GatewayReport, NodeHealth
 from ...messages.meta import ClosedBy
 
 

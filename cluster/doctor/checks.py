@@ -29,10 +29,7 @@ from ...client.admin.problems import (
 )
 from ...config import Config, ConfigError
 from ...config.raft import raft_config
-from ...messages.health import (
-    Listeners,
-    NodeHealth,
-)
+from ...messages.health import Listeners, NodeHealth
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...platforms.descriptors import DESCRIPTORS_RESERVED

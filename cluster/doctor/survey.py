@@ -13,12 +13,7 @@ from ...client import Target
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus, identify, monitor_of
 from ...client.target import TIMEOUT_S
 from ...config import Config, NodeAddress, is_loopback
-from ...messages.health import (
-    NOT_REPORTED,
-    NodeHealth,
-    RegionsReport,
-    health_of,
-)
+from ...messages.health import NOT_REPORTED, NodeHealth, RegionsReport, health_of
 from ...net.addresses import is_free, is_local
 from ...net.curve import Encryption, configured_encryption
 from ...platforms.descriptors import descriptor_limit_of, hard_descriptor_limit

@@ -17,11 +17,7 @@ from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until
 from ...platforms.processes import reap_daemons
-from ..files.data_directory import (
-    has_running_node,
-    has_supervisor,
-    try_lock,
-)
+from ..files.data_directory import has_running_node, has_supervisor, try_lock
 from ..files.logs import log_path
 from ..handle import (
     LAUNCHER,

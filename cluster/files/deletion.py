@@ -21,14 +21,7 @@ from ...host.markers.last_address import LAST_ADDRESS
 from ...host.markers.outdated import OUTDATED
 from ...net import keys
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
-from .data_directory import (
-    ATTACH_LOCK,
-    GITIGNORE,
-    GITIGNORE_TEXT,
-    LOCK,
-    SOCKET,
-    try_lock,
-)
+from .data_directory import ATTACH_LOCK, GITIGNORE, GITIGNORE_TEXT, LOCK, SOCKET, try_lock
 
 NODE_FILES = (
     *("log", "state", "state.new", "state.damaged", "regions", "creating", "crash.log"),

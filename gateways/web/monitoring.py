@@ -10,10 +10,7 @@ from contextlib import suppress
 from ...client import AsyncClerk, InternalError, NotApplied, Status, Target
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
-from ...messages.health import (
-    NOT_REPORTED,
-    health_of,
-)
+from ...messages.health import NOT_REPORTED, health_of
 from ..http import HttpRequest, HttpResponse
 from ..metrics import exposition
 from ..readiness import health_problem, readiness_problem, region_summary

@@ -30,15 +30,7 @@ from .claims import Demand
 from .dispatcher import GRACE_S, WorkOptions
 from .job import AsyncJob
 from .job_ids import new_job_id
-from .keys import (
-    DeadLetter,
-    QueueCounts,
-    Step,
-    Ticket,
-    Tickets,
-    delay_ms,
-    encode_id,
-)
+from .keys import DeadLetter, QueueCounts, Step, Ticket, Tickets, delay_ms, encode_id
 from .worker import AsyncWorker, AsyncWorkerLoops
 
 logger = logging.getLogger("kvorum")

@@ -8,9 +8,7 @@ from ...messages.access import USERS
 from ...messages.errors import ErrorCode
 from ...messages.meta import DEFAULT_SPACE, Alarm, BackupRecord, ClosedBy
 from ...messages.regions import ShardedSpace
-from ..commands.command import (
-    Rejected,
-)
+from ..commands.command import Rejected
 from ..commands.compact import REVISION_MAX
 from .imports import Importer
 from .key_writer import BaseTxn

@@ -2,9 +2,7 @@
 
 from msgspec import Struct, field
 
-from ...messages.client import (
-    Operation,
-)
+from ...messages.client import Operation
 from ..commands import cost_of
 from ..commands.spec import Cost
 

@@ -14,15 +14,8 @@ from ...messages.client import (
 )
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyWrite
-from ...messages.meta import (
-    DEFAULT_SPACE,
-    expiry_key,
-)
-from ...messages.payload import (
-    AuditedWrite,
-    SessionOpen,
-    SessionWrite,
-)
+from ...messages.meta import DEFAULT_SPACE, expiry_key
+from ...messages.payload import AuditedWrite, SessionOpen, SessionWrite
 from ..commands import COMMANDS, OPCODE, PUT, TRANSACTION, decode
 from ..commands.command import Rejected, Sliced
 from ..commands.transaction import METADATA_TARGETS, Compare

@@ -14,16 +14,7 @@ from msgspec import msgpack
 from ...messages.access import USERS, WRITE
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ...messages.history import (
-    EXPIRY,
-    KEY,
-    LATEST,
-    Chunk,
-    KeyRange,
-    Position,
-    Record,
-    position_of,
-)
+from ...messages.history import EXPIRY, KEY, LATEST, Chunk, KeyRange, Position, Record, position_of
 from ...messages.meta import INDEX_DATABASE, Space, expiry_key
 from ..auth import Guard
 from ..commands import encode, specs_in

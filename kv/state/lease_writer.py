@@ -4,16 +4,9 @@ from msgspec.structs import replace
 
 from ...messages.access import OPERATOR, WRITE
 from ...messages.errors import ErrorCode
-from ...messages.history import (
-    KEY,
-    KeyRange,
-)
+from ...messages.history import KEY, KeyRange
 from ...messages.meta import INDEX_DATABASE, expiry_key
-from ..commands.command import (
-    Rejected,
-    Sliced,
-    complete,
-)
+from ..commands.command import Rejected, Sliced, complete
 from . import index
 from .key_writer import BaseTxn, SpaceWriter
 from .leases import LEASE_BYTES, LeaseState, encode_lease

@@ -9,13 +9,7 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from ...messages.access import USERS
-from ...messages.client import (
-    ErrorResponse,
-    Operation,
-    Sealed,
-    SessionOpened,
-    WriteResponse,
-)
+from ...messages.client import ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.codec import decode_membership
 from ...messages.errors import ErrorCode
 from ...messages.history import CorruptRecord, position_of
@@ -28,12 +22,7 @@ from ...messages.meta import (
     decode_meta,
     encode_meta,
 )
-from ...messages.payload import (
-    Payload,
-    SessionWrite,
-    UnsupportedFeatureLevel,
-    decode_payload,
-)
+from ...messages.payload import Payload, SessionWrite, UnsupportedFeatureLevel, decode_payload
 from ...messages.peer import COMMAND, MEMBERSHIP, NOOP, Entry, Membership, Snapshot
 from ...messages.regions import Shard
 from ..audit.trail import AuditTrail

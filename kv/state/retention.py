@@ -3,11 +3,7 @@
 from typing import Protocol
 
 from ...messages.access import USERS
-from ...messages.meta import (
-    INDEX_DATABASE,
-    INITIAL_REVISION,
-    Space,
-)
+from ...messages.meta import INDEX_DATABASE, INITIAL_REVISION, Space
 from .system import Catalog
 
 USERS_HISTORY = 1_000

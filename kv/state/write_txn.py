@@ -3,9 +3,7 @@
 from ...messages.access import READ
 from ...messages.errors import ErrorCode
 from ...messages.meta import DEFAULT_SPACE
-from ..commands.command import (
-    Rejected,
-)
+from ..commands.command import Rejected
 from .admin_writer import AdminWriter
 from .imports import Importer
 from .key_writer import BaseTxn

@@ -20,15 +20,7 @@ from ...kv.state.system import Catalog
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, Row
-from ...messages.meta import (
-    DEFAULT_SPACE,
-    NOSPACE,
-    SPACES_MAX,
-    Alarm,
-    BackupRecord,
-    Members,
-    Space,
-)
+from ...messages.meta import DEFAULT_SPACE, NOSPACE, SPACES_MAX, Alarm, BackupRecord, Members, Space
 from ...messages.payload import NO_QUOTAS, PeerFlags, Voters
 from ...messages.peer import Membership
 from ...messages.regions import NO_REGIONS, RegionCatalog, ShardedSpace

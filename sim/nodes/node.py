@@ -26,10 +26,7 @@ from ...messages.envelope import pack_messages, unpack_envelope, unpack_messages
 from ...messages.hello import incarnation_of, node_of, server_of
 from ...messages.local import RoleChanged, StartPeer, TransferLeadership
 from ...messages.payload import NO_QUOTAS
-from ...messages.peer import (
-    SYSTEM_REGION,
-    PeerMessage,
-)
+from ...messages.peer import SYSTEM_REGION, PeerMessage
 from ...raft import core
 from ...raft.replication import LogRegressionError
 from ...raft.state.record import PersistentState, Raft, Role

@@ -4,10 +4,7 @@ import pytest
 
 from kvorum.gateways.readiness import UNAPPLIED_MAX, health_problem, readiness_problem
 from kvorum.messages.client import Status
-from kvorum.messages.health import (
-    NOT_REPORTED,
-    health_of,
-)
+from kvorum.messages.health import NOT_REPORTED, health_of
 
 FOLLOWER = Status(1, "kvorum", 1, "node1", "follower", 2, 3, 5_000, 5_000, 5_000, 0, 0, 4711)
 

@@ -2,10 +2,7 @@
 
 from random import Random
 
-from kvorum.messages.local import (
-    Applied,
-    Propose,
-)
+from kvorum.messages.local import Applied, Propose
 from kvorum.messages.payload import Payload, encode_payload
 from kvorum.messages.peer import (
     SYSTEM_REGION,

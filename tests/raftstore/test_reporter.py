@@ -7,11 +7,7 @@ import pytest
 
 from kvorum.messages.client import RaftView, RaftViewRequest
 from kvorum.messages.local import Committed, LogStatus, LogStatusRequest, LogWritten, Propose
-from kvorum.messages.peer import (
-    SYSTEM_REGION,
-    InstallSnapshot,
-    Membership,
-)
+from kvorum.messages.peer import SYSTEM_REGION, InstallSnapshot, Membership
 from kvorum.raftstore.trace import MemberTimes, MessageTrace, RaftCounters
 from kvorum.sim.wiring import empty_log, start_store
 

@@ -15,13 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from ....client.target import operator_target
-from ....config import (
-    BYTES_MAX,
-    Config,
-    ConfigError,
-    NodeAddress,
-    join_endpoint,
-)
+from ....config import BYTES_MAX, Config, ConfigError, NodeAddress, join_endpoint
 from ....host.logging import EventLog
 from ....kv.commands.validate import LIST_LENGTH_MAX
 from ....messages.client import VALUE_BYTES_LIMIT

@@ -19,10 +19,7 @@ from ....client.link import perform
 from ....kv.clerk.op.admin import list_alarms
 from ....kv.clerk.op.requests import read_changes
 from ....messages.codec import INTEGER_MAX
-from ....messages.health import (
-    NOT_REPORTED,
-    health_of,
-)
+from ....messages.health import NOT_REPORTED, health_of
 from ..calls import Context, StatusCode
 from ..protobuf import etcdserverpb_pb2 as pb
 from ..snapshot import read_pages, save_snapshot

@@ -13,10 +13,7 @@ from prometheus_client.core import (
 )
 
 from ....client import Status
-from ....messages.health import (
-    NodeHealth,
-    health_of,
-)
+from ....messages.health import NodeHealth, health_of
 from ...metrics import Counters, Definition, NodeMetrics, add_durations
 from ..version import MINOR_VERSION, SERVER_VERSION
 

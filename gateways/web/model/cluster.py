@@ -16,10 +16,7 @@ from ....client.admin.monitor import ClusterStatus, NodeStatus
 from ....client.admin.status import leadership
 from ....client.admin.trace import RECEIVED, ROLE_CHANGED, ROLES, RPCS, TraceRow, node_of
 from ....config import Config, NodeAddress
-from ....messages.health import (
-    NOT_REPORTED,
-    NodeHealth,
-)
+from ....messages.health import NOT_REPORTED, NodeHealth
 from ....messages.supervisor import ChildState
 from .events import ClusterEvents, EventTime
 from .history import LagTracker

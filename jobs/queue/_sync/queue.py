@@ -27,15 +27,7 @@ from ..backoff import Backoff, default_backoff
 from ..claims import Demand
 from ..dispatcher import GRACE_S, WorkOptions
 from ..job_ids import new_job_id
-from ..keys import (
-    DeadLetter,
-    QueueCounts,
-    Step,
-    Ticket,
-    Tickets,
-    delay_ms,
-    encode_id,
-)
+from ..keys import DeadLetter, QueueCounts, Step, Ticket, Tickets, delay_ms, encode_id
 from .attempt import JobAttempt
 from .claimer import Claimer
 from .job import Job

@@ -22,18 +22,8 @@ from random import Random
 from ....messages.errors import ErrorCode
 from ....messages.history import KeyRange
 from ....messages.peer import SYSTEM_REGION
-from ....messages.regions import (
-    contains,
-    intersection,
-)
-from ...commands import (
-    COMMANDS,
-    OPCODE,
-    SUBJECT,
-    TRANSACTION_OPCODES,
-    decode,
-    encode,
-)
+from ....messages.regions import contains, intersection
+from ...commands import COMMANDS, OPCODE, SUBJECT, TRANSACTION_OPCODES, decode, encode
 from ...commands.pins import PinLease
 from ...commands.scan import Scan
 from ...commands.spans import PLAIN_KEY_OPCODES, RANGE_OPCODES, sharding_error, spans_of

@@ -6,11 +6,7 @@ from operator import attrgetter
 from ....messages.client import LINEARIZABLE, STALE
 from ....messages.errors import ErrorCode
 from ....messages.peer import SYSTEM_REGION
-from ....messages.regions import (
-    RegionState,
-    ShardedSpace,
-    Sharding,
-)
+from ....messages.regions import RegionState, ShardedSpace, Sharding
 from ...commands import encode
 from ...commands.command import Name
 from ...commands.regions import CatalogPage, ListRegions

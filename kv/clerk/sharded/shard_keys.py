@@ -5,9 +5,7 @@ from operator import itemgetter
 
 from ....messages.client import Operation
 from ....messages.history import KeyRange
-from ....messages.regions import (
-    Sharding,
-)
+from ....messages.regions import Sharding
 from ...commands import COMMANDS, OPCODE, OPCODES, SPACE, TRANSACTION, encode
 from ...commands.command import Command
 from ...commands.spans import spans_of

@@ -12,9 +12,7 @@ from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.cluster.status.regions import wait_for_regions
 from kvorum.config import ConfigError, NodeAddress
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 from tests.cli.kvorum.statuses import cluster_with, region
 
 MOVING = region("leaving", "voter", "voter", "joining")

@@ -16,9 +16,7 @@ from kvorum.client.admin.region_info import PeerInfo, RegionInfo, describe_regio
 from kvorum.cluster.recovery.region import describe_fencing, describe_loss
 from kvorum.cluster.status import safety
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 from kvorum.messages.region_waits import Wait, wait_counters
 from kvorum.messages.regions import COPYING, PeerReport, RegionPeer, RegionRecord, RegionState
 from tests.cli.kvorum.statuses import SPACE, cluster_with, region, snapshot, with_statuses

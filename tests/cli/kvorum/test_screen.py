@@ -8,9 +8,7 @@ from kvorum.cli.kvorum.screen import headline, overview, table
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.config import local_nodes
 from kvorum.messages.client import Status
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 from kvorum.messages.supervisor import ChildState
 
 VIEW = ClusterStatus(

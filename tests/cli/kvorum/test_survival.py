@@ -12,9 +12,7 @@ from kvorum.cluster.doctor.survey import Survey
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import NodeAddress
 from kvorum.messages.client import ListedMember, Status
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 
 SPREAD = {"regions": 4, "stores_reporting": 5, "regions_exposed": 0, "region_balance": 1}
 EXPOSED = SPREAD | {"regions_exposed": 2, "regions_lost_with_host q": 2}

@@ -5,11 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kvorum.client.admin.revisions import (
-    REVISION_GAP,
-    fresh_unsharded_revision,
-    to_long_clock,
-)
+from kvorum.client.admin.revisions import REVISION_GAP, fresh_unsharded_revision, to_long_clock
 
 SECOND_US = 10**6
 

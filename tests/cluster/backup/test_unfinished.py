@@ -18,9 +18,7 @@ from kvorum.backup.file import (
 from kvorum.backup.restore import restore_backup, restore_target
 from kvorum.cli.kvorum import main as launcher
 from kvorum.gateways.readiness import readiness_problem
-from kvorum.messages.health import (
-    NOT_REPORTED,
-)
+from kvorum.messages.health import NOT_REPORTED
 from tests.cluster.backup.command import interrupt_restore, run
 from tests.support.waiting import DEADLINE_S, until
 

@@ -15,12 +15,7 @@ import pytest
 
 import kvorum
 from kvorum.cluster.embedded import attachment, startup
-from kvorum.cluster.files.data_directory import (
-    ATTACH_LOCK,
-    SOCKET,
-    has_supervisor,
-    read_record,
-)
+from kvorum.cluster.files.data_directory import ATTACH_LOCK, SOCKET, has_supervisor, read_record
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
 from kvorum.host.markers.embedded import UNINSTALLED

@@ -15,9 +15,7 @@ from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.support.needs import needs_prlimit
 from tests.support.waiting import DEADLINE_S, pause

@@ -8,9 +8,7 @@ from kvorum.config import load, local_nodes
 from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
 from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
 from kvorum.messages.codec import TAGS
-from kvorum.messages.health import (
-    health_of,
-)
+from kvorum.messages.health import health_of
 from kvorum.messages.peer import RequestVote, RequestVoteReply
 from kvorum.messages.supervisor import ChildState
 

@@ -25,11 +25,7 @@ from kvorum.kv.clerk.op import (
 )
 from kvorum.kv.clerk.op.admin import compact
 from kvorum.kv.commands import LIGHT_TXN_SIZE_MAX, cost_of, encode, transaction
-from kvorum.kv.commands.command import (
-    NAME_BYTES_MAX,
-    Rejected,
-    approximate_size,
-)
+from kvorum.kv.commands.command import NAME_BYTES_MAX, Rejected, approximate_size
 from kvorum.kv.commands.spec import Cost
 from kvorum.kv.commands.transaction import (
     CREATE_REVISION,

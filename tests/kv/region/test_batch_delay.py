@@ -2,12 +2,7 @@
 
 import pytest
 
-from kvorum.kv.region.batch_delay import (
-    DELAY_MS_MAX,
-    LARGE_BATCH_BYTES,
-    SLOW_MS,
-    BatchDelay,
-)
+from kvorum.kv.region.batch_delay import DELAY_MS_MAX, LARGE_BATCH_BYTES, SLOW_MS, BatchDelay
 
 REQUEST_BYTES = 300
 LONG_MS = 1_000

@@ -44,13 +44,7 @@ from kvorum.messages.local import (
 )
 from kvorum.messages.meta import NOSPACE, QUOTA_ALARM
 from kvorum.messages.payload import Payload, encode_payload
-from kvorum.messages.peer import (
-    COMMAND,
-    NOOP,
-    SYSTEM_REGION,
-    Entry,
-    LimitWrites,
-)
+from kvorum.messages.peer import COMMAND, NOOP, SYSTEM_REGION, Entry, LimitWrites
 from kvorum.messages.regions import HOT, INDIVISIBLE, peer_id
 from tests.kv.conftest import (
     FOLLOWER,

@@ -6,12 +6,7 @@ from kvorum.kv.clerk.op import Request, create_space, delete, delete_range, gran
 from kvorum.kv.clerk.op import get as get_key
 from kvorum.kv.clerk.op import put as put_key
 from kvorum.kv.clerk.op import txn as transaction
-from kvorum.kv.clerk.op.admin import (
-    compact,
-    remove_member,
-    set_member,
-    transfer_leadership,
-)
+from kvorum.kv.clerk.op.admin import compact, remove_member, set_member, transfer_leadership
 from kvorum.kv.commands import COMMANDS, FEATURE_LEVEL
 from kvorum.kv.commands import encode as encode_operation
 from kvorum.kv.commands.command import Key, Value
@@ -20,11 +15,7 @@ from kvorum.kv.region.applier import APPLIED_REPORT_BYTES
 from kvorum.kv.region.batch_delay import BATCH_MS
 from kvorum.kv.region.compaction import SCAN_IDLE_MS_MIN
 from kvorum.kv.region.region import ACTIVE_TIMER_MS
-from kvorum.kv.region.replica import (
-    PARKED_MAX,
-    PARKED_MS_MAX,
-    PAUSE_MS,
-)
+from kvorum.kv.region.replica import PARKED_MAX, PARKED_MS_MAX, PAUSE_MS
 from kvorum.kv.server.admin import LISTINGS_PER_TURN, QUEUED_MAX
 from kvorum.kv.server.admission import SESSION_OPENS_MAX
 from kvorum.kv.state.sessions import CLOCK_UPDATES, SESSION_IDLE_MS, SESSIONS_MAX
