@@ -18,7 +18,7 @@ from ..config import (
     load,
     setting_variables,
 )
-from ..host.markers.first_start import FIRST_START
+from ..host.markers import FIRST_START
 from ..host.members_file import KnownMembers, read_known_members
 from ..messages.supervisor import Processes
 from ..net.addresses import is_local

@@ -16,9 +16,10 @@ import zmq
 
 from ...config import Config
 from ...host.logging import EventLog
+from ...host.markers import OUTDATED
 from ...host.markers.key_generation import check_generation, record_generation
 from ...host.markers.last_address import Addressing
-from ...host.markers.outdated import OUTDATED, describe_outdated
+from ...host.markers.outdated import describe_outdated
 from ...kv.region.hash_check import StateMismatch
 from ...messages.client import CounterList
 from ...messages.history import CorruptRecord

@@ -16,10 +16,10 @@ from ...config.raft import TRANSFER_TIMEOUT_MS, raft_config
 from ...host.audit import AuditLog
 from ...host.internal_errors import InternalErrorLog
 from ...host.logging import EventLog
+from ...host.markers import FIRST_START, OUTDATED
 from ...host.markers.failed_entry import FailedEntry, FailedEntryFile
-from ...host.markers.first_start import FIRST_START
 from ...host.markers.last_address import Addressing, record_address
-from ...host.markers.outdated import OUTDATED, describe_outdated
+from ...host.markers.outdated import describe_outdated
 from ...kv.placement.peers import StoreSetup
 from ...kv.placement.settings import PlacementSettings
 from ...kv.region.downtime import downtime_command

@@ -10,7 +10,7 @@ from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.operations import rotation
 from ...cluster.operations.processes import check_directory
 from ...config import ConfigError
-from ...host.markers.first_start import FIRST_START
+from ...host.markers import FIRST_START
 from ...net.keys import (
     FILE,
     ClusterKey,

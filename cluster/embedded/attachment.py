@@ -13,7 +13,7 @@ from ...concurrency.forks import PerProcess
 from ...concurrency.threads import start_thread
 from ...config import EMBEDDED_CONFIG, ConfigError
 from ...host import members_file
-from ...host.markers.embedded import DOWN
+from ...host.markers import DOWN
 from ...net.local import local_sockets
 from ...platforms.processes import reap_daemons
 from ..files.data_directory import ATTACH_LOCK, has_supervisor, is_same_file

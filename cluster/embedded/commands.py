@@ -3,8 +3,7 @@
 from contextlib import AbstractContextManager, closing, nullcontext
 from pathlib import Path
 
-from ...host.markers.embedded import DOWN
-from ...host.markers.first_start import CLOSED, FIRST_START
+from ...host.markers import CLOSED, DOWN, FIRST_START
 from ...platforms.files import make_directory
 from ..files.data_directory import check_format, is_attached
 from ..handle import ClusterHandle

@@ -22,8 +22,7 @@ from ...config import (
     without_address,
 )
 from ...host import members_file
-from ...host.markers.first_start import FIRST_START
-from ...host.markers.last_address import LAST_ADDRESS
+from ...host.markers import FIRST_START, LAST_ADDRESS
 from ...net import keys
 from ...net.addresses import is_free, look_up
 from ...net.local import make_private_directory

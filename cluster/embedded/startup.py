@@ -11,8 +11,8 @@ from pathlib import Path
 import zmq
 
 from ...config import EMBEDDED_CONFIG, NodeAddress
-from ...host.markers.embedded import UNINSTALLED
-from ...host.markers.outdated import OUTDATED, describe_outdated
+from ...host.markers import OUTDATED, UNINSTALLED
+from ...host.markers.outdated import describe_outdated
 from ...messages.supervisor import ChildState
 from ...net.addresses import is_local
 from ...platforms.clocks import POLL_INTERVAL_S, wait_until

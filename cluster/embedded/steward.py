@@ -10,7 +10,7 @@ from ...client import Clerk, KvorumError
 from ...client.admin.monitor import ClusterStatus
 from ...client.target import operator_target
 from ...config.raft import LAG_MAX
-from ...host.markers.embedded import UNINSTALLED
+from ...host.markers import UNINSTALLED
 from ...messages.client import ListedMember
 from ...messages.supervisor import ChildState
 from ..files.data_directory import ATTACH_LOCK, is_same_file, try_lock

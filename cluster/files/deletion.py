@@ -13,12 +13,15 @@ from pathlib import Path
 from ...config import DAMAGED, EMBEDDED_CONFIG, LAUNCHER_RECORD, OLDER, SOCKETS, ConfigError
 from ...host import members_file
 from ...host.audit import audit_files
-from ...host.markers.embedded import DOWN, UNINSTALLED
-from ...host.markers.failed_entry import FAILED_ENTRY
-from ...host.markers.first_start import FIRST_START
-from ...host.markers.key_generation import KEY_GENERATION
-from ...host.markers.last_address import LAST_ADDRESS
-from ...host.markers.outdated import OUTDATED
+from ...host.markers import (
+    DOWN,
+    FAILED_ENTRY,
+    FIRST_START,
+    KEY_GENERATION,
+    LAST_ADDRESS,
+    OUTDATED,
+    UNINSTALLED,
+)
 from ...net import keys
 from ...storage.identity import MEMBER_FILE, node_directories, read_owner
 from .data_directory import ATTACH_LOCK, GITIGNORE, GITIGNORE_TEXT, LOCK, SOCKET, try_lock

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import yaml
 
 from ...config import CONFIG_FILE, Config, ConfigError, NodeAddress, load
-from ...host.markers.first_start import FIRST_START
+from ...host.markers import FIRST_START
 from ...net.keys import FILE as KEY_FILE
 from ...platforms.files import make_directory
 from ...storage.identity import has_joined

@@ -4,7 +4,7 @@ import math
 import signal
 
 from ...config import LAUNCHER_RECORD, ConfigError
-from ...host.markers.embedded import DOWN, UNINSTALLED
+from ...host.markers import DOWN, UNINSTALLED
 from ...platforms.signals import stop_signals
 from ...platforms.systemd import Notifier
 from ..embedded.steward import Steward

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 from ...client.admin.monitor import ClusterMonitor, ClusterStatus, NodeStatus
 from ...client.admin.status import Leadership
 from ...config import NodeAddress, is_loopback
-from ...host.markers.first_start import CLOSED, FIRST_START
+from ...host.markers import CLOSED, FIRST_START
 from ...host.members_file import write_members_file
 from ...messages.hello import MemberStage
 from ...messages.supervisor import (

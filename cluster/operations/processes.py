@@ -11,7 +11,7 @@ from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo
 from ...client.target import operator_target
 from ...config import ConfigError
-from ...host.markers.embedded import DOWN
+from ...host.markers import DOWN
 from ...messages.client import Status
 from ...messages.supervisor import SERVING_STATES, ChildState, ProcessReport
 from ...net.curve import NoPublicKey

@@ -9,9 +9,7 @@ from pathlib import Path
 from msgspec import DecodeError, Struct, json
 
 from ...messages.peer import SYSTEM_REGION
-from .marker import Marker
-
-FAILED_ENTRY = Marker("failed-entry")
+from . import FAILED_ENTRY
 
 ERROR_LENGTH_MAX = 300
 

@@ -8,9 +8,7 @@ from pathlib import Path
 
 from ...config import ConfigError
 from ...net import keys
-from .marker import Marker
-
-KEY_GENERATION = Marker("key-generation")
+from . import KEY_GENERATION
 
 
 def check_generation(data: Path, key: keys.ClusterKey) -> None:

@@ -11,9 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ...config import NodeAddress, is_loopback, split_endpoint
-from .marker import Marker
-
-LAST_ADDRESS = Marker("address")
+from . import LAST_ADDRESS
 
 
 class Addressing(NamedTuple):

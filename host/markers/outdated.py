@@ -1,10 +1,6 @@
-"""The marker file that keeps a node stopped once it is known to be an outdated copy."""
+"""Explains the marker file of a node that is an outdated copy."""
 
 from pathlib import Path
-
-from .marker import Marker
-
-OUTDATED = Marker("outdated")
 
 
 def describe_outdated(node: Path) -> str:

@@ -18,7 +18,7 @@ from kvorum.cluster.embedded import attachment, startup
 from kvorum.cluster.files.data_directory import ATTACH_LOCK, SOCKET, has_supervisor, read_record
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG, SOCKETS
-from kvorum.host.markers.embedded import UNINSTALLED
+from kvorum.host.markers import UNINSTALLED
 from kvorum.platforms.processes import command_line
 from tests import ROOT
 from tests.cluster.embedded.processes import run, supervisor_pid

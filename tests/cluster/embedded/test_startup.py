@@ -11,7 +11,7 @@ from kvorum.cluster.embedded import directory, joining, startup
 from kvorum.cluster.embedded.attachment import Attachment
 from kvorum.cluster.files.data_directory import is_same_file
 from kvorum.cluster.operations.rotation import advance_unchecked
-from kvorum.host.markers.first_start import FIRST_START
+from kvorum.host.markers import FIRST_START
 from kvorum.net.keys import export_key, make_key, read_key
 from tests.support.ports import reserve_base_port
 
