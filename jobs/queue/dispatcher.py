@@ -84,9 +84,6 @@ class Dispatcher:
     def held_keys(self) -> set[bytes]:
         return {key for claims in self._in.values() for key in claims}
 
-    def state_of(self, key: bytes) -> ClaimState | None:
-        return next((state for state, claims in self._in.items() if key in claims), None)
-
     def stop(self, deadline: float) -> None:
         """Claim and start no more jobs, and abort those that still run at the deadline.
 

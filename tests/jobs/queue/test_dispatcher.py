@@ -58,7 +58,7 @@ def test_a_slow_job_makes_the_others_go_back_and_is_aborted_at_its_limit():
     dispatcher = holding(job("slow"), job("behind"), time_limit=5)
     dispatcher.start_next(0.1)
     assert dispatcher.tick_at == HOARD_S and dispatcher.tick(HOARD_S) == []
-    assert dispatcher.state_of(b"behind") is ClaimState.ENDED
+    assert list(dispatcher._in[ClaimState.ENDED]) == [b"behind"]
     assert dispatcher.tick_at == 5.1 and dispatcher.tick(5.1) == [job("slow")]
     assert not dispatcher.on_returned(b"slow", 6)
     dispatcher.end(b"slow", None, 6)
