@@ -7,7 +7,7 @@ feature level.
 
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Any, NamedTuple, TypedDict, TypeVar, Unpack
+from typing import Any, NamedTuple, TypeVar
 
 from ...messages.access import READ, WRITE
 from ...messages.history import KeyRange
@@ -121,35 +121,6 @@ class Spec(NamedTuple):
     needs_common_revision: Condition = never  # its range must have one revision counter
 
 
-class _Properties(TypedDict, total=False):
-    """The optional fields of `Spec`, so that the type checker can check each declaration."""
-
-    cost: Cost
-    feature_level: int
-    reads_history: bool
-    runs_while_paused: bool
-    decode_result: Callable[[Fields], object]
-    also_reads: bool
-    needs_admin: bool
-    is_internal: Condition
-    changes_members: bool
-    audit: tuple[str, ...]
-    is_nestable: bool
-    returns_revision: bool
-    is_deferrable: bool
-    pays_for_range: bool
-    pays_for_keys: bool
-    on_full_disk: bool
-    adds_data: bool
-    makes_room: bool
-    is_leased: Condition
-    refuses_headroom: Condition
-    rewrites: Condition
-    is_two_phase: bool
-    needs_pin: Condition
-    needs_common_revision: Condition
-
-
 COMMANDS: dict[int, Spec] = {}
 """All commands by opcode. Opcodes are part of the wire and log formats: never reuse one."""
 
@@ -157,7 +128,10 @@ OPCODES: dict[type[Command], int] = {}
 
 
 def declare(
-    opcode: int, kind: Kind, scope: Scope, **properties: Unpack[_Properties]
+    opcode: int,
+    kind: Kind,
+    scope: Scope,
+    **properties: Any,  # noqa: ANN401 - the optional fields of `Spec`
 ) -> Callable[[CommandType], CommandType]:
     """Return a class decorator that registers a command. `properties` are fields of `Spec`.
 
