@@ -37,7 +37,6 @@ from ...messages.payload import Quotas
 from ...messages.peer import SYSTEM_REGION, HardState, Membership, Snapshot
 from ...net.keys import ClusterKey
 from ...net.local import served_socket
-from ...net.sockets import Context
 from ...platforms.memory import tune_garbage_collector
 from ...platforms.systemd import Notifier
 from ...raft.core import set_first_command, start
@@ -332,10 +331,6 @@ class Node:
         """The ID by which Raft knows this node. Unlike the node ID, it changes after a wipe."""
         return server_of(self._address.node_id, self._directory.member.state)
 
-    @property
-    def _context(self) -> Context:
-        return self._process.context
-
     def _bootstrap_actor(self) -> BootstrapActor:
         bootstrap = new_bootstrap(self._process, self._directory.member.state)
         peers = open_peer_port(self._process, self._member_keys, bootstrap)
@@ -362,11 +357,11 @@ class Node:
         self._log_store = log
         writer = LogWriter(log, self._reserve, time.monotonic, self._log.event)
         defragmenter = LogDefragmenter(log, self._defragmentation())
-        return LogWriterActor(self._context, writer, defragmenter, self._log_watchdog)
+        return LogWriterActor(self._process.context, writer, defragmenter, self._log_watchdog)
 
     def _state_writer(self) -> StateWriterActor:
         return StateWriterActor(
-            self._context, self._writer, self._defragmenter, self._state_watchdog
+            self._process.context, self._writer, self._defragmenter, self._state_watchdog
         )
 
     def _defragmentation(self) -> Setup:
@@ -401,7 +396,7 @@ class Node:
         if store.system.raft.membership.servers() == {self._server}:
             store.system.campaign_early()  # there is no leader to wait for
         return RaftActor(
-            self._context,
+            self._process.context,
             store,
             transport,
             search,
@@ -543,7 +538,7 @@ class Node:
             server.audit,
         )
         return KVServerActor(
-            self._context,
+            self._process.context,
             server,
             config.listen_address(address, "client"),
             self._client_port_key,

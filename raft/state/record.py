@@ -211,11 +211,6 @@ class CommittedEntries(Struct, frozen=True):
     first_index: int
     entries: tuple[Entry, ...]
 
-    @property
-    def last_index(self) -> int:
-        """The log index of the last of these committed entries."""
-        return self.first_index + len(self.entries) - 1
-
 
 class ReadState(Struct, frozen=True):
     """The result of `read`: serve the read once `read_index` has been applied.

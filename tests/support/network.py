@@ -212,7 +212,8 @@ class Server:
                 self.state += b"".join(
                     entry.payload for entry in ready.committed.entries if entry.kind == COMMAND
                 )
-                core.applied(self.raft, ready.committed.last_index)
+                committed = ready.committed
+                core.applied(self.raft, committed.first_index + len(committed.entries) - 1)
             self.reads += ready.reads
             if self.writing and not self.disk_paused:
                 self.finish_write()
