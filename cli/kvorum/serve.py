@@ -2,7 +2,6 @@
 
 import os
 import re
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -10,14 +9,13 @@ import click
 
 from ... import __version__
 from ...cluster.launch.private_node import has_data, private_node
-from ...config import EtcdSettings, LimitSettings, NodeAddress
+from ...config import EtcdSettings, LimitSettings
 from ...gateways.etcd.serve.flags import read_flags
 from ...gateways.etcd.serve.member import (
     DEFAULT_QUOTA_BYTES,
     LOG_LEVELS,
     TLS_VERSIONS,
     Options,
-    StartNode,
     check_membership,
     parse_urls,
     run_member,
@@ -130,16 +128,9 @@ def serve(supervisor: int | None, **flags: Any) -> None:  # noqa: ANN401 - typed
         exit_with_parent(supervisor)
     options = Options(**flags)
     check_membership(options, has_data=has_data(options.directory))
-    serve_member(options, private_node)
-
-
-def serve_member(
-    options: Options, start_node: StartNode, client_url: Callable[[NodeAddress], str] = lambda _: ""
-) -> None:
-    """Prepare this process, and call `run_member` with the command's output."""
-
-    def on_ready(urls: list[str]) -> None:
-        report(f"ready to serve client requests at {','.join(urls)}", urls=urls)
-
     prepare_gateway_process()
-    run_member(options, start_node, client_url, warn, on_ready)
+    run_member(options, private_node, lambda _: "", warn, _report_ready)
+
+
+def _report_ready(urls: list[str]) -> None:
+    report(f"ready to serve client requests at {','.join(urls)}", urls=urls)

@@ -27,11 +27,13 @@ import yaml
 
 from kvorum.actors.clerk.poller import StatusPoller, latest_members
 from kvorum.cli.commands import run
-from kvorum.cli.kvorum.serve import serve, serve_member
+from kvorum.cli.kvorum.etcd import prepare_gateway_process
+from kvorum.cli.kvorum.serve import _report_ready, serve
+from kvorum.cli.output import warn
 from kvorum.cluster.handle import OperationError
 from kvorum.cluster.launch.private_node import SUBDIRECTORY, ChildNode, child_node
 from kvorum.config import CONFIG_FILE, ConfigError, NodeAddress, load
-from kvorum.gateways.etcd.serve.member import Options
+from kvorum.gateways.etcd.serve.member import Options, run_member
 from kvorum.gateways.etcd.version import SERVER_VERSION
 from kvorum.net.keys import export_key, import_key, install_key, read_key
 from kvorum.platforms.files import write_private_file
@@ -77,7 +79,8 @@ def main() -> int:
 def _serve(**flags: Any) -> None:  # noqa: ANN401 - typed by Options
     del flags["supervisor"]
     options = Options(**flags)
-    serve_member(options, partial(_member, options), _client_url)
+    prepare_gateway_process()
+    run_member(options, partial(_member, options), _client_url, warn, _report_ready)
 
 
 @contextmanager
