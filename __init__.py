@@ -154,22 +154,14 @@ __all__ = [
 ]  # without `open`, so that `from kvorum import *` does not shadow the builtin
 
 _MODULES = {
-    "AsyncCache": ".client.recipes.cache",
-    "AsyncElection": ".client.recipes.election",
-    "AsyncLock": ".client.recipes.lock",
-    "AsyncSemaphore": ".client.recipes.lock",
-    "Cache": ".client.recipes._sync.cache",
     "Cluster": ".cluster.testing",
     "ClusterFailed": ".cluster.testing",
     "ClusterUnreachable": ".cluster.embedded.errors",
     "ConfigError": ".config",
     "DirectoryLocked": ".cluster.embedded.errors",
     "DirectoryUnwritable": ".cluster.embedded.errors",
-    "Election": ".client.recipes._sync.election",
     "ForeignDirectory": ".cluster.embedded.errors",
-    "Lock": ".client.recipes._sync.lock",
     "OpenError": ".cluster.embedded.errors",
-    "Semaphore": ".client.recipes._sync.lock",
     "UnsupportedPlatform": ".platforms",
     "WrongKey": ".cluster.embedded.errors",
     "open": ".cluster.embedded.api",

@@ -66,6 +66,12 @@ from .errors import (
     WrongVersion,
 )
 from .lease import AsyncLease, Lease
+from .recipes._sync.cache import Cache
+from .recipes._sync.election import Election
+from .recipes._sync.lock import Lock, Semaphore
+from .recipes.cache import AsyncCache
+from .recipes.election import AsyncElection
+from .recipes.lock import AsyncLock, AsyncSemaphore
 from .target import load_target, operator_target, resolve_target
 from .txn import AsyncTransaction
 from .watch import AsyncWatch, Watch

@@ -378,12 +378,21 @@ class _Renewer:
         raise NotImplementedError
 
 
-class Lease(BaseLease):
-    """A lease that is renewed in the background. Leaving its `with` block revokes it."""
-
-    def __init__(self, keeper: "_ThreadRenewer", lease_id: int, terms: Terms) -> None:
+class _RenewedLease(BaseLease):
+    def __init__(self, keeper: _Renewer, lease_id: int, terms: Terms) -> None:
         super().__init__(lease_id, terms)
         self._keeper = keeper
+
+    def forget(self) -> None:
+        """Stop renewing the lease, without revoking it.
+
+        Use this to let the lease expire, or after a transaction has already revoked the lease.
+        """
+        self._keeper.forget(self._state)
+
+
+class Lease(_RenewedLease):
+    """A lease that is renewed in the background. Leaving its `with` block revokes it."""
 
     def revoke(self) -> bool:
         """Revoke the lease and delete its keys. Return whether the lease was still alive.
@@ -398,13 +407,6 @@ class Lease(BaseLease):
         was_alive: bool = self._keeper.revoke(self._state)
         self._state.on_revoked()
         return was_alive
-
-    def forget(self) -> None:
-        """Stop renewing the lease, without revoking it.
-
-        Use this to let the lease expire, or after a transaction has already revoked the lease.
-        """
-        self._keeper.forget(self._state)
 
     def __enter__(self) -> Self:
         self._state.hold_while_referenced()
@@ -475,15 +477,11 @@ class _ThreadRenewer(_Renewer):
             wait_for_wakeup(self._wakeups, None if delay == math.inf else delay)
 
 
-class AsyncLease(BaseLease):
+class AsyncLease(_RenewedLease):
     """A lease that is renewed in the background. Leaving its `async with` block revokes it.
 
     It is renewed by the event loop that granted it, for as long as that loop runs.
     """
-
-    def __init__(self, keeper: "_TaskRenewer", lease_id: int, terms: Terms) -> None:
-        super().__init__(lease_id, terms)
-        self._keeper = keeper
 
     async def revoke(self) -> bool:
         """Revoke the lease and delete its keys. Return whether it was still alive.
@@ -497,13 +495,6 @@ class AsyncLease(BaseLease):
         was_alive: bool = await self._keeper.revoke(self._state)
         self._state.on_revoked()
         return was_alive
-
-    def forget(self) -> None:
-        """Stop renewing the lease, without revoking it.
-
-        Use this to let the lease expire, or after a transaction has already revoked the lease.
-        """
-        self._keeper.forget(self._state)
 
     async def __aenter__(self) -> Self:
         self._state.hold_while_referenced()
