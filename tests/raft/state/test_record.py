@@ -12,7 +12,7 @@ from kvorum.messages.peer import (
     RequestVote,
     RequestVoteReply,
 )
-from kvorum.raft.state.record import CommittedEntries, RaftConfig, Write
+from kvorum.raft.state.record import RaftConfig, Write
 from tests.support.network import Server, commands
 
 
@@ -52,11 +52,10 @@ def test_lease_is_shorter_than_the_no_vote_period(drift_percent, ticks):
     assert config.lease_ticks() == ticks
 
 
-def test_last_index_of_write_and_committed_entries():
+def test_last_index_of_a_write():
     write = Write(1, HardState(1, 0, 0), None, None, 5, commands(1, 1), ())
 
     assert write.last_index == 6
-    assert CommittedEntries(5, commands(1, 1)).last_index == 6
     assert replace(write, entries=()).last_index == 4, "an empty write ends just before first_index"
 
 
