@@ -385,7 +385,7 @@ def decode_status(data: bytes) -> StoreStatus:
             max_map_len=0,
             max_ext_len=0,
         )
-        peers = tuple(PeerReport(*row) for row in rows)
+        peers = tuple([PeerReport(*row) for row in rows])
         numbers = [each for peer in peers for each in (*peer[:REPORT_NUMBERS], *peer.removed)]
         numbers += [each for peer in peers for each in (peer.revision, peer.clock_ms)]
     except (ValueError, TypeError) as error:

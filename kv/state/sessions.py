@@ -218,7 +218,7 @@ class Sessions:
 
         Replicas that have applied the same log entries return identical values.
         """
-        rows = tuple(
+        rows = [
             (
                 each.id,
                 each.used_at_ms,
@@ -228,8 +228,8 @@ class Sessions:
                 tuple(each.results),
             )
             for each in self._sessions.values()
-        )
-        return self.clock_ms, (self._evicted_at_ms, tuple(self._displaced_ms.items())), rows
+        ]
+        return self.clock_ms, (self._evicted_at_ms, tuple(self._displaced_ms.items())), tuple(rows)
 
     @classmethod
     def load(cls, dump: tuple[Any, ...], idle_ms: int = SESSION_IDLE_MS) -> "Sessions":

@@ -68,7 +68,7 @@ class Catalog(NamedTuple):
     @property
     def is_out_of_space(self) -> bool:
         """Whether a NOSPACE alarm is active."""
-        return any(alarm.kind == NOSPACE for alarm in self.alarms)
+        return bool(self.alarms) and any(alarm.kind == NOSPACE for alarm in self.alarms)
 
     def quota_error(self, sharded_space: bytes) -> ErrorCode | None:
         """Return the error that says which quota a sharded space has reached, if any."""
