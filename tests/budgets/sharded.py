@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from statistics import fmean
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
@@ -39,7 +40,11 @@ ACTIVE_CLIENTS = 192
 
 
 class Counts(NamedTuple):
-    """The work per operation of the busiest node and of the client."""
+    """The work per operation of the busiest node and of the client.
+
+    `messages` is the average of all nodes. A single node's count varies by 10%, depending on how
+    many heartbeats and reports fall into the short measurement.
+    """
 
     calls: float
     messages: float
@@ -128,7 +133,7 @@ def measure(world: World, load: Load) -> tuple[Counts, Profile]:
     profile = Profile(total_calls([busiest]), total_calls(clients))
     counts = Counts(
         calls=round(profile.busiest_node.total() / OPERATIONS, 1),
-        messages=round(busiest.messages / OPERATIONS, 2),
+        messages=round(fmean(node.messages for node in nodes) / OPERATIONS, 2),
         syncs=round(busiest.syncs / OPERATIONS, 4),
         client_calls=round(profile.clients.total() / OPERATIONS, 1),
     )
