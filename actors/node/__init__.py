@@ -3,7 +3,7 @@
 wiring.py             Opens the data, and creates and connects the actors. Start here.
 process.py            Runs the threads of one phase, and handles signals.
 ports.py              Opens the ports, and reports the status until the node can serve.
-sidecars.py           Runs the web gateway beside the actors.
+web_gateway.py        Runs the web gateway beside the actors.
 
 Before it serves, a node may pass through these phases:
 

@@ -9,7 +9,7 @@ from functools import partial
 
 import click
 
-from ...actors.node.sidecars import start_web_gateway
+from ...actors.node.web_gateway import start_web_gateway
 from ...cluster.control import send_request
 from ...cluster.files.data_directory import is_detached
 from ...cluster.handle import ClusterHandle, Selector

@@ -39,9 +39,9 @@ from ...platforms.files import make_directory, sync_directory
 from ..files.data_directory import has_running_node, has_supervisor
 from ..files.deletion import check_cluster, is_node_directory
 from ..handle import ClusterHandle, OperationError
-from ..status import safety
 from ..status.members import GRACE_S, STALL_TIMEOUT_S, LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
+from . import safety
 from .processes import apply_action
 
 TRANSFER_TIMEOUT_S = 5.0

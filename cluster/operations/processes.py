@@ -20,9 +20,9 @@ from ...platforms.processes import command_line
 from ..embedded import startup
 from ..files import data_directory
 from ..handle import ClusterHandle, OperationError
-from ..status import safety
 from ..status.members import LocalMonitor, OnProgress, query_nodes
 from ..status.regions import RegionMap, RegionReader, poll_regions, wait_for_regions
+from . import safety
 
 ACTION_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.05

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.cli.kvorum.screen import config_differences, headline, status_object
 from kvorum.client.admin.monitor import ClusterStatus
-from kvorum.cluster.status import safety
+from kvorum.cluster.operations import safety
 from kvorum.cluster.status.members import LocalMonitor
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import ConfigError, NodeAddress, local_nodes

@@ -13,8 +13,8 @@ from kvorum.client.admin import region_admin
 from kvorum.client.admin.monitor import ClusterStatus
 from kvorum.client.admin.recovery import pending_successor, surviving_ancestor
 from kvorum.client.admin.region_info import PeerInfo, RegionInfo, describe_region
+from kvorum.cluster.operations import safety
 from kvorum.cluster.recovery.region import describe_fencing, describe_loss
-from kvorum.cluster.status import safety
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
 from kvorum.messages.health import health_of
 from kvorum.messages.region_waits import Wait, wait_counters

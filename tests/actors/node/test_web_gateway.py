@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from kvorum.actors.node.sidecars import start_web_gateway
+from kvorum.actors.node.web_gateway import start_web_gateway
 from kvorum.host.logging import EventLog
 from tests.support.waiting import until
 
@@ -54,7 +54,7 @@ def test_a_gateway_is_imported_at_the_start_and_its_failure_is_logged(port, monk
 
 
 def test_a_port_in_use_is_logged_and_retried(port, monkeypatch, capsys):
-    monkeypatch.setattr("kvorum.actors.node.sidecars.RETRY_S", 0.01)
+    monkeypatch.setattr("kvorum.actors.node.web_gateway.RETRY_S", 0.01)
     module = ModuleType("a_gateway")
     module.serve = greet_once  # type: ignore[attr-defined]
     monkeypatch.setitem(sys.modules, "a_gateway", module)

@@ -6,7 +6,7 @@ are checked by the cluster itself, in kv/state/members.py.
 
 from ...client.admin.monitor import ClusterStatus
 from ...client.admin.region_info import RegionInfo, has_quorum, is_running
-from .regions import RegionMap, name_regions
+from ..status.regions import RegionMap, name_regions
 
 CHANGE_IN_PROGRESS = (
     "another node is being moved or rebuilt, so this command could lose a quorum: wait for that"
