@@ -8,7 +8,7 @@ a ROUTER. Responses return the same way, except that Raft sends to other nodes o
     Clerk        clerk/threaded.py  DEALER to each KVServer      kv/clerk/core.py
                  or clerk/aio.py
 
-    KVServer     kvserver.py        ROUTER for Clerks            kv/server/server.py
+    KVServer     kvserver/actor.py  ROUTER for Clerks            kv/server/server.py
                                     DEALER to Raft
                                     DEALER to the StateWriter
 
@@ -26,9 +26,9 @@ a ROUTER. Responses return the same way, except that Raft sends to other nodes o
 The Clerk runs in the application: as the thread of a `ClerkActor`, or on an asyncio event loop. The
 other four are threads of a node, and reach each other over `inproc://`.
 
-Until a node has usable data, an actor in `bootstrap.py` (whose core is raftstore/bootstrap.py) or
-`repair.py` answers on its ports instead of those four. In every phase, the actor in
-`connections/zap.py` answers ZeroMQ's requests to authenticate a connection.
+Until a node has usable data, an actor in `node/bootstrap.py` or `node/repair.py` answers on its
+ports instead of those four. In every phase, the actor in `connections/zap.py` answers ZeroMQ's
+requests to authenticate a connection.
 
-Read `loop.py` first, which every actor of a node runs, and then `node.py`, which starts them.
+Read `loop.py` first, which every actor of a node runs, and then `node/wiring.py`, which starts them.
 """

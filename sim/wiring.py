@@ -1,4 +1,4 @@
-"""The parts from which tests and benchmarks build a cluster in one thread, without sockets.
+"""The parts from which tests build a cluster in one thread, without sockets.
 
 The caller decides when each core takes a turn, and when its messages arrive. The simulations do not
 use these parts, because their nodes can crash at any step.

@@ -1,4 +1,4 @@
-"""Generates the blocking twins of the async client and recipe modules: `make generate`.
+"""Generates the blocking twins of the async modules of client/ and jobs/: `make generate`.
 
 The substitutions are textual, so that they also convert the examples in docstrings. Lines between
 `# async-only: begin` and `# async-only: end` are left out, and `# sync-only:` lines are

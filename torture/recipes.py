@@ -1,4 +1,4 @@
-"""The workloads that use recipes, each in both its blocking and its async form."""
+"""The workloads that use recipes and jobs, each in both its blocking and its async form."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

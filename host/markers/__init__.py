@@ -1,6 +1,7 @@
 """Marker files: small files that each record one fact for a later start, or for another process.
 
-This module lists them all. Those whose contents need logic have a module of the same name.
+Those whose contents need logic have a module of the same name. Two other kinds are not listed here:
+storage/damage.py marks a damaged database, and cluster/recovery/target.py locks its marker.
 """
 
 from pathlib import Path
