@@ -30,5 +30,5 @@ Until a node has usable data, an actor in `node/bootstrap.py` or `node/repair.py
 ports instead of those four. In every phase, the actor in `connections/zap.py` answers ZeroMQ's
 requests to authenticate a connection.
 
-Read `loop.py` first, which every actor of a node runs, and then `node/wiring.py`, which starts them.
+Read `loop.py` first, which every actor of a node runs, and then `node/wiring.py`.
 """

@@ -90,6 +90,7 @@ def test_an_archive_a_clone_an_sdist_and_a_tag_each_have_a_version(checkout, tmp
     git(checkout, "commit", "--message=first")
     first = built_version(checkout)
     git(checkout, "commit", "--allow-empty", "--message=second")
+    git(checkout, "tag", "deploy-eu1")
     second = built_version(checkout)
     assert Version(first.public) < Version(second.public)
 
