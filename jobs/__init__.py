@@ -16,6 +16,10 @@ needs the extra of the same name, and uses only the public client.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from ..platforms import check_platform
+
+check_platform()  # on Windows, the imports below would fail without an explanation
+
 from .queue._sync.job import Job
 from .queue._sync.queue import Queue
 from .queue._sync.worker import Worker

@@ -32,7 +32,7 @@ class Marker(NamedTuple):
             sync_directory(directory)
 
     def write(self, directory: Path, text: str) -> None:
-        write_private_file(directory / self.name, text)
+        write_private_file(directory / self.name, text, mode=0o644)
 
     def remove(self, directory: Path) -> None:
         if self.exists(directory):

@@ -127,6 +127,7 @@ def test_a_command_line_is_found_without_proc(monkeypatch, tmp_path):
         ("from kvorum.launcher import main; main()", 2, "kvorum"),
         ("import kvorum.cli.clerk.main", 2, "clerk"),
         ("import kvorum; kvorum.open('data')", 1, "UnsupportedPlatform"),
+        ("import kvorum.jobs", 1, "UnsupportedPlatform"),
         ("import kvorum; kvorum.Cluster()", 1, "UnsupportedPlatform"),
     ],
 )
