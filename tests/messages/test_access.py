@@ -5,6 +5,7 @@ import pytest
 
 from kvorum.messages.access import (
     READ,
+    Credentials,
     Permission,
     User,
     decode_role,
@@ -56,3 +57,7 @@ def test_the_etcd_hash_lasts_as_long_as_its_password():
 
     assert user.with_digests((*user.digests, b"another secret")).etcd_hash == b"hash"
     assert user.with_digests((b"new password",)).etcd_hash == b""
+
+
+def test_the_repr_of_credentials_hides_their_secrets():
+    assert repr(Credentials("ann", "password", b"secret")) == "Credentials(user='ann')"
