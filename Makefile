@@ -104,6 +104,7 @@ check: test lint docs coverage
 	@$(PYTEST) --tier=slow
 
 check-all: test lint docs coverage test-without-linux $(REFERENCE)
+	@bash .ci/newest-python
 	@$(SERIAL_TESTS)
 	@$(PYTEST) --tier=slow --tier=exhaustive --seeds=$(SEEDS)
 
