@@ -82,6 +82,7 @@ class Backup:
     Attributes:
         header: Which cluster is backed up, and when.
         lacks_users: Whether users and roles are left out, because the client cannot read them.
+        missing_spaces: The spaces that were to be excluded, but do not exist.
     """
 
     def __init__(
@@ -95,16 +96,13 @@ class Backup:
             fast: Read ahead in unsharded spaces even while clients are writing.
 
         Raises:
-            BackupError: An excluded space does not exist, a region is unavailable, or no node
-                reports its status.
+            BackupError: A region is unavailable, or no node reports its status.
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         self._without = set(without)
         revision, spaces, record = self._take_cut(clerk)
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
-        if unknown := set(without).difference(space.name for space in spaces):
-            names = ", ".join(name.decode(errors="replace") for name in sorted(unknown))
-            raise BackupError(f"no such space: {names}")
+        self.missing_spaces = sorted(self._without.difference(space.name for space in spaces))
         self._sharded = {
             space.name: ShardingSummary(space.separator, space.replicas, space.splittable)
             for space in spaces

@@ -101,7 +101,13 @@ def create(
     it ends in .kvorum. In a location, the file is named as by `kvorum backup run`.
     """
     started = time.monotonic()
-    start = partial(Backup, without=[os.fsencode(space) for space in without], fast=fast)
+
+    def start(clerk: Clerk) -> Backup:
+        job = Backup(clerk, list(map(os.fsencode, without)), fast=fast)
+        if job.missing_spaces:
+            raise BackupError(_describe_missing(job))
+        return job
+
     if is_location(file_or_location):
         location = open_location(file_or_location)
         with keep_node_running(selector, connection):
@@ -299,7 +305,15 @@ def _record(job: Backup, clerk: Clerk) -> None:
         warn(f"the backup is complete, but may not be recorded in the cluster's metrics: {error}")
 
 
+def _describe_missing(job: Backup) -> str:
+    names = ", ".join(name.decode(errors="replace") for name in job.missing_spaces)
+    return f"no such space: {names}"
+
+
 def _warn_of_limitations(job: Backup) -> None:
+    # An error would stop the scheduled backups of a cluster that was restored from one of them.
+    if job.missing_spaces:
+        warn(f"{_describe_missing(job)}. Check the names after --without")
     if job.lacks_users:
         warn(
             "the backup has no users or roles, and will not enable authentication when it is"

@@ -44,6 +44,21 @@ def test_a_backup_is_recorded_invisibly_and_the_record_is_not_restored(make_clus
         assert restored.call(backup_record()).backup_time_ms == own
 
 
+@pytest.mark.slow
+def test_only_scheduled_backups_go_on_if_an_excluded_space_is_missing(
+    make_cluster, tmp_path, capsys
+):
+    cluster, location = make_cluster(1), tmp_path / "backups"
+    cluster.leader()
+
+    for command, code in ("run", 0), ("create", 1):
+        words = ["backup", command, str(location), "--without", "queue", *selected(cluster)]
+        assert launcher.main(words) == code
+        assert "no such space: queue" in capsys.readouterr().err
+
+    assert len(list(location.glob("*.kvorum"))) == 1
+
+
 def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
     cluster, keys = make_cluster(1), {name: str(tmp_path / name) for name in ("all", "some")}
     cluster.leader()
