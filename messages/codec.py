@@ -222,18 +222,18 @@ def _checked_membership(fields: tuple[tuple[int, ...], ...]) -> Membership:
     return membership
 
 
-_ServerId = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
-_ServerIds = Annotated[tuple[_ServerId, ...], Meta(max_length=REMOVED_MAX)]
+ServerId = Annotated[int, Meta(ge=1, le=INTEGER_MAX)]
+_ServerIds = Annotated[tuple[ServerId, ...], Meta(max_length=REMOVED_MAX)]
 _Membership = tuple[_ServerIds, _ServerIds, _ServerIds, _ServerIds, _ServerIds]
 
 _BOUNDED_TYPES: dict[object, object] = {
     **dict.fromkeys(
-        ("with_space", "writers"), Annotated[tuple[_ServerId, ...], Meta(max_length=MEMBERS_MAX)]
+        ("with_space", "writers"), Annotated[tuple[ServerId, ...], Meta(max_length=MEMBERS_MAX)]
     ),
     "group": Annotated[int, Meta(ge=0, le=GROUP_MAX)],
-    "source": _ServerId,
-    "target": _ServerId,
-    "transferee": _ServerId,
+    "source": ServerId,
+    "target": ServerId,
+    "transferee": ServerId,
     "membership": _Membership,
     "entries": Annotated[tuple[Entry, ...], Meta(max_length=ENTRIES_MAX)],
     int: Annotated[int, Meta(ge=0, le=INTEGER_MAX)],

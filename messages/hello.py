@@ -4,13 +4,14 @@ raftstore/bootstrap.py uses it to decide which nodes may vote. A `PeerHello` is 
 message in its envelope; docs/internals/wire.md has the encoding.
 """
 
-import re
 from enum import StrEnum
-from typing import NamedTuple
+from types import GenericAlias
+from typing import Annotated, NamedTuple, get_type_hints
 
-import msgpack
+from msgspec import DecodeError, Meta, msgpack
 
-from .codec import GROUP_MAX, INTEGER_MAX, MEMBERS_MAX, CodecError
+from .client import Natural
+from .codec import GROUP_MAX, MEMBERS_MAX, CodecError, ServerId
 from .packing import pack
 
 TAG = 15
@@ -41,7 +42,9 @@ class MemberStage(StrEnum):
 DAMAGED_ROLE = "damaged"
 """The role that a node reports in its status while it repairs its log or state."""
 
-InitialMembers = tuple[tuple[int, int], ...]
+Incarnation = Annotated[int, Meta(ge=1, le=INCARNATION_MAX)]
+
+InitialMembers = Annotated[tuple[tuple[ServerId, Incarnation], ...], Meta(max_length=MEMBERS_MAX)]
 """The (node ID, incarnation) pairs that bootstrapped a cluster, sorted by node ID."""
 
 
@@ -85,16 +88,20 @@ def incarnation_of(server: int, initial_members: InitialMembers) -> int | None:
 class PeerHello(NamedTuple):
     """A message that nodes exchange at startup to agree on the cluster's initial members."""
 
-    nodes: int  # a digest of the node list in the sender's configuration
-    source: int
-    target: int
-    number: int  # identifies the round; a response echoes it
+    nodes: Annotated[int, Meta(ge=0, le=GROUP_MAX)]  # a digest of the sender's configured nodes
+    source: ServerId
+    target: ServerId
+    number: Natural  # identifies the round; a response echoes it
     is_response: bool
-    incarnation: int
+    incarnation: Incarnation
     stage: MemberStage
     initial_members: InitialMembers  # while WAITING, the members seen in the last round
-    initial_admin: str = ""  # as in `MemberState`
+    initial_admin: Annotated[str, Meta(pattern=r"\A([0-9a-f]{64})?\Z")] = ""  # as in `MemberState`
     starts_closed: bool = False  # likewise; while WAITING, what the sender is permitted to create
+
+
+_FIELDS = get_type_hints(PeerHello, include_extras=True).values()
+_DECODER = msgpack.Decoder(GenericAlias(tuple, (int, *_FIELDS)))
 
 
 def encode_hello(hello: PeerHello) -> bytes:
@@ -110,54 +117,13 @@ def is_hello(data: bytes) -> bool:
 def decode_hello(data: bytes) -> PeerHello:
     """Decode and validate a `PeerHello`, or raise `CodecError`."""
     try:
-        array = msgpack.unpackb(
-            data, use_list=False, max_array_len=MEMBERS_MAX, max_map_len=0, max_ext_len=0
-        )
-    except ValueError as error:
-        raise CodecError("the handshake message is invalid msgpack, or too large") from error
-    if type(array) is not tuple or len(array) != 1 + len(PeerHello._fields) or array[0] != TAG:
+        tag, *fields = _DECODER.decode(data)
+    except (DecodeError, UnicodeDecodeError) as error:
+        raise CodecError(f"malformed hello (bootstrap handshake): {error}") from error
+    if tag != TAG:
         raise CodecError("the message is not a hello (bootstrap handshake)")
-    _, nodes, source, target, number, is_response, incarnation, stage, members, admin, closed = (
-        array
-    )
-    for value, low, high in (
-        (nodes, 0, GROUP_MAX),
-        (source, 1, INTEGER_MAX),
-        (target, 1, INTEGER_MAX),
-        (number, 0, INTEGER_MAX),
-        (incarnation, 1, INCARNATION_MAX),
-    ):
-        if type(value) is not int or not low <= value <= high:
-            raise CodecError("a field of the handshake message is not an integer in its range")
-    if type(is_response) is not bool or stage not in list(MemberStage):
-        raise CodecError("handshake message has an invalid `is_response` or `stage` field")
-    if type(admin) is not str or not re.fullmatch("([0-9a-f]{64})?", admin):
-        raise CodecError("handshake message has an invalid `initial_admin` field")
-    if type(closed) is not bool:
-        raise CodecError("handshake message has an invalid `starts_closed` field")
-    header = (nodes, source, target, number)
-    return PeerHello(
-        *header,
-        is_response,
-        incarnation,
-        MemberStage(stage),
-        parse_initial_members(members),
-        admin,
-        closed,
-    )
-
-
-def parse_initial_members(value: object) -> InitialMembers:
-    """Validate a decoded list of initial members, or raise `CodecError`."""
-    if not isinstance(value, tuple | list):
-        raise CodecError("initial members are not an array")
-    initial_members, previous = [], 0
-    for raw in value:
-        if not isinstance(raw, tuple | list) or [type(item) for item in raw] != [int, int]:
-            raise CodecError("an initial member is not a [node ID, data directory ID] pair")
-        node, incarnation = raw
-        if not previous < node <= INTEGER_MAX or not 1 <= incarnation <= INCARNATION_MAX:
-            raise CodecError("initial members are not sorted by node ID, or have an invalid ID")
-        initial_members.append((node, incarnation))
-        previous = node
-    return tuple(initial_members)
+    hello = PeerHello(*fields)
+    nodes = [node for node, _ in hello.initial_members]
+    if nodes != sorted(set(nodes)):
+        raise CodecError("the initial members are not sorted by node ID")
+    return hello

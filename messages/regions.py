@@ -11,14 +11,14 @@ it with two new regions, its *children*. A merge replaces two *parents* with one
 import re
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
-import msgpack
+from msgspec import DecodeError, Meta, msgpack
 
-from .client import KEY_BYTES_LIMIT
-from .codec import INTEGER_MAX, CodecError
+from .client import KEY_BYTES_LIMIT, Natural
+from .codec import CodecError
 from .hello import NODE_IDS, node_of
-from .history import KeyRange
+from .history import KeyRange, prefix_end
 from .packing import pack
 
 SEPARATOR_BYTES_MAX = 16
@@ -90,8 +90,7 @@ class Sharding(NamedTuple):
         if length is None:
             return key, key + b"\0"
         shard = key[:length]
-        stem = shard.rstrip(b"\xff")
-        return shard, stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
+        return shard, prefix_end(shard)
 
     def is_one_shard(self, keys: KeyRange) -> bool:
         """Return whether all keys in a range have the same shard key.
@@ -326,24 +325,27 @@ read the rest of its history. COPYING means that `progress` describes a copy or 
 """
 
 
+_Key = Annotated[bytes, Meta(max_length=KEY_BYTES_LIMIT)]
+
+
 class PeerReport(NamedTuple):
     """The status of one region replica, which its node reports to the placement controller."""
 
-    region: int
-    peer: int
-    flags: int
-    generation: int = 0  # of the region's record, as the store knows it
-    term: int = 0
-    leader: int = 0  # the ID of the leader's node; 0 if unknown
-    applied_index: int = 0
-    size: int = 0  # the bytes of its current keys and values
-    keys: int = 0
-    load: int = 0  # operations per second
-    progress: int = 0  # the percentage that is done, if it is COPYING
-    removed: tuple[int, ...] = ()  # the catalog's peers that its Raft group has removed
-    split_key: bytes = b""  # where to split it, if it leads a region that may be too large or busy
-    revision: int = 0
-    clock_ms: int = 0  # the replicated clock; current only on the leader
+    region: Natural
+    peer: Natural
+    flags: Natural
+    generation: Natural = 0  # of the region's record, as the store knows it
+    term: Natural = 0
+    leader: Natural = 0  # the ID of the leader's node; 0 if unknown
+    applied_index: Natural = 0
+    size: Natural = 0  # the bytes of its current keys and values
+    keys: Natural = 0
+    load: Natural = 0  # operations per second
+    progress: Natural = 0  # the percentage that is done, if it is COPYING
+    removed: tuple[Natural, ...] = ()  # the catalog's peers that its Raft group has removed
+    split_key: _Key = b""  # where to split it, if it leads a region that may be too large or busy
+    revision: Natural = 0
+    clock_ms: Natural = 0  # the replicated clock; current only on the leader
 
 
 REPORT_NUMBERS = PeerReport._fields.index("removed")
@@ -365,8 +367,8 @@ def decode_row(row: tuple[int, ...]) -> PeerReport:
 class StoreStatus(NamedTuple):
     """A node's free disk space, and the status of each region replica that it holds."""
 
-    free_bytes: int  # 0 if its disk is full
-    peers: tuple[PeerReport, ...]
+    free_bytes: Natural  # 0 if its disk is full
+    peers: Annotated[tuple[PeerReport, ...], Meta(max_length=4 * STORE_PEERS_MAX)]
 
 
 def encode_status(status: StoreStatus) -> bytes:
@@ -377,20 +379,6 @@ def encode_status(status: StoreStatus) -> bytes:
 def decode_status(data: bytes) -> StoreStatus:
     """Decode and validate a store's status, or raise CodecError."""
     try:
-        free_bytes, rows = msgpack.unpackb(
-            data,
-            use_list=False,
-            max_array_len=4 * STORE_PEERS_MAX,
-            max_bin_len=KEY_BYTES_LIMIT,
-            max_map_len=0,
-            max_ext_len=0,
-        )
-        peers = tuple([PeerReport(*row) for row in rows])
-        numbers = [each for peer in peers for each in (*peer[:REPORT_NUMBERS], *peer.removed)]
-        numbers += [each for peer in peers for each in (peer.revision, peer.clock_ms)]
-    except (ValueError, TypeError) as error:
+        return msgpack.decode(data, type=StoreStatus)
+    except DecodeError as error:
         raise CodecError("malformed store report") from error
-    are_numbers = all(type(n) is int and 0 <= n <= INTEGER_MAX for n in (free_bytes, *numbers))
-    if not are_numbers or any(type(peer.split_key) is not bytes for peer in peers):
-        raise CodecError("malformed store report")
-    return StoreStatus(free_bytes, peers)

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from ..messages.codec import CodecError
-from ..messages.hello import MemberStage, MemberState, parse_initial_members
+from msgspec import ValidationError, convert
+
+from ..messages.hello import MemberStage, MemberState
 from ..platforms.files import sync
 from .errors import REBUILD_HINT, Damaged, StorageUnusable
 
@@ -21,7 +22,14 @@ FORMAT = 11
 
 MEMBER_FILE = "member"
 
-_PARSE_ERRORS = (ValueError, TypeError, LookupError, AttributeError, RecursionError, CodecError)
+_PARSE_ERRORS = (
+    ValueError,
+    TypeError,
+    LookupError,
+    AttributeError,
+    RecursionError,
+    ValidationError,
+)
 
 
 class Identity(NamedTuple):
@@ -87,10 +95,7 @@ class MemberFile:
             fields = _parse_line(lines[-1])
             owner = Identity(*(fields[name] for name in Identity._fields))
             _check_owner(self.directory, owner, self.identity)
-            members = parse_initial_members(fields["initial_members"])
-            stage, admin = MemberStage(fields["stage"]), fields["initial_admin"]
-            starts_closed = fields["starts_closed"]
-            self.state = MemberState(fields["incarnation"], stage, members, admin, starts_closed)
+            self.state = convert([fields[name] for name in MemberState._fields], MemberState)
         except _PARSE_ERRORS as error:
             raise StorageUnusable(
                 f"the identity record in {self.directory} is damaged: {REBUILD_HINT}"
