@@ -93,8 +93,6 @@ class RegionSession:
         reads: The queue for new reads.
         watches: The open watches.
         revision: The highest revision seen in any response.
-        stale_responses: The number of read responses that were discarded because their revision
-            went backwards. It stays 0 unless a server has a bug.
     """
 
     def __init__(
@@ -107,7 +105,6 @@ class RegionSession:
         id_base: int,
     ) -> None:
         self.revision = 0
-        self.stale_responses = 0
         self._region = region
         self._shared = shared
         self._completed: list[Completion] = []  # until the current method returns
@@ -421,7 +418,6 @@ class RegionSession:
             # Accepting it would let this client see time go backwards.
             self.reads.resend(reply.request_id)
             if reply.revision < request.revision:  # otherwise a newer response has overtaken it
-                self.stale_responses += 1
                 self._apply(self._selector.on_stale_response(endpoint, self._now))
             return
         completed = self.reads.on_response(reply)

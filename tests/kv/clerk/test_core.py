@@ -304,7 +304,6 @@ def test_a_response_that_a_newer_one_has_overtaken_is_retried_at_the_same_server
     client.receive(leader, ReadResponse(request.request_id, 49, 0, (b"old",)))
 
     assert client.turn_types() == [(leader, ReadRequest)]
-    assert client.core.session().stale_responses == 0
 
 
 def test_a_server_is_not_blamed_for_the_silence_of_the_previous_one(client):
@@ -465,7 +464,6 @@ def test_a_response_older_than_one_already_seen_is_retried_elsewhere(client, lea
     server, request = client.send_read()
     client.receive(server, ReadResponse(request.request_id, 49, 0, (b"old",)))
 
-    assert client.core.session().stale_responses == 1
     other_server, resent = client.turn(0.02)[-1]
     assert isinstance(resent, ReadRequest)
     assert other_server != server and resent.request_id != request.request_id
