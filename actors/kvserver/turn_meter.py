@@ -48,13 +48,11 @@ class TurnMeter:
                         metrics.discard_batch(message.region)
             if client_frames:
                 metrics.on_frames(client_frames, first_frame_at)
-            metrics.on_frames_decoded(decoded_at)
-            metrics.on_requests_queued(self._server.queued_writes)
             for message in to_raft:
                 if type(message) is Propose:
                     metrics.on_proposed(decoded_at, message.region)
                     break
             self._disk_reads.end_turn()
-            metrics.on_turn_end(time.monotonic_ns())
+            metrics.on_turn_end(time.monotonic_ns(), self._server.queued_writes)
         except Exception as error:  # noqa: BLE001
             self._server.containment.contain("metrics", error)

@@ -2,8 +2,7 @@
 
 All counters grow from zero at startup, so rates are differences between two readings. The caller
 supplies the timestamps, in nanoseconds, and reads its clock only a few times per event loop
-iteration. Times are summed per client request: a batch of ten requests counts ten times, as it does
-in the mean latency that clients see.
+iteration.
 """
 
 from collections.abc import Callable, Iterable
@@ -27,7 +26,7 @@ class ProcessProbe(NamedTuple):
 
 class _TimedBatch(NamedTuple):
     at: int  # when it was proposed or, later, applied
-    frames: int
+    has_requests: bool  # False if the entry only advances the clock
     oldest_at: int  # when its first frame was received
     region: int = SYSTEM_REGION
 
@@ -43,17 +42,12 @@ class ServerMetrics:
         self.latency = Durations()
         self.expelled_connections = 0
         self._turn_started_at = 0  # 0 until something happens in this turn
-        self._received = 0  # frames in this turn
-        self._first_frame_at = 0
-        self._queued = 0  # frames left waiting for their batch by the last turn
-        self._queued_since = 0
-        self._ready = 0  # frames that a batch proposed in this turn would contain
-        self._oldest_at = 0
+        self._has_requests = False  # some have arrived in this turn, or are left from the last
+        self._oldest_at = 0  # when the first of them was received
         self._in_flight: _TimedBatch | None = None
         self._applied: _TimedBatch | None = None
         self._turns = self._busy_ns = 0
-        self._frames = self._decode_ns = self._gather_ns = 0
-        self._batched = self._batch_ns = self._apply_ns = self._reply_ns = 0
+        self._frames = 0
         self._waits = Durations()
         self._batches = Durations()
         self._applies = Durations()
@@ -74,12 +68,6 @@ class ServerMetrics:
             ("kvserver_busy_ns", self._busy_ns),
             ("expelled_connections", self.expelled_connections),
             ("frames", self._frames),
-            ("frames_decode_ns", self._decode_ns),
-            ("frames_gather_ns", self._gather_ns),
-            ("frames_batched", self._batched),
-            ("frames_batch_ns", self._batch_ns),
-            ("frames_apply_ns", self._apply_ns),
-            ("frames_reply_ns", self._reply_ns),
             *self._waits.counters("batch_waits"),
             *self._batches.counters("batches"),
             *self._applies.counters("batch_applies"),
@@ -93,26 +81,11 @@ class ServerMetrics:
 
     def on_frames(self, count: int, first_at: int) -> None:
         """Record how many client messages this loop iteration has handled, and since when."""
-        self._first_frame_at = first_at
         self._turn_started_at = self._turn_started_at or first_at
-        self._received = count
-
-    def on_frames_decoded(self, now: int) -> None:
-        """Record that all client messages of this loop iteration have been handled."""
-        if not (self._received or self._queued):
-            return
-        if not self._queued:
-            self._oldest_at = self._first_frame_at
-        self._gather_ns += self._queued * (now - self._queued_since)
-        self._frames += self._received
-        self._decode_ns += self._received * (now - self._first_frame_at)
-        self._ready = self._queued + self._received
-        self._queued_since = now
-        self._received = 0
-
-    def on_requests_queued(self, count: int) -> None:
-        """Record how many write requests are still waiting to be proposed to Raft."""
-        self._queued = count
+        self._frames += count
+        if not self._has_requests:
+            self._has_requests = True
+            self._oldest_at = first_at
 
     def on_proposed(self, now: int, region: int = SYSTEM_REGION) -> None:
         """Start measuring the latency of the write batch that was just proposed to Raft.
@@ -120,7 +93,7 @@ class ServerMetrics:
         Only one batch is measured at a time, so this batch is skipped if another is being measured.
         """
         if self._in_flight is None:
-            self._in_flight = _TimedBatch(now, self._ready, self._oldest_at, region)
+            self._in_flight = _TimedBatch(now, self._has_requests, self._oldest_at, region)
         self._oldest_at = now  # for the requests that did not fit into the batch
 
     def on_applied(self, committed_at: int, now: int) -> None:
@@ -129,32 +102,28 @@ class ServerMetrics:
         The batch was committed at time `committed_at`, and was fully applied at time `now`.
         """
         assert self._in_flight is not None
-        proposed_at, frames, oldest_at, _ = self._in_flight
+        proposed_at, has_requests, oldest_at, _ = self._in_flight
         self._in_flight = None
-        if not frames:  # the entry only advanced the clock
+        if not has_requests:
             return
         self._waits.add(proposed_at - oldest_at)
         self._batches.add(committed_at - proposed_at)
         self._applies.add(now - committed_at)
-        self._batched += frames
-        self._batch_ns += frames * (committed_at - proposed_at)
-        self._apply_ns += frames * (now - committed_at)
-        self._applied = _TimedBatch(now, frames, oldest_at)
+        self._applied = _TimedBatch(now, has_requests, oldest_at)
 
     def discard_batch(self, region: int = SYSTEM_REGION) -> None:
         """Stop measuring the latency of a region's batch of writes, which may never commit."""
         if region == self.timed_region:
             self._in_flight = None
 
-    def on_turn_end(self, now: int) -> None:
-        """Record that this loop iteration's responses have been sent."""
+    def on_turn_end(self, now: int, queued_writes: int = 0) -> None:
+        """Record that this iteration's responses have been sent, and how many writes still wait."""
         if self._applied is not None:
-            applied_at, frames, oldest_at, _ = self._applied
-            self._reply_ns += frames * (now - applied_at)
+            applied_at, _, oldest_at, _ = self._applied
             self._replies.add(now - applied_at)
             self.latency.add(now - oldest_at)
             self._applied = None
-        self._ready = 0
+        self._has_requests = queued_writes > 0
         if self._turn_started_at:
             self._turns += 1
             self._busy_ns += now - self._turn_started_at

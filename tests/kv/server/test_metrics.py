@@ -26,11 +26,9 @@ def nonzero(metrics):
 def receive(metrics, frames, now, *, proposed=True):
     """Run a turn of 30 ns that receives frames, and proposes or queues them."""
     metrics.on_frames(frames, now)
-    metrics.on_frames_decoded(now + 10)
-    metrics.on_requests_queued(0 if proposed else frames)
     if proposed:
         metrics.on_proposed(now + 10)
-    metrics.on_turn_end(now + 30)
+    metrics.on_turn_end(now + 30, queued_writes=0 if proposed else frames)
 
 
 def commit(metrics, now):
@@ -38,11 +36,10 @@ def commit(metrics, now):
     metrics.on_local_message(now)
     if metrics.timed_region is not None:
         metrics.on_applied(now, now + 5)
-    metrics.on_frames_decoded(now + 6)
     metrics.on_turn_end(now + 12)
 
 
-def test_a_batch_counts_once_per_frame(metrics):
+def test_turns_frames_and_batches_are_counted(metrics):
     receive(metrics, 3, 1_000)
     commit(metrics, 2_010)
 
@@ -50,11 +47,6 @@ def test_a_batch_counts_once_per_frame(metrics):
         "kvserver_turns": 2,
         "kvserver_busy_ns": 30 + 12,
         "frames": 3,
-        "frames_decode_ns": 3 * 10,
-        "frames_batched": 3,
-        "frames_batch_ns": 3 * 1_000,
-        "frames_apply_ns": 3 * 5,
-        "frames_reply_ns": 3 * 7,
         "batches": 1,
         "batches_ns": 1_000,
     }
@@ -65,8 +57,6 @@ def test_the_stages_of_a_batch_add_up_to_its_latency(metrics):
     receive(metrics, 2, 1_500, proposed=False)
     metrics.on_local_message(2_000)
     metrics.on_applied(2_000, 2_005)
-    metrics.on_frames_decoded(2_010)
-    metrics.on_requests_queued(0)
     metrics.on_proposed(2_010)
     metrics.on_turn_end(2_020)
     commit(metrics, 3_010)
@@ -90,23 +80,6 @@ def test_an_entry_without_requests_is_not_counted(metrics):
     assert nonzero(metrics)["batches"] == 1
 
 
-def test_queued_frames_accumulate_waiting_time(metrics):
-    receive(metrics, 1, 1_000)
-    receive(metrics, 2, 1_500, proposed=False)
-    metrics.on_local_message(2_000)
-    metrics.on_applied(2_000, 2_005)
-    metrics.on_frames_decoded(2_010)
-    metrics.on_requests_queued(0)
-    metrics.on_proposed(2_010)
-    metrics.on_turn_end(2_020)
-    commit(metrics, 3_010)
-
-    values = nonzero(metrics)
-    assert values["frames_gather_ns"] == 2 * 500
-    assert (values["batches"], values["batches_ns"]) == (2, 990 + 1_000)
-    assert values["frames_reply_ns"] == 1 * 15 + 2 * 7
-
-
 def test_only_one_batch_is_timed_at_a_time(metrics):
     receive(metrics, 1, 1_000)
     receive(metrics, 4, 1_200)
@@ -114,7 +87,7 @@ def test_only_one_batch_is_timed_at_a_time(metrics):
     commit(metrics, 2_100)
 
     values = nonzero(metrics)
-    assert (values["batches"], values["frames_batched"], values["batches_ns"]) == (1, 1, 1_000)
+    assert (values["batches"], values["batches_ns"]) == (1, 1_000)
 
 
 def test_a_discarded_batch_is_not_timed(metrics):
@@ -126,7 +99,6 @@ def test_a_discarded_batch_is_not_timed(metrics):
 
 
 def test_an_idle_turn_is_not_counted(metrics):
-    metrics.on_frames_decoded(1_000)
     metrics.on_turn_end(1_010)
 
     assert nonzero(metrics) == {}
