@@ -147,8 +147,7 @@ def test_a_supervisor_in_another_container_is_stopped_without_signals(stack, tmp
     data.mkdir()
     container(stack, data, tmp_path / "web")
     monkeypatch.setattr(os, "kill", lambda *_: pytest.fail("that ID is another process's here"))
-    with startup.startup_lock(data):
-        assert shut_down(startup.load(data)) and not has_supervisor(data)
+    assert shut_down(startup.load(data)) and not has_supervisor(data)
     monkeypatch.undo()
 
 
