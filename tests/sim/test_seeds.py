@@ -48,14 +48,16 @@ REGION_EVENTS = (
     "writes shared by two regions",
 )
 
-REGION_SEEDS_MIN = 60
+REGION_SEEDS_MIN = 200
+"""Only about one seed in 30 has a part that is finished by COMMIT."""
 
 LASTING_FAULTS = (
     *("slow disks", "slow links", "stalled disks", "full disks", "exhausted disks"),
     *("partitions", "one-way partitions", "crashed nodes"),
 )
 
-LIVENESS_SEEDS_MIN = 30
+LIVENESS_SEEDS_MIN = {"--nodes": 100, "--regions": 30}
+"""Several of the `LASTING_FAULTS` occur in fewer than one seed in ten."""
 
 
 @pytest.mark.slow
@@ -91,7 +93,7 @@ def test_region_simulation_passes_and_exercises_every_feature(
 def test_a_majority_makes_progress_under_every_lasting_fault(
     request: pytest.FixtureRequest, flag: str
 ) -> None:
-    seeds = max(LIVENESS_SEEDS_MIN, request.config.getoption("--seeds") // 20)
+    seeds = max(LIVENESS_SEEDS_MIN[flag], request.config.getoption("--seeds") // 20)
     faults = LASTING_FAULTS if flag == "--nodes" else ("regions without a quorum",)
     events = tuple(f"lasting faults: {fault}" for fault in faults)
 
