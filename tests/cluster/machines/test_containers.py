@@ -235,9 +235,9 @@ class Pod:
         directory = network.volume(f"{pod}-{name}")
         if "configMap" in volume:
             data = render()["ConfigMap", volume["configMap"]["name"]]["data"]
-            for item in volume["configMap"]["items"]:
-                (directory / item["path"]).write_text(data[item["key"]])
-                (directory / item["path"]).chmod(0o644)
+            for file, text in data.items():
+                (directory / file).write_text(text)
+                (directory / file).chmod(0o644)
         return directory
 
 
