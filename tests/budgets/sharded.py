@@ -42,12 +42,13 @@ ACTIVE_CLIENTS = 192
 class Counts(NamedTuple):
     """The work per operation of the busiest node and of the client.
 
-    `messages` is the average of all nodes. A single node's count varies by 10%, depending on how
-    many heartbeats and reports fall into the short measurement.
+    `messages` is the average of all nodes, and `messages_max` the highest count of any. Several
+    nodes are almost equally busy, so the count of the busiest one would vary by 10%.
     """
 
     calls: float
     messages: float
+    messages_max: float
     syncs: float
     client_calls: float
 
@@ -134,6 +135,7 @@ def measure(world: World, load: Load) -> tuple[Counts, Profile]:
     counts = Counts(
         calls=round(profile.busiest_node.total() / OPERATIONS, 1),
         messages=round(fmean(node.messages for node in nodes) / OPERATIONS, 2),
+        messages_max=round(max(node.messages for node in nodes) / OPERATIONS, 2),
         syncs=round(busiest.syncs / OPERATIONS, 4),
         client_calls=round(profile.clients.total() / OPERATIONS, 1),
     )

@@ -32,12 +32,16 @@ BUDGETS = {
 
 SHARDED_BUDGETS = {
     "3x12": {
-        "get": Counts(calls=28.2, messages=0.71, syncs=0, client_calls=75.4),
-        "put": Counts(calls=60.3, messages=0.81, syncs=0.0395, client_calls=81.4),
+        "get": Counts(calls=28.2, messages=0.71, messages_max=0.74, syncs=0, client_calls=75.4),
+        "put": Counts(
+            calls=60.3, messages=0.81, messages_max=0.83, syncs=0.0395, client_calls=81.4
+        ),
     },
     "9x9": {
-        "get": Counts(calls=9.5, messages=0.3, syncs=0, client_calls=75.3),
-        "put": Counts(calls=18.3, messages=0.28, syncs=0.0215, client_calls=81.2),
+        "get": Counts(calls=9.5, messages=0.3, messages_max=0.32, syncs=0, client_calls=75.3),
+        "put": Counts(
+            calls=18.3, messages=0.28, messages_max=0.32, syncs=0.0215, client_calls=81.2
+        ),
     },
 }
 """From `python -m tests.budgets.sharded`."""
@@ -63,5 +67,6 @@ def test_the_busiest_node_and_the_client_of_a_sharded_space_stay_within_their_bu
         counts, _ = measured[load]
         assert 0 < counts.calls <= TOLERANCE * budget.calls, load
         assert 0 < counts.messages <= TOLERANCE * budget.messages, load
+        assert counts.messages_max <= TOLERANCE * budget.messages_max, load
         assert counts.syncs <= TOLERANCE * budget.syncs + SPARE_SYNCS, load
         assert 0 < counts.client_calls <= TOLERANCE * budget.client_calls, load
