@@ -1,6 +1,6 @@
 """The backups in a location: their names, which is the newest, and which to keep.
 
-Revisions cannot be compared across a bootstrap, so `is_in_past_of` orders backups by descent.
+Each backup carries its *past*: the backups that its cluster remembered (decision 0095).
 A run deletes only its own past, and a restore takes the backup that has all the others in its past.
 """
 
@@ -9,10 +9,11 @@ import secrets
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from datetime import date, datetime
+from datetime import date
 from functools import partial
 from typing import BinaryIO, NamedTuple
 
+from ..messages.backup_list import ENTRY, LATEST_MAX, times_by_id
 from .file import (
     BackupError,
     BackupHeader,
@@ -44,27 +45,21 @@ class Listed(NamedTuple):
     summary: BackupSummary = BackupSummary((), 0, 0)
     problem: str = ""  # why the summary could not be read
 
-    @property
-    def lineage(self) -> tuple[str, int]:
-        return self.header.cluster_id, self.header.lineage
-
-    @property
-    def position(self) -> tuple[int, int, datetime, str]:
-        """Orders the backups of one lineage. Prerelease files have no clock, but a revision."""
-        return self.header.clock_ms, self.header.revision, self.header.time, self.name
-
     def is_in_past_of(self, other: "Listed") -> bool:
-        """Return whether the other backup descends from this one.
-
-        A backup's past is the earlier backups of its lineage. If a restore has filled its cluster,
-        the past also has every backup with that cluster's ID, up to the date of the restored file.
-        """
-        if self.lineage == other.lineage:
-            # After disks are rolled back, the clock may catch up long before the revision does.
-            return self.position < other.position and self.header.revision <= other.header.revision
-        if self.header.cluster_id != other.header.cluster_id or not other.header.restored_time_ms:
+        """Return whether the other backup descends from this one."""
+        if not self.header.id or self.header.cluster_id != other.header.cluster_id:
             return False
-        return self.header.time_ms <= other.header.restored_time_ms
+        past = times_by_id(other.header.past)
+        if self.header.id in past:
+            return True
+        # A full list has forgotten the backups between its first entry and the latest ones.
+        has_same_first = self.header.past[: ENTRY.size] == other.header.past[: ENTRY.size]
+        if len(past) <= LATEST_MAX or not has_same_first:
+            return False
+        _, *latest_times = past.values()
+        # The second condition keeps a wrong clock from reversing what the lists record.
+        is_older = self.header.time_ms < min(latest_times)
+        return is_older and other.header.id not in times_by_id(self.header.past)
 
 
 def list_backups(location: Location) -> list[Listed]:
@@ -92,13 +87,15 @@ def _peek(location: Location, name: str, size: int) -> Listed | None:
         return listed._replace(problem=str(error))
 
 
-def latest_of_each_lineage(backups: list[Listed]) -> list[Listed]:
-    """Return the last backup of each lineage, by date. One that was rolled back may have two."""
+def latest_of_each_branch(backups: list[Listed]) -> list[Listed]:
+    """Return the backups that are in no other's past, by date. Copies of a file count once."""
     latest: list[Listed] = []
-    for each in sorted(backups, key=lambda each: each.position, reverse=True):
-        relatives = (other for other in latest if other.lineage == each.lineage)
-        if each.fingerprint and not any(map(each.is_in_past_of, relatives)):
-            latest.append(each)
+    # Starting with the newest keeps `latest` short. An intact copy comes before a damaged one.
+    newest_first = backups[::-1]
+    for each in sorted(newest_first, key=lambda each: bool(each.problem)):
+        is_known = any(each.header == other.header or each.is_in_past_of(other) for other in latest)
+        if each.fingerprint and not is_known:
+            latest = [other for other in latest if not other.is_in_past_of(each)] + [each]
     return sorted(latest, key=lambda each: each.header.time)
 
 
@@ -108,15 +105,10 @@ def choose_newest(backups: list[Listed]) -> Listed | None:
     Raises:
         BackupError: It is damaged, or a file whose header is unreadable may be as new.
     """
-    known = [each for each in backups if each.fingerprint]
-    if not known:
+    candidates = latest_of_each_branch(backups)
+    if not candidates:
         raise BackupError(backups[-1].problem)
-    candidates = [
-        latest
-        for latest in latest_of_each_lineage(known)
-        if all(each is latest or each.is_in_past_of(latest) for each in known)
-    ]
-    if len(candidates) != 1:
+    if len(candidates) > 1:
         return None
     (newest,) = candidates
     for each in backups:
@@ -180,9 +172,9 @@ class NewBackup:
     def prune(self, keep: int = 0, keep_daily: int = 0) -> Pruned:
         """Delete the new backup's past, except for what `_expired` keeps. Call this after `add`.
 
-        If both arguments are 0, nothing is deleted. No two backups of a lineage are in each other's
-        past, so concurrent runs cannot delete each other's. Files that are damaged or were renamed
-        are neither counted nor deleted.
+        If both arguments are 0, nothing is deleted. No two backups are in each other's past, so
+        concurrent runs cannot delete each other's. Damaged and renamed files are neither counted
+        nor deleted.
         """
         backups = list_backups(self._location)
         pruned = Pruned([], [], [])
@@ -223,8 +215,9 @@ def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> lis
     The newest `keep` stay, and the last ones of `keep_daily` days. So does the last backup that has
     a space which was later left out. The last one that left it out stays as the record of that.
     """
-    # The other lineages come first, and stay in the order of their dates.
-    past = sorted(past, key=lambda each: each.position if each.lineage == new.lineage else ())
+    # Forgotten backups came after the list's first entry, and stay in the order of their dates.
+    position = {backup_id: index for index, backup_id in enumerate(times_by_id(new.header.past))}
+    past = sorted(past, key=lambda each: position.get(each.header.id, 0.5))
     newest_first = [new, *reversed(past)]
     last_of_day: dict[date, Listed] = {}
     for each in newest_first:

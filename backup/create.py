@@ -1,5 +1,6 @@
 """Creates a backup of a running cluster."""
 
+import secrets
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from datetime import UTC, datetime
@@ -18,15 +19,15 @@ from ..client import (
     op,
 )
 from ..client.bulk import STALL_S, BulkClerk, OnWait
-from ..kv.clerk.op.admin import backup_record, list_regions, record_backup
+from ..kv.clerk.op.admin import backup_list, list_regions, record_backup, remember_backup
 from ..kv.clerk.op.pagination import Paginator
 from ..kv.commands.backups import RegionCut
 from ..kv.commands.regions import CatalogPage
 from ..kv.commands.spaces import ListedSpace, ListSpaces
 from ..messages.access import USERS
-from ..messages.client import LINEARIZABLE, Status
+from ..messages.backup_list import BackupList
+from ..messages.client import LINEARIZABLE, ROLES, Status
 from ..messages.codec import INTEGER_MAX
-from ..messages.meta import BackupRecord
 from .cut import cut_of, retain_unsharded, retaining
 from .file import (
     DEFAULT_SPACE,
@@ -88,7 +89,7 @@ class Backup:
     def __init__(
         self, clerk: Clerk, without: Collection[bytes] = (), *, fast: bool = False
     ) -> None:
-        """Pin the snapshot to the cluster's current revision.
+        """Pin the snapshot to the cluster's current revision, and add it to the cluster's list.
 
         Args:
             clerk: A client that may read all spaces. A `BulkClerk` waits through slow spells.
@@ -100,8 +101,11 @@ class Backup:
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         self._without = set(without)
-        revision, spaces, record = self._take_cut(clerk)
+        revision, spaces, past = self._take_cut(clerk)
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
+        backup_id = 1 + secrets.randbelow(INTEGER_MAX)
+        header = BackupHeader("", "", revision, created_at, backup_id, past)
+        clerk.call(remember_backup(header.id, header.time_ms))
         self.missing_spaces = sorted(self._without.difference(space.name for space in spaces))
         self._sharded = {
             space.name: ShardingSummary(space.separator, space.replicas, space.splittable)
@@ -124,33 +128,20 @@ class Backup:
             self.lacks_users = True
         nodes = _serving_nodes(clerk)
         node = next(iter(nodes.values()))
-        self.header = BackupHeader(
-            node.cluster_id,
-            node.cluster,
-            revision,
-            created_at,
-            node.lineage,
-            self._clock_ms,
-            record.restored_time_ms,
-        )
+        self.header = header._replace(cluster_id=node.cluster_id, cluster=node.cluster)
         followers = [address for address, status in nodes.items() if status.role == "follower"]
         self._target = clerk.target._replace(endpoints=followers or list(nodes))
         self._is_fast = fast
         self._lease_ttls_ms: dict[int, int] = {}
 
-    def _take_cut(self, clerk: Clerk) -> tuple[int, tuple[ListedSpace, ...], BackupRecord]:
-        """Note every region's revision and clock. Return the revision, spaces and record."""
+    def _take_cut(self, clerk: Clerk) -> tuple[int, tuple[ListedSpace, ...], BackupList]:
+        """Note every region's revision and clock. Return the revision, spaces and past."""
         reads: list[Request[Any]] = [op.page(limit=1, keys_only=True), LIST_SPACES, op.clock()]
         reads = [op.in_space("", read) for read in reads]
         names: list[bytes] = []
         timeout = CUT_S
         while True:
-            requests = [
-                *reads,
-                backup_record(),
-                list_regions(after=INTEGER_MAX),
-                *map(cut_of, names),
-            ]
+            requests = [backup_list(), *reads, list_regions(after=INTEGER_MAX), *map(cut_of, names)]
             try:
                 result = clerk.txn(then=requests, timeout=timeout if names else None)
             except NoSuchSpace:  # it has just been dropped
@@ -165,10 +156,10 @@ class Backup:
                     raise BackupError(_NO_CUT_MESSAGE) from error
                 continue
             results = iter(result.results)
+            past: BackupList = next(results)
             page: op.Page[bytes] = next(results)
             spaces: tuple[ListedSpace, ...] = next(results)
             self._clock_ms: int = next(results)
-            record: BackupRecord = next(results)
             catalog: CatalogPage = next(results)
             excluded = self._without | {each.name for each in catalog.spaces if each.is_dropping}
             sharded = [
@@ -177,7 +168,7 @@ class Backup:
             if sharded == names:
                 self._unread = dict(zip(names, results, strict=True))
                 retain_unsharded(clerk, page.revision)
-                return page.revision, spaces, record
+                return page.revision, spaces, past
             names = sharded
 
     def count(self) -> int:
@@ -284,7 +275,11 @@ class Backup:
 def _serving_nodes(clerk: Clerk) -> dict[str, Status]:
     for timeout in STATUS_TIMEOUTS_S:
         statuses = clerk.admin.statuses(timeout=timeout)
-        nodes = {address: each for address, each in statuses.items() if each and each.lineage}
+        nodes = {
+            address: status
+            for address, status in statuses.items()
+            if status and status.role in ROLES
+        }
         if nodes:
             return nodes
     raise BackupError("no node reported its status in time: try again")

@@ -1,6 +1,6 @@
 """The backup file format: a header, blocks of keys, and a summary.
 
-    "kvorum backup 2" and a newline
+    "kvorum backup 3" and a newline
     frames of: kind, length, CRC-32, zstd-compressed payload
 
 The CRC covers the kind, the length and the payload. The last frame is the summary, which starts
@@ -22,13 +22,16 @@ import zstandard
 
 from .. import __version__
 from ..client import Item
+from ..messages.backup_list import LIST_BYTES_MAX, NO_BACKUPS, BackupList, with_backup
 from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.codec import INTEGER_MAX
 
-MAGIC, VERSION = b"kvorum backup ", b"2\n"
+MAGIC, VERSION = b"kvorum backup ", b"3\n"
 
-PRERELEASE_VERSION = b"1\n"
-"""Such a file lacks the fields of the header and the summary that have defaults."""
+EARLIER_VERSIONS = b"1\n", b"2\n"
+"""Such files have no ID and no past. Only the first `EARLIER_FIELDS` of their headers are read."""
+
+EARLIER_FIELDS = 4
 
 FRAME_BYTES_MAX = VALUE_BYTES_LIMIT + 1024 * 1024
 """A larger frame is rejected before it is read or decompressed."""
@@ -37,7 +40,7 @@ COMPRESSION_LEVEL = 1
 """Level 3 takes up to three times as long, and saves at most about 5%."""
 
 PEEK_BYTES = 4096
-"""Enough for a header, and for most summaries."""
+"""Enough for a header without its list of backups, and for most summaries."""
 
 HEADER, BLOCK, SUMMARY = 1, 2, 3
 
@@ -63,15 +66,19 @@ class Entry(NamedTuple):
 
 
 class BackupHeader(NamedTuple):
-    """Which cluster was backed up, and when."""
+    """Which cluster was backed up and when, and from which backups it descended."""
 
     cluster_id: str
     cluster: str  # the cluster's name
     revision: int
     created_at: str  # ISO 8601, UTC
-    lineage: int = 0  # differs after each bootstrap or recovery
-    clock_ms: int = 0  # the replicated clock, which orders the backups of one lineage
-    restored_time_ms: int = 0  # the date of the backup that filled the cluster; 0 if none did
+    id: int = 0  # random; 0 in the files of earlier versions
+    past: BackupList = NO_BACKUPS  # the backups that the cluster remembered at this one's cut
+
+    @property
+    def restored_list(self) -> BackupList:
+        """The backups that a cluster remembers after it has been restored from this one."""
+        return with_backup(self.past, self.id, self.time_ms) if self.id else NO_BACKUPS
 
     @property
     def created_at_us(self) -> int | None:
@@ -316,7 +323,8 @@ ReadRange = Callable[[int, int], bytes]
 
 def peek_header(read: ReadRange, size: int, name: str) -> tuple[BackupHeader, int]:
     """Return the header and the fingerprint of a file of `size` bytes, from its start alone."""
-    return _FrameReader(BytesIO(read(0, min(size, PEEK_BYTES))), name).read_header()
+    start = read(0, min(size, PEEK_BYTES + LIST_BYTES_MAX))
+    return _FrameReader(BytesIO(start), name).read_header()
 
 
 def peek_summary(read: ReadRange, size: int, name: str) -> BackupSummary:
@@ -354,8 +362,9 @@ class _FrameReader:
         self._file.seek(len(signature))
         if not signature.startswith(MAGIC):
             raise BackupError(f"{self._name} is not a backup")
-        if signature not in (MAGIC + VERSION, MAGIC + PRERELEASE_VERSION):
-            found = signature.removeprefix(MAGIC).decode(errors="replace").strip()
+        version = signature.removeprefix(MAGIC)
+        if version not in (VERSION, *EARLIER_VERSIONS):
+            found = version.decode(errors="replace").strip()
             raise BackupError(
                 f"{self._name} has the unsupported format version {found}, but Kvorum {__version__}"
                 f" reads version {VERSION.decode().strip()}: upgrade Kvorum"
@@ -363,8 +372,10 @@ class _FrameReader:
         frame = self.read_frame()
         if frame.kind != HEADER:
             raise self.corrupt("the header is missing")
-        header = BackupHeader(*_decode(self.decompress(frame)))
-        return header, frame.crc or 1  # 0 means no backup
+        fields = _decode(self.decompress(frame))
+        if version in EARLIER_VERSIONS:
+            fields = fields[:EARLIER_FIELDS]
+        return BackupHeader(*fields), frame.crc or 1  # 0 means no backup
 
     def decode_summary(self, frame: _Frame) -> BackupSummary:
         try:

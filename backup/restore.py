@@ -19,7 +19,7 @@ from ..client import (
     op,
 )
 from ..client.admin.revisions import to_long_clock
-from ..kv.clerk.op.admin import backup_record, begin_restore, raise_revision
+from ..kv.clerk.op.admin import backup_record, begin_restore, raise_revision, restore_backup_list
 from ..kv.commands.transaction import BranchResult, Transaction
 from ..messages.access import USERS
 from ..messages.meta import QUOTA_ALARM
@@ -106,7 +106,7 @@ def _is_unchanged(clerk: Clerk, backup: BackupReader, space: bytes) -> bool:
 def _close(clerk: Clerk, backup: BackupReader) -> None:
     revision = to_long_clock(steps.fresh_revision(clerk, backup))
     try:
-        clerk.call(begin_restore(backup.fingerprint, revision, backup.header.time_ms))
+        clerk.call(begin_restore(backup.fingerprint, revision))
     except NotApplied as error:
         if error.code is ErrorCode.NOT_EMPTY:
             raise BackupError(NOT_EMPTY) from None
@@ -131,6 +131,7 @@ def _write(
     clerk: Clerk, backup: BackupReader, on_progress: OnProgress, on_slow_split: OnSlowSplit
 ) -> None:
     clerk.call(raise_revision(steps.fresh_revision(clerk, backup)))
+    clerk.call(restore_backup_list(backup.header.restored_list))
     # All are created before any is split, or their revisions could be far ahead of the clock.
     for space in backup.summary.spaces:
         steps.create_space(clerk, backup, space)

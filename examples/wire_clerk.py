@@ -18,7 +18,7 @@ import zmq
 HELLO, OPEN_SESSION, WRITE, READ, ERROR, BUSY = 1, 2, 3, 4, 70, 77  # message tags
 PUT, APPEND, GET = 1, 2, 20  # opcodes
 NOT_LEADER, OVERLOADED, STOPPING, LEADERSHIP_LOST = 1, 2, 10, 11  # the errors to retry
-VERSION, REGION, LINEARIZABLE = 3, 0, 0
+VERSION, REGION, LINEARIZABLE = 4, 0, 0
 
 
 class WireClerk:

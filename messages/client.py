@@ -15,7 +15,7 @@ from msgspec import Meta
 from .history import Row
 from .peer import SYSTEM_REGION
 
-VERSION = 3
+VERSION = 4
 """The protocol version. A server refuses a Hello with any other."""
 
 VERSION_PREFIX = "version_"
@@ -338,7 +338,6 @@ class Status(NamedTuple):
     key_generation: Natural = 0  # of the cluster key in use
     key_fingerprint: str = ""  # of its newest secret
     slowness: str = ""  # what has made the node lengthen its timeouts; empty if nothing has
-    lineage: Natural = 0  # as in `Welcome`; 0 while the node cannot serve
 
 
 class BootstrapRequest(NamedTuple):

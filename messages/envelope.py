@@ -19,7 +19,7 @@ from .codec import ENTRIES_MAX, FRAME_BYTES_MAX, CodecError, decode, encode
 from .hello import PeerHello, decode_hello, encode_hello, is_hello, node_of
 from .peer import SYSTEM_REGION, PeerMessage
 
-VERSION = 3
+VERSION = 4
 """The version of the peer protocol. Frames of any other version are refused."""
 
 ENVELOPE_BYTES_MAX = 2 * FRAME_BYTES_MAX

@@ -119,7 +119,7 @@ class BackupRecord(NamedTuple):
     is_restore_finished: int = 0
     import_fingerprint: int = 0  # identifies the data that was imported
     closed_by: int = 0  # a `ClosedBy`
-    restored_time_ms: int = 0  # the date of the backup that filled the cluster; 0 if none did
+    unused: int = 0  # existing data directories have this field
 
     @property
     def is_importing(self) -> bool:

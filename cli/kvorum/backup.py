@@ -55,9 +55,10 @@ RETRY_S_MIN, RETRY_S_MAX = 5.0, 600.0
 RUN_STOPPED = "only complete backups were kept. Repeat the command to take another"
 
 DIVERGED = (
-    "the files below have this cluster's ID, but it does not descend from them, so they are not"
-    " deleted. Either another cluster has the same cluster.key, or this one was emptied or set"
-    " back. Find out which side has the right data, and move the other side's backups away:"
+    "the files below have this cluster's ID, but it does not remember them, so they are not"
+    " deleted. Either they are from a copy with the same cluster.key or from an earlier version of"
+    " Kvorum, or this cluster was emptied or set back. Find out which side has the right data, and"
+    " move the other side's backups away:"
 )
 
 _fast_option = click.option(

@@ -66,7 +66,10 @@ def _space_fields(space: SpaceSummary) -> dict[str, object]:
 def backup_fields(header: BackupHeader, summary: BackupSummary) -> dict[str, object]:
     spaces = list(map(_space_fields, summary.spaces))
     return {
-        **header._asdict(),
+        "cluster_id": header.cluster_id,
+        "cluster": header.cluster,
+        "revision": header.revision,
+        "created_at": header.created_at,
         "keys": summary.keys,
         "leased": summary.leased,
         "spaces": spaces,

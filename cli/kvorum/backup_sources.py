@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from ...backup.catalog import SUFFIX, Listed, choose_newest, latest_of_each_lineage, list_backups
+from ...backup.catalog import SUFFIX, Listed, choose_newest, latest_of_each_branch, list_backups
 from ...backup.file import BackupError, BackupReader
 from ...backup.location import Location, is_bucket_url, open_location
 from ...config import ConfigError
@@ -17,7 +17,7 @@ from ..files import STANDARD_STREAM, refuse_empty_path, seekable_input
 from ..output import format_table, warn
 from .backup_files import describe_omissions, verify_backup
 
-DIVERGED = "the backups are of several clusters or lineages, and none descends from all the others"
+DIVERGED = "the backups have diverged or are of several clusters: none descends from all the others"
 
 
 def check_path_or_url(ctx: click.Context, param: click.Parameter, text: str | None) -> str | None:
@@ -90,7 +90,7 @@ def verified_backup(
     with _listing_on_error(location, backups):
         chosen = choose_newest(begun or backups)
     if chosen is None:
-        raise _with_choices(DIVERGED, location, latest_of_each_lineage(backups))
+        raise _with_choices(DIVERGED, location, latest_of_each_branch(backups))
     with ExitStack() as stack:
         with _listing_on_error(location, backups):
             path = location.path_of(chosen.name)
@@ -136,14 +136,13 @@ def format_backups(location: Location, backups: list[Listed]) -> str:
             _format_time(each.header.time),
             _format_age(each.header.time),
             each.header.cluster_id if each.fingerprint else "?",
-            f"{each.header.lineage:08x}" if each.fingerprint else "?",
             "unreadable" if each.problem else each.summary.keys,
             location.path_of(each.name),
             describe_omissions(each.summary).removeprefix(", "),
         )
         for each in backups
     ]
-    return format_table(("CREATED", "AGE", "CLUSTER", "LINEAGE", "KEYS", "FILE", ""), rows)
+    return format_table(("CREATED", "AGE", "CLUSTER", "KEYS", "FILE", ""), rows)
 
 
 def describe_backup(reader: BackupReader) -> str:

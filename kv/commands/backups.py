@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from ...messages.access import READ
+from ...messages.backup_list import ENTRY, BackupList
 from ...messages.errors import ErrorCode
 from ...messages.meta import BackupRecord
 from .command import Bound, Rejected, Sliced, SpaceName, Txn, View
@@ -63,6 +64,43 @@ class Cut(NamedTuple):
         return (RegionCut(self.start, self.end, revision, view.now_ms),)
 
 
+@declare(101, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+class GetBackupList(NamedTuple):
+    """Return the `BackupList` of the backups from which the cluster descends (decision 0095)."""
+
+    def apply(self, view: View) -> BackupList:
+        return view.backup_list()
+
+
+@declare(102, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True, is_nestable=False)
+class RememberBackup(NamedTuple):
+    """Add a backup to the cluster's list. It has taken its cut, but may still fail.
+
+    The caller needs read access to all keys in the default keyspace, as for taking a backup.
+    """
+
+    backup_id: int
+    time_ms: int
+
+    def apply(self, txn: Txn) -> bool:
+        txn.remember_backup(*self)
+        return True
+
+
+@declare(103, Kind.WRITE, Scope.CLUSTER, cost=Cost.HEAVY, needs_admin=True, is_nestable=False)
+class RestoreBackupList(NamedTuple):
+    """Replace the cluster's list of backups, as a part of a restore."""
+
+    backups: BackupList
+
+    def apply(self, txn: Txn) -> bool:
+        admin = txn.admin()
+        if len(self.backups) % ENTRY.size:
+            raise Rejected(ErrorCode.BAD_REQUEST)
+        admin.set_backup_list(self.backups)
+        return True
+
+
 @declare(44, Kind.WRITE, Scope.CLUSTER, on_full_disk=True, audit=("backup.create",))
 class RecordBackup(NamedTuple):
     """Record when the latest successful backup was started, in Unix milliseconds.
@@ -111,15 +149,14 @@ class RecordRestore(NamedTuple):
 class BeginRestore(NamedTuple):
     """Close an empty cluster to all sessions but those of a restore, until `RecordRestore`.
 
-    `time_ms` is the backup's date, and the other fields are those of `RecordRestore`. Returns False
-    if this restore has already begun. Fails with NOT_EMPTY if the cluster has keys or spaces, and
-    with IMPORTING if it is closed for other work. The fingerprint 0 closes a new cluster for
-    whichever restore begins first.
+    The fields are those of `RecordRestore`. Returns False if this restore has already begun. Fails
+    with NOT_EMPTY if the cluster has keys or spaces, and with IMPORTING if it is closed for other
+    work. The fingerprint 0 closes a new cluster for whichever restore begins first.
     """
 
     fingerprint: int
     revision: int
-    time_ms: int = 0
+    unused: int = 0  # existing logs have this field
 
     @property
     def is_finished(self) -> int:
@@ -127,7 +164,7 @@ class BeginRestore(NamedTuple):
         return 0
 
     def apply(self, txn: Txn) -> bool:
-        return txn.admin().begin_restore(*self)
+        return txn.admin().begin_restore(self.fingerprint, self.revision)
 
 
 @declare(90, Kind.WRITE, Scope.CLUSTER, adds_data=True, needs_admin=True)

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from types import GeneratorType
 from typing import Any, NewType, Protocol, TypeVar
 
+from ...messages.backup_list import BackupList
 from ...messages.errors import ErrorCode
 from ...messages.history import KEY, Chunk, EventChunk, KeyRange, Record, rows_bytes
 from ...messages.meta import Alarm, BackupRecord, Space
@@ -246,7 +247,7 @@ class AdminActions(Protocol):
         If `node` is 0, the leader picks its successor.
         """
 
-    def begin_restore(self, fingerprint: int, revision: int, time_ms: int) -> bool:
+    def begin_restore(self, fingerprint: int, revision: int) -> bool:
         """Close an empty cluster for a restore. Return False if that restore has already begun."""
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
@@ -254,6 +255,9 @@ class AdminActions(Protocol):
 
         `fingerprint` identifies the backup, and `revision` is the cluster's revision at that point.
         """
+
+    def set_backup_list(self, backups: BackupList) -> None:
+        """Replace the list of the backups from which the cluster descends."""
 
     def skip_ids(self, count: int) -> None:
         """Skip this many lease IDs, epochs and revisions of sharded spaces."""
@@ -301,6 +305,9 @@ class View(Protocol):
     @property
     def regions(self) -> RegionCatalog:
         """The catalog of regions."""
+
+    def backup_list(self) -> BackupList:
+        """Return the list of the backups from which the cluster descends."""
 
     def charge_work(self, steps: int) -> None:
         """Count one compare or command towards the bound of a write (work.py), or reject it."""
@@ -359,6 +366,9 @@ class Txn(View, Protocol):
 
         If the user is not an administrator, reject the current command instead.
         """
+
+    def remember_backup(self, backup_id: int, time_ms: int) -> None:
+        """Add a backup to the cluster's list. This needs the permission of `record_backup`."""
 
     def record_backup(self, time_ms: int) -> None:
         """Store `time_ms` as the Unix time of the cluster's latest successful backup.

@@ -6,6 +6,7 @@ from typing import Annotated, Any, NamedTuple
 from msgspec import Meta, Struct, ValidationError, convert, defstruct
 
 from ...messages.access import USERS
+from ...messages.backup_list import LIST_BYTES_MAX, BackupList
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT, Operation
 from ...messages.client_codec import ARRAY_LENGTH_MAX, REQUEST_HEADER_BYTES, request_bytes_max
 from ...messages.codec import INTEGER_MAX, CodecError
@@ -103,6 +104,7 @@ def _schema(opcode: int, limits: SizeLimits | None) -> type[Struct]:
         SpaceName: sized(bytes, NAME_BYTES_MAX) | None,
         int: Annotated[int, Meta(ge=0, le=integer_max)],
         Signed: Annotated[int, Meta(ge=-INTEGER_MAX, le=integer_max)],
+        BackupList: sized(bytes, LIST_BYTES_MAX),
         LeaseIds: sized(LeaseIds, LIST_LENGTH_MAX),
         RegionIds: sized(tuple[int, ...], ARRAY_LENGTH_MAX),
         Transaction: sized(tuple, 1 + len(Transaction._fields), minimum=1),

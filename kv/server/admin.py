@@ -331,7 +331,6 @@ class AdminService:
             slowness="; ".join(
                 SLOWNESS[name].format(ms) for name, ms in log.counters if name in SLOWNESS and ms
             ),
-            lineage=info.lineage,
         )
 
     def _changing_members(self) -> list[tuple[str, int]]:

@@ -5,11 +5,13 @@ from contextlib import contextmanager
 from functools import partial
 
 from ...messages.access import USERS
+from ...messages.backup_list import BackupList
 from ...messages.errors import ErrorCode
 from ...messages.meta import DEFAULT_SPACE, Alarm, BackupRecord, ClosedBy
 from ...messages.regions import ShardedSpace
 from ..commands.command import Rejected
 from ..commands.compact import REVISION_MAX
+from . import index
 from .imports import Importer
 from .key_writer import BaseTxn
 from .members import MemberEditor
@@ -117,17 +119,10 @@ class AdminWriter:
 
     def record_restore(self, fingerprint: int, revision: int, is_finished: int) -> None:
         self._txn.check_open()
-        previous = self._txn.backups
-        record = BackupRecord(
-            previous.backup_time_ms,
-            fingerprint,
-            revision,
-            is_finished,
-            restored_time_ms=previous.restored_time_ms,
-        )
+        record = BackupRecord(self._txn.backups.backup_time_ms, fingerprint, revision, is_finished)
         self._txn.update_catalog(self._txn.catalog._replace(backups=record))
 
-    def begin_restore(self, fingerprint: int, revision: int, time_ms: int) -> bool:
+    def begin_restore(self, fingerprint: int, revision: int) -> bool:
         txn = self._txn
         if txn.backups.is_restoring and txn.backups.restore_fingerprint == fingerprint:
             return False
@@ -138,14 +133,14 @@ class AdminWriter:
         if spaces or self._machine.keyspaces[DEFAULT_SPACE.database].live_keys:
             raise Rejected(ErrorCode.NOT_EMPTY)
         record = BackupRecord(
-            txn.backups.backup_time_ms,
-            fingerprint,
-            revision,
-            closed_by=ClosedBy.RESTORE,
-            restored_time_ms=time_ms,
+            txn.backups.backup_time_ms, fingerprint, revision, closed_by=ClosedBy.RESTORE
         )
         txn.update_catalog(txn.catalog._replace(backups=record))
         return True
+
+    def set_backup_list(self, backups: BackupList) -> None:
+        self._txn.check_open()
+        self._txn.write_index(index.BACKUP_LIST, backups)
 
     def skip_ids(self, count: int) -> None:
         txn = self._txn

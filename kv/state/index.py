@@ -6,6 +6,9 @@ Each row's key is a one-letter prefix followed by the fields on the left:
     a lease space-id key      the key is attached to the lease; in a sharded space, with this pin
     t deadline space-id key   the key expires at the deadline
 
+One more row, `BACKUP_LIST`, holds the list of the cluster's backups. As a part of the metadata, it
+would make every flush larger.
+
 The index is an ordinary keyspace, so it need not fit in memory, and it is flushed, verified, hashed
 and sent in snapshots like any other. It counts its own revisions, which clients never see.
 """
@@ -20,6 +23,7 @@ from .keyspace import Keyspace
 
 LEASES: KeyRange = b"l", b"m"
 ATTACHMENTS: KeyRange = b"a", b"b"
+BACKUP_LIST = b"backups"
 
 _NUMBER = Struct(">cQ")
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...messages.access import READ, USERS, WRITE
+from ...messages.backup_list import BackupList
 from ...messages.errors import ErrorCode
 from ...messages.history import (
     LATEST,
@@ -111,6 +112,10 @@ class ReadView:
         so the pins that it has lost count as ended, and are not used again.
         """
         return self.machine.revision + self.machine.index_revision + 1
+
+    def backup_list(self) -> BackupList:
+        keyspace = self.machine.keyspaces[INDEX_DATABASE]
+        return BackupList(keyspace.get(index.BACKUP_LIST, self._index_position()) or b"")
 
     def wall_ms(self) -> int:
         return int(self._wall_clock() * 1000)

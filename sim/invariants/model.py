@@ -17,6 +17,7 @@ from ...kv.state.machine import EXPIRED_KEYS_MAX
 from ...kv.state.members import MemberEditor
 from ...kv.state.sharded.region_catalog import CatalogEditor
 from ...kv.state.system import Catalog
+from ...messages.backup_list import NO_BACKUPS, BackupList, with_backup
 from ...messages.client import VALUE_BYTES_LIMIT, Operation, Result
 from ...messages.errors import ErrorCode
 from ...messages.history import Chunk, EventChunk, KeyRange, Record, Row
@@ -53,6 +54,7 @@ class Contents:
         self.zones: Mapping[int, str] = {}
         self.alarms: tuple[Alarm, ...] = ()
         self.backups = BackupRecord()
+        self.backup_list = NO_BACKUPS
         self.leader_transfer: int | None = None
         self.regions = NO_REGIONS
 
@@ -266,6 +268,9 @@ class Model:
     def regions(self) -> RegionCatalog:
         return self.contents.regions
 
+    def backup_list(self) -> BackupList:
+        return self.contents.backup_list
+
     def sharded_spaces(self, name: bytes) -> Mapping[bytes, ShardedSpace]:
         return {key: each for key, each in self.regions.spaces.items() if name in (b"", key)}
 
@@ -428,6 +433,12 @@ class Model:
 
     def transfer_leadership(self, node: int) -> None:
         self.contents.leader_transfer = node
+
+    def remember_backup(self, backup_id: int, time_ms: int) -> None:
+        self.contents.backup_list = with_backup(self.backup_list(), backup_id, time_ms)
+
+    def set_backup_list(self, backups: BackupList) -> None:
+        self.contents.backup_list = backups
 
     def record_backup(self, time_ms: int) -> None:
         self.contents.backups = self.backups._replace(backup_time_ms=time_ms)

@@ -20,10 +20,13 @@ from ...kv.commands.audit import RecordDenial, RecordExport, RecordRecovery, Rec
 from ...kv.commands.backups import (
     BeginRestore,
     Cut,
+    GetBackupList,
     GetBackupRecord,
     RecordBackup,
     RecordRestore,
     ReissueLeases,
+    RememberBackup,
+    RestoreBackupList,
     RestoreLease,
     SkipIds,
 )
@@ -102,6 +105,9 @@ OPERATOR_COMMANDS = (
     RecordBackup,
     RecordRestore,
     GetBackupRecord,
+    GetBackupList,
+    RememberBackup,
+    RestoreBackupList,
     *(RecordDenial, RecordExport, RecordRecovery, RecordRegionRestore),
     BeginImport,
     ImportLease,

@@ -1,26 +1,39 @@
 """Writes small backups without a cluster."""
 
 from collections.abc import Collection
+from datetime import UTC, datetime
+from itertools import count
 from pathlib import Path
-from typing import Any
 
 from kvorum.backup.catalog import NewBackup
 from kvorum.backup.file import BackupBlock, BackupHeader, BackupWriter, Entry
 from kvorum.backup.location import Location, open_location
+from kvorum.messages.backup_list import NO_BACKUPS, BackupList, with_backup
 
 SPACES = {b"orders", b"cache"}
+IDS = count(1)
 
 
-def header(time="2020-01-01", cluster_id="aa", restored="", **fields: Any):  # noqa: ANN401
-    """Return a header. `restored` is the date of the backup that filled the cluster."""
-    plain = BackupHeader(cluster_id, "kvorum", 1, f"{time}T00:00:00.000+00:00", lineage=1)
-    restored_time_ms = header(restored).time_ms if restored else 0
-    return plain._replace(restored_time_ms=restored_time_ms, **fields)
+class Cluster:
+    """What a cluster contributes to the headers of its backups."""
 
+    def __init__(self, cluster_id: str = "aa", remembered: BackupList = NO_BACKUPS) -> None:
+        self.cluster_id = cluster_id
+        self.remembered = remembered
 
-def add(location, time="2020-01-01", without=(), **fields: int | str):
-    """Add a backup with one key, and with the arguments of `header`."""
-    return write(open_location(str(location)), header(time, **fields), without)
+    def copy(self) -> "Cluster":
+        return Cluster(self.cluster_id, self.remembered)
+
+    def cut(self, time: str = "2020-01-01") -> BackupHeader:
+        """Return the header of a new backup, and remember it."""
+        created_at = datetime.fromisoformat(time).replace(tzinfo=UTC).isoformat()
+        header = BackupHeader(self.cluster_id, "kvorum", 1, created_at, next(IDS), self.remembered)
+        self.remembered = with_backup(self.remembered, header.id, header.time_ms)
+        return header
+
+    def add(self, location, time="2020-01-01", without=()):
+        """Add a backup with one key to a location."""
+        return write(open_location(str(location)), self.cut(time), without)
 
 
 def write(location: Location, header: BackupHeader, without: Collection[bytes] = ()) -> NewBackup:

@@ -1,37 +1,57 @@
 """Which of a location's backups the commands take, and when they leave the choice to the user."""
 
 import json
+import shutil
 import sys
+from pathlib import Path
 
 import pytest
 
+from kvorum.backup.catalog import list_backups
+from kvorum.backup.directory import Directory
 from kvorum.cli.kvorum.main import main
-from tests.backup.files import add
+from tests import ROOT
+from tests.backup.files import Cluster
 
 
-@pytest.mark.parametrize(
-    ("history", "newest"),
-    [
-        pytest.param([{"clock_ms": 5}, {"clock_ms": 9}, {}], 1, id="by the clock"),
-        pytest.param([{"revision": 9}, {"revision": 5}], 0, id="without a clock"),
-        pytest.param([{}, {}], 1, id="by the date"),
-        pytest.param([{"clock_ms": 9}, {"lineage": 2, "restored": "2020-01-01"}], 1, id="restored"),
-    ],
-)
-def test_the_newest_backup_is_chosen(tmp_path, capsys, history, newest):
-    added = [add(tmp_path, f"2020-01-0{day}", **state) for day, state in enumerate(history, 1)]
+@pytest.mark.parametrize("days", [(1, 2, 3), (3, 1, 2)], ids=["in order", "with a wrong clock"])
+def test_the_newest_backup_is_chosen(cluster, tmp_path, capsys, days):
+    *_, newest = (cluster.add(tmp_path, f"2020-01-0{day}") for day in days)
 
     assert main(["backup", "verify", str(tmp_path)]) == 0
 
     line = capsys.readouterr().err.splitlines()[0]
-    assert f"{added[newest].name}, created 2020-01-0{newest + 1}T00:00:00Z" in line
+    assert f"{newest.name}, created 2020-01-0{days[-1]}T00:00:00Z" in line
     assert line.endswith("d ago), with 1 keys")
 
 
-def test_a_stale_hosts_higher_sequence_number_does_not_count(tmp_path, capsys):
-    add(tmp_path)
-    add(tmp_path)
-    name = add(tmp_path / "other", "2020-01-02").name
+def test_copies_of_the_newest_file_are_one_backup(cluster, tmp_path):
+    data = (tmp_path / cluster.add(tmp_path).name).read_bytes()
+    (tmp_path / "monday.kvorum").write_bytes(data)
+    (tmp_path / "truncated.kvorum").write_bytes(data[:-1])
+
+    assert main(["backup", "verify", str(tmp_path)]) == 0
+
+
+@pytest.mark.parametrize("sample", ["prerelease.backup", "level1/application.backup"])
+def test_a_file_without_an_id_is_chosen_only_if_it_is_alone(tmp_path, capsys, sample):
+    old = Path(shutil.copy(ROOT / "tests/formats" / sample, tmp_path / "old.kvorum"))
+    assert main(["backup", "verify", str(tmp_path)]) == 0
+    ((_, header, *_),) = list_backups(Directory(tmp_path))
+
+    new = Cluster(header.cluster_id, header.restored_list).add(tmp_path, "2030-01-01")
+
+    assert new.prune(1) == ([], [], [str(old)])
+    capsys.readouterr()
+    assert main(["backup", "verify", str(tmp_path)]) == 1
+    error = capsys.readouterr().err
+    assert old.name in error and new.name in error
+
+
+def test_a_stale_hosts_higher_sequence_number_does_not_count(cluster, tmp_path, capsys):
+    cluster.add(tmp_path)
+    cluster.add(tmp_path)
+    name = cluster.add(tmp_path / "other", "2020-01-02").name
     (tmp_path / "other" / name).rename(tmp_path / name)
 
     assert main(["backup", "verify", str(tmp_path), "--json"]) == 0
@@ -39,10 +59,12 @@ def test_a_stale_hosts_higher_sequence_number_does_not_count(tmp_path, capsys):
     assert json.loads(capsys.readouterr().out)["file"] == str(tmp_path / name)
 
 
-@pytest.mark.parametrize("offset", [0, 120, -1], ids=["header", "block", "summary"])
-def test_a_corrupt_backup_stops_the_command_only_if_it_is_the_newest(tmp_path, capsys, offset):
-    older = add(tmp_path)
-    file = tmp_path / add(tmp_path, "2020-01-02", revision=2).name
+@pytest.mark.parametrize("offset", [0, 135, -1], ids=["header", "block", "summary"])
+def test_a_corrupt_backup_stops_the_command_only_if_it_is_the_newest(
+    cluster, tmp_path, capsys, offset
+):
+    older = cluster.add(tmp_path)
+    file = tmp_path / cluster.add(tmp_path, "2020-01-02").name
     data = bytearray(file.read_bytes())
     data[offset] ^= 1
     file.write_bytes(data)
@@ -52,18 +74,15 @@ def test_a_corrupt_backup_stops_the_command_only_if_it_is_the_newest(tmp_path, c
     assert older.name in capsys.readouterr().err
     assert main([*command, "--before", "2020-01-02"]) == 0
     assert main([*command, "--before", "2020-01-01T00:30+01:00"]) == 1
-    add(tmp_path, "2020-01-03", revision=3)
+    cluster.add(tmp_path, "2020-01-03")
     assert main(command) == 0
 
 
-@pytest.mark.parametrize(
-    "other",
-    [{"cluster_id": "bb"}, {"lineage": 2}, {"lineage": 2, "restored": "2020-01-01"}],
-    ids=["another cluster", "emptied", "rehearsal"],
-)
-def test_the_latest_backup_of_each_lineage_is_offered(tmp_path, capsys, other):
-    first = add(tmp_path)
-    latest = add(tmp_path, "2020-01-02"), add(tmp_path, "2020-01-03", **other)
+@pytest.mark.parametrize("other_id", ["aa", "bb"], ids=["a copy", "another cluster"])
+def test_the_latest_backup_of_each_branch_is_offered(cluster, tmp_path, capsys, other_id):
+    first = cluster.add(tmp_path)
+    other = Cluster(other_id, cluster.remembered)
+    latest = cluster.add(tmp_path, "2020-01-02"), other.add(tmp_path, "2020-01-03")
 
     assert main(["backup", "verify", str(tmp_path)]) == 1
 
@@ -73,8 +92,8 @@ def test_the_latest_backup_of_each_lineage_is_offered(tmp_path, capsys, other):
 
 
 @pytest.mark.parametrize("command", ["inspect", "verify"])
-def test_the_spaces_that_were_left_out_are_named(tmp_path, capsys, command):
-    file = tmp_path / add(tmp_path, without=[b"orders"]).name
+def test_the_spaces_that_were_left_out_are_named(cluster, tmp_path, capsys, command):
+    file = tmp_path / cluster.add(tmp_path, without=[b"orders"]).name
 
     for source in tmp_path, file:
         assert main(["backup", command, str(source)]) == 0

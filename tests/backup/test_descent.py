@@ -1,19 +1,28 @@
-"""Clusters with one key back up, prune, restore and start empty, in any order and one location."""
+"""Clusters back up into one location, and are copied, rolled back, emptied and restored.
 
-from dataclasses import dataclass, field
+The test knows which writes each file has, and judges pruning and choosing by that alone.
+"""
+
+from contextlib import ExitStack
+from copy import deepcopy
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from itertools import count
+from typing import NamedTuple
+from unittest.mock import patch
 
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from kvorum.backup import catalog
 from kvorum.backup.catalog import choose_newest, list_backups
 from kvorum.backup.file import BackupHeader
-from tests.backup.files import write
+from kvorum.messages import backup_list
+from tests.backup.files import Cluster, write
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
+INDEXES = st.integers(0, 5)
 
 
 class MemoryLocation:
@@ -47,77 +56,126 @@ class MemoryLocation:
         pass
 
 
-@dataclass
-class Cluster:
-    lineage: int
-    started_at: datetime
-    restored_time_ms: int = 0
-    revision: int = 1
-    saved: list[str] = field(default_factory=list)
+class Saved(NamedTuple):
+    header: BackupHeader
+    writes: frozenset[int]
+    cuts: tuple[datetime, ...]  # of all the backups that it descends from, and its own
+
+
+class Node(Cluster):
+    """A cluster that also knows its writes, and forgets none of its backups."""
+
+    writes = frozenset[int]()
+    cuts: tuple[datetime, ...] = ()
+
+    @classmethod
+    def restored_from(cls, saved: Saved) -> "Node":
+        node = cls("aa", saved.header.restored_list)
+        node.writes = saved.writes
+        node.cuts = saved.cuts
+        return node
 
 
 class Site(RuleBasedStateMachine):
-    """No cluster ever stops, so a restore may be a rehearsal as well as a recovery."""
-
     def __init__(self) -> None:
         super().__init__()
         self.location = MemoryLocation()
         self.now = START
-        self.lineages = count(1)
-        self.clusters = [Cluster(next(self.lineages), self.now)]
-        self.saved_at: dict[str, datetime] = {}
+        self.write_ids = count()
+        self.nodes = [Node()]
+        self.disk_image = Node()
+        self.saved: dict[str, Saved] = {}
+        self.has_branched = False
+        self.exits = ExitStack()
 
-    @rule(
-        index=st.integers(0, 5),
-        hours=st.integers(1, 30),
-        writes=st.integers(0, 10**12),
-        keep=st.integers(0, 3),
-        keep_daily=st.integers(0, 2),
-    )
-    def back_up(self, index, hours, writes, keep, keep_daily):
-        cluster = self.clusters[index % len(self.clusters)]
-        self.now += timedelta(hours=hours)
-        cluster.revision += writes
-        clock_ms = (self.now - cluster.started_at) // timedelta(milliseconds=1)
-        header = BackupHeader(
-            "aa",
-            "kvorum",
-            cluster.revision,
-            self.now.isoformat(),
-            cluster.lineage,
-            clock_ms,
-            cluster.restored_time_ms,
-        )
-        new = write(self.location, header)
-        cluster.saved.append(new.name)
-        self.saved_at[new.name] = self.now
+    @initialize(memory=st.sampled_from([3, backup_list.LATEST_MAX]))
+    def limit_the_list(self, memory):
+        self.memory = memory
+        for module in backup_list, catalog:
+            self.exits.enter_context(patch.object(module, "LATEST_MAX", memory))
 
-        pruned = new.prune(keep, keep_daily)
+    def teardown(self):
+        self.exits.close()
 
-        assert new.name in self.location.files
-        for name in set(pruned.deleted).difference(cluster.saved):
-            assert cluster.restored_time_ms, "an emptied cluster has deleted another's backup"
-            assert self.saved_at[name] <= cluster.started_at, "a rehearsal has deleted a later one"
-        if keep:
-            assert len(self.location.files) - len(pruned.diverged) <= keep + keep_daily
+    def cut(self, node: Node) -> Saved:
+        self.now += timedelta(hours=7)
+        node.writes |= {next(self.write_ids)}
+        node.cuts += (self.now,)
+        return Saved(node.cut(self.now.isoformat()), node.writes, node.cuts)
 
-    @rule()
-    def bootstrap_empty(self):
-        self.clusters.append(Cluster(next(self.lineages), self.now))
+    def replace(self, index: int, node: Node) -> None:
+        self.has_branched = True
+        self.nodes[index % len(self.nodes)] = node
+
+    def supersedes(self, new: Saved, old: Saved) -> bool:
+        """Whether `new` has all writes of `old`, or `old` is of a branch abandoned long ago."""
+        later_cuts = [time for time in new.cuts[:-1] if time > old.header.time]
+        is_abandoned = new.cuts[0] == old.cuts[0] and len(later_cuts) >= self.memory
+        return old.writes <= new.writes or is_abandoned
+
+    @rule(index=INDEXES, runs=st.integers(1, 3), keep=st.integers(0, 3), days=st.integers(0, 2))
+    def back_up(self, index, runs, keep, days):
+        for _ in range(runs):
+            saved = self.cut(self.nodes[index % len(self.nodes)])
+            new = write(self.location, saved.header)
+            self.saved[new.name] = saved
+
+            pruned = new.prune(keep, days)
+
+            assert new.name in self.location.files
+            assert all(self.supersedes(saved, self.saved[name]) for name in pruned.deleted)
+            assert not any(self.saved[name].writes <= saved.writes for name in pruned.diverged)
+            if keep:
+                assert len(self.location.files) - len(pruned.diverged) <= keep + days
+
+    @rule(index=INDEXES)
+    def fail_after_the_cut(self, index):
+        self.cut(self.nodes[index % len(self.nodes)])
 
     @precondition(lambda self: self.location.files)
-    @rule(steps_back=st.integers(0, 3))
-    def restore(self, steps_back):
-        backups = list_backups(self.location)
-        restored = backups[max(0, len(backups) - 1 - steps_back)]
-        self.clusters.append(Cluster(next(self.lineages), self.now, restored.header.time_ms))
+    @rule(index=INDEXES)
+    def lose_the_site(self, index):
+        if newest := choose_newest(list_backups(self.location)):
+            self.nodes[index % len(self.nodes)] = Node.restored_from(self.saved[newest.name])
 
+    @rule(index=INDEXES)
+    def copy(self, index):
+        self.has_branched = True
+        self.nodes.append(deepcopy(self.nodes[index % len(self.nodes)]))
+
+    @rule(index=INDEXES)
+    def take_a_disk_image(self, index):
+        self.disk_image = deepcopy(self.nodes[index % len(self.nodes)])
+
+    @rule(index=INDEXES)
+    def roll_back(self, index):
+        self.replace(index, deepcopy(self.disk_image))
+
+    @rule(index=INDEXES)
+    def bootstrap_empty(self, index):
+        self.replace(index, Node())
+
+    @precondition(lambda self: self.location.files)
+    @rule(index=INDEXES, file=INDEXES)
+    def restore_any_file(self, index, file):
+        names = list(self.location.files)
+        self.replace(index, Node.restored_from(self.saved[names[file % len(names)]]))
+
+    @rule(index=INDEXES)
+    def restore_another_clusters_file(self, index):
+        staging = Node("bb")
+        *_, saved = (self.cut(staging) for _ in range(5))
+        self.replace(index, Node.restored_from(saved))
+
+    @precondition(lambda self: self.location.files)
     @invariant()
-    def only_the_latest_backup_is_chosen(self):
-        backups = list_backups(self.location)
-        if backups and (chosen := choose_newest(backups)):
-            assert chosen.name == max(self.location.files, key=self.saved_at.__getitem__)
+    def a_restore_loses_no_saved_write_and_asks_only_with_a_reason(self):
+        if chosen := choose_newest(list_backups(self.location)):
+            others = map(self.saved.__getitem__, self.location.files)
+            assert all(self.supersedes(self.saved[chosen.name], other) for other in others)
+        else:
+            assert self.has_branched
 
 
 TestSite = Site.TestCase
-TestSite.settings = settings(max_examples=30, stateful_step_count=25, deadline=None)
+TestSite.settings = settings(max_examples=40, stateful_step_count=25, deadline=None)

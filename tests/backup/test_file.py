@@ -99,7 +99,7 @@ def test_lost_reordered_and_duplicated_blocks_are_detected(written):
     [
         (b"", "is not a backup"),
         (b'{"key": "a", "value": "1"}\n', "is not a backup"),
-        (MAGIC + b"3\n", "unsupported format version"),
+        (MAGIC + b"4\n", "unsupported format version"),
         (MAGIC + VERSION, "is truncated"),
         (MAGIC + VERSION + b"\xff" * 100, "is too large"),
     ],

@@ -24,6 +24,7 @@ from kvorum.messages.access import (
     User,
     digest_of,
 )
+from kvorum.messages.backup_list import BackupList
 from kvorum.messages.client import (
     STALE,
     WAIT,
@@ -58,6 +59,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Name: SPACES,
     tuple[int, ...]: ((), (1,), (1, 2, 3), (1, 1), (9,)),
     RegionIds: ((), (0,), (1, 2), (-1,)),
+    BackupList: (b"", b"short", bytes(16)),
     StampedEntries: ((), ((b"", b"", b"1", 0),), ((b"a", b"b", b"", 2**63 - 1),)),
     SpaceName: (None, None, *SPACES),
 }

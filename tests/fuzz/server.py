@@ -30,6 +30,7 @@ from kvorum.kv.commands.two_phase import RegionIds
 from kvorum.kv.commands.validate import LIST_LENGTH_MAX
 from kvorum.messages import client as wire
 from kvorum.messages.access import USERS
+from kvorum.messages.backup_list import BackupList
 from kvorum.messages.client import ClientRequest, Operation
 from kvorum.messages.peer import SYSTEM_REGION
 from kvorum.messages.regions import RegionState
@@ -53,6 +54,7 @@ CHOICES: dict[Any, Sequence[Any]] = {
     Name: NAMES,
     tuple[int, ...]: LISTS,
     RegionIds: LISTS,
+    BackupList: (b"", b"short", bytes(16)),
     StampedEntries: ((), ((b"", b"", b"1", 0),) * 7, ((b"a", b"b", b"", 2**63 - 1),)),
 }
 FIELDS = {opcode: get_type_hints(spec.command) for opcode, spec in COMMANDS.items()}

@@ -2,12 +2,21 @@
 
 from operator import index
 
+from ....messages.backup_list import BackupList
 from ....messages.client import VALUE_BYTES_LIMIT
 from ....messages.codec import INTEGER_MAX
 from ....messages.meta import Alarm, BackupRecord
 from ....messages.regions import REPLICAS_MAX, SEPARATOR_BYTES_MAX
 from ...commands.alarms import ListAlarms, SetAlarm
-from ...commands.backups import BeginRestore, GetBackupRecord, RecordBackup, RecordRestore
+from ...commands.backups import (
+    BeginRestore,
+    GetBackupList,
+    GetBackupRecord,
+    RecordBackup,
+    RecordRestore,
+    RememberBackup,
+    RestoreBackupList,
+)
 from ...commands.command import Bound, Name, Signed
 from ...commands.compact import Compact, RaiseRevision
 from ...commands.members import MoveLeader, RemoveMember, SetLearner, SetMember, SetOutage, SetZone
@@ -103,6 +112,21 @@ def raise_revision(revision: int) -> Request[bool]:
     return Request(RaiseRevision(revision))
 
 
+def backup_list() -> Request[BackupList]:
+    """Read the list of the backups from which the cluster descends."""
+    return Request(GetBackupList(), None, consistency_code("linearizable"))
+
+
+def remember_backup(backup_id: int, time_ms: int) -> Request[bool]:
+    """Add a backup to that list. `time_ms` is its date, as a Unix time."""
+    return Request(RememberBackup(backup_id, time_ms))
+
+
+def restore_backup_list(backups: BackupList) -> Request[bool]:
+    """Replace that list."""
+    return Request(RestoreBackupList(backups))
+
+
 def record_backup(time_ms: int) -> Request[bool]:
     """Record the Unix time of a successful backup, for the metrics and `kvorum doctor`."""
     return Request(RecordBackup(time_ms))
@@ -116,12 +140,9 @@ def record_restore(fingerprint: int, revision: int, *, is_finished: bool) -> Req
     return Request(RecordRestore(fingerprint, revision, int(is_finished)))
 
 
-def begin_restore(fingerprint: int, revision: int, time_ms: int = 0) -> Request[bool]:
-    """Close an empty cluster for a restore. The result is False if that has already begun.
-
-    `time_ms` is the backup's date, as a Unix time.
-    """
-    return Request(BeginRestore(fingerprint, revision, time_ms))
+def begin_restore(fingerprint: int, revision: int) -> Request[bool]:
+    """Close an empty cluster for a restore. The result is False if that has already begun."""
+    return Request(BeginRestore(fingerprint, revision))
 
 
 def backup_record() -> Request[BackupRecord]:

@@ -14,7 +14,7 @@ from kvorum.backup.catalog import NewBackup
 from kvorum.backup.file import BackupBlock, BackupError, BackupWriter, Entry
 from kvorum.backup.location import open_location
 from kvorum.cli.kvorum.main import main
-from tests.backup.files import add, header, names_in
+from tests.backup.files import Cluster, names_in
 from tests.cluster.harness.s3 import ADMIN, READER, SECRET
 from tests.support.waiting import DEADLINE_S
 
@@ -41,22 +41,22 @@ def test_the_commands_take_a_file_or_a_location(make_cluster, bucket, monkeypatc
 
 
 def test_hosts_that_start_at_once_neither_overwrite_nor_delete_each_others_backups(bucket):
-    first = NewBackup(open_location(bucket))
-    with first.add(header()) as output:
-        BackupWriter(output, header()).finish()
-        second = add(bucket)
+    cluster = Cluster()
+    simultaneous = cluster.copy()
+    first, header = NewBackup(open_location(bucket)), cluster.cut()
+    with first.add(header) as output:
+        BackupWriter(output, header).finish()
+        second = simultaneous.add(bucket)
+
+    first.prune(1)
+    second.prune(1)
+
     assert len(names_in(bucket)) == 2
-    lower, higher = sorted([first, second], key=lambda each: each.name)
-
-    lower.prune(1)
-    higher.prune(1)
-
-    assert names_in(bucket) == {higher.name}
 
 
 def test_a_backup_that_fails_verification_is_not_uploaded(bucket):
     new = NewBackup(open_location(bucket))
-    with pytest.raises(BackupError, match="not a backup"), new.add(header()) as output:
+    with pytest.raises(BackupError, match="not a backup"), new.add(Cluster().cut()) as output:
         output.write(b"garbage")
 
     assert names_in(bucket) == set()
@@ -65,10 +65,10 @@ def test_a_backup_that_fails_verification_is_not_uploaded(bucket):
 @pytest.mark.parametrize("size", [1, 6_000_000], ids=["whole", "in parts"])
 def test_an_upload_can_have_checksums(bucket, monkeypatch, size):
     monkeypatch.setenv("AWS_CHECKSUM_ALGORITHM", "sha256")
-    new = NewBackup(open_location(bucket))
+    new, header = NewBackup(open_location(bucket)), Cluster().cut()
 
-    with new.add(header()) as output:
-        writer = BackupWriter(output, header())
+    with new.add(header) as output:
+        writer = BackupWriter(output, header)
         writer.add(BackupBlock(b"", None, (Entry(b"key", os.urandom(size), 0),)))
         writer.finish()
 
@@ -95,7 +95,7 @@ def test_an_upload_is_read_back(bucket, monkeypatch):
     monkeypatch.setattr("kvorum.backup.bucket.Bucket._upload", upload_garbage)
 
     with pytest.raises(BackupError, match="differs from what was uploaded"):
-        add(bucket)
+        Cluster().add(bucket)
 
 
 @pytest.mark.parametrize(

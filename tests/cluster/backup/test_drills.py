@@ -18,7 +18,7 @@ from kvorum.cli.kvorum.main import main
 from kvorum.client import Target
 from kvorum.net.keys import FILE, KeySource
 from tests import ROOT
-from tests.backup.files import add, names_in
+from tests.backup.files import Cluster, names_in
 from tests.cluster.backup.midway import suspended_midway
 from tests.support.waiting import DEADLINE_S, until
 
@@ -161,7 +161,7 @@ def test_an_embedded_node(tmp_path, s3_server, bucket, values):
         command.kill()
     with kvorum.open(data, timeout=DEADLINE_S) as db, application(db) as wait_until:
         wait_until("refused")
-        add(bucket, "2999-01-01")  # a later backup must not keep the restore from resuming
+        Cluster().add(bucket, "2999-01-01")  # it must not keep the restore from resuming
         assert main(bootstrap) == 0
 
         wait_until("served")

@@ -8,9 +8,11 @@ import sys
 import pytest
 
 from kvorum import Clerk, PermissionDenied
+from kvorum.backup.file import BackupError
 from kvorum.cli.kvorum import main as launcher
 from kvorum.cluster.handle import LAUNCHER
-from kvorum.kv.clerk.op.admin import backup_record, record_backup
+from kvorum.kv.clerk.op.admin import backup_list, backup_record, record_backup, remember_backup
+from kvorum.messages.backup_list import times_by_id
 from tests.cluster.backup.command import run
 from tests.support.needs import needs_prlimit
 from tests.support.waiting import DEADLINE_S, until
@@ -42,6 +44,49 @@ def test_a_backup_is_recorded_invisibly_and_the_record_is_not_restored(make_clus
         assert run("restore", new, tmp_path) == 0
 
         assert restored.call(backup_record()).backup_time_ms == own
+
+
+@pytest.mark.slow
+def test_only_a_full_restore_hands_on_the_list_of_backups(make_cluster, tmp_path):
+    old, new, other = make_cluster(1), make_cluster(1), make_cluster(1)
+
+    def remembered(cluster):
+        with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+            return list(times_by_id(clerk.call(backup_list())))
+
+    with Clerk(other.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.put("own", "1")
+    assert run("create", other, tmp_path) == 0
+    own = remembered(other)
+    with Clerk(old.endpoints(), timeout=DEADLINE_S) as clerk:
+        clerk.put("a", "1")
+    assert run("create", old, tmp_path) == run("create", old, tmp_path) == 0
+    old.stop()
+    old.start()
+
+    assert run("restore", new, tmp_path) == 0
+    assert run("restore", other, tmp_path, "--prefix", "a") == 0
+    assert run("restore", other, tmp_path, "--force") == 0
+
+    assert len(remembered(old)) == 2
+    assert remembered(new) == remembered(old)
+    assert remembered(other) == own
+
+
+@pytest.mark.slow
+def test_a_failed_backup_is_remembered_but_is_no_success(make_cluster, tmp_path, monkeypatch):
+    def fail(*_: object):
+        raise BackupError("the disk has failed")
+
+    monkeypatch.setattr("kvorum.backup.create.Backup.write", fail)
+    cluster = make_cluster(1)
+    cluster.leader()
+
+    assert run("run", cluster, tmp_path) == 1
+
+    with Clerk(cluster.endpoints(), timeout=DEADLINE_S) as clerk:
+        assert len(times_by_id(clerk.call(backup_list()))) == 1
+        assert clerk.call(backup_record()).backup_time_ms == 0
 
 
 @pytest.mark.slow
@@ -80,8 +125,9 @@ def test_a_reader_can_take_and_record_backups(make_cluster, tmp_path, capsys):
     assert "no users or roles" in first.err
     with Clerk(cluster.endpoints(), login=keys["some"], timeout=DEADLINE_S) as clerk:
         assert clerk.admin.counters(cluster.endpoints()[0], timeout=DEADLINE_S)["backup_time_s"]
-        with pytest.raises(PermissionDenied):
-            clerk.call(record_backup(1))
+        for request in record_backup(1), remember_backup(1, 1):
+            with pytest.raises(PermissionDenied):
+                clerk.call(request)
     assert launcher.main([*command, *selected(cluster)]) == 0
     second = capsys.readouterr()
     assert (json.loads(second.out)["deleted"], second.err) == ([json.loads(first.out)["file"]], "")

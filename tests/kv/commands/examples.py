@@ -4,6 +4,7 @@ from typing import Any
 
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.admin import (
+    backup_list,
     backup_record,
     begin_restore,
     compact,
@@ -12,7 +13,9 @@ from kvorum.kv.clerk.op.admin import (
     raise_revision,
     record_backup,
     record_restore,
+    remember_backup,
     remove_member,
+    restore_backup_list,
     set_alarm,
     set_member,
     set_outage,
@@ -26,6 +29,7 @@ from kvorum.kv.commands.command import Bound, Key, Name, Signed, Value
 from kvorum.kv.commands.noop import Noop
 from kvorum.kv.commands.sequences import DeleteFirst, MoveFirst, PutStamped
 from kvorum.kv.commands.transaction import Transaction
+from kvorum.messages.backup_list import BackupList
 from kvorum.messages.client import Operation
 
 FILTERS = {
@@ -109,7 +113,10 @@ GOLDEN: list[tuple[op.Request[Any], Operation]] = [
     (op.Request(regions.SetClosed(5, 1)), (68, 5, 1)),
     (record_backup(7), (44, 7)),
     (record_restore(5, 7, is_finished=True), (45, 5, 7, 1)),
-    (begin_restore(5, 7, 9), (98, 5, 7, 9)),
+    (begin_restore(5, 7), (98, 5, 7, 0)),
+    (backup_list(), (101,)),
+    (remember_backup(5, 7), (102, 5, 7)),
+    (restore_backup_list(BackupList(bytes(16))), (103, bytes(16))),
     (backup_record(), (46,)),
     (set_outage(4, active=True), (47, 4, 1, 0)),
     (op.Request(regions.CancelMove(7, 5, 1, 2)), (48, 7, 5, 1, 2)),

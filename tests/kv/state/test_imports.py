@@ -134,15 +134,6 @@ def test_an_unfinished_merge_keeps_nobody_out(machine):
     assert codes(machine, op.put("k", "v").command) == {ErrorCode.OK}
 
 
-def test_a_merge_keeps_the_date_of_the_backup_that_filled_the_cluster(machine):
-    filled = BackupRecord(restored_time_ms=500)
-    machine.catalog = machine.catalog._replace(backups=filled)
-
-    execute(machine, record_restore(0, 9, is_finished=True).command)
-
-    assert machine.catalog.backups == filled._replace(restore_revision=9, is_restore_finished=1)
-
-
 def test_an_import_cannot_open_a_cluster_that_a_restore_has_closed(machine):
     execute(machine, BeginRestore(1, 1))
 
