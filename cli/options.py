@@ -43,7 +43,7 @@ class ConnectionOptions(NamedTuple):
         key_file = Path("/dev/stdin") if self.login == Path("-") else self.login
         target = resolve_target(servers, key_file or self._credentials(servers), self.public_key)
         check_target(target)  # a gateway must fail at startup, not at its first request
-        return target
+        return named_after_command(target)
 
     def _parse_endpoints(self, endpoints: str) -> Target | list[str]:
         if "://" in endpoints:
@@ -67,6 +67,12 @@ class ConnectionOptions(NamedTuple):
         if self.password_stdin:
             return name, _read_password_line()
         return name, os.environ.get("KVORUM_PASSWORD") or prompt_password(f"Password for {name}: ")
+
+
+def named_after_command(target: Target) -> Target:
+    """Make `kvorum top` show the running command, such as `kvorum backup run`, as the client."""
+    context = click.get_current_context(silent=True)  # other threads have none
+    return target._replace(name=context.command_path) if context else target
 
 
 def connection_options(

@@ -104,6 +104,8 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         public_key: The cluster's public key, as printed by `kvorum key show`. Without it,
             requests to nodes on other machines raise `ConfigError`. "none" allows plaintext. The
             default is the URL's key, or else `KVORUM_PUBLIC_KEY`.
+        name: What `kvorum top` calls this client, up to 64 bytes. The default is the program's
+            name. The process ID is shown too.
 
     Raises:
         ValueError: The URL, an address, the codec or the timeout is invalid.
@@ -152,9 +154,13 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         timeout: Duration | None = TIMEOUT_S,
         login: LoginArgument = None,
         public_key: str | None = None,
+        name: str | None = None,
     ) -> None:
         self._codec = resolve_codec(codec)
         target = resolve_target(endpoints, login, public_key)
+        if not isinstance(name, str | None):
+            raise TypeError(f"name must be a string, not {type(name).__name__}")
+        target = target._replace(name=name or target.name)
         seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         if not seconds > 0:
             raise ValueError(f"timeout must be positive, or None to wait forever, not {timeout}")

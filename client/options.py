@@ -17,6 +17,7 @@ class ClerkOptions(TypedDict, total=False):
     timeout: Duration | None
     login: LoginArgument
     public_key: str | None
+    name: str | None
 
 
 class OpenOptions(TypedDict, total=False):

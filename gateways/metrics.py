@@ -266,6 +266,11 @@ REGION_GAUGES = (
 
 HISTOGRAMS = (
     Definition(
+        "kvorum_read_seconds",
+        "Latency of read requests, from request to response. Each page of a scan is one request.",
+        "read_answers",
+    ),
+    Definition(
         "kvorum_write_seconds",
         "Write latency on the leader, from request to response.",
         "batch_answers",

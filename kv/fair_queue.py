@@ -26,6 +26,7 @@ class FairQueue(Generic[T]):
         self._order: list[tuple[float, int, Hashable]] = []  # a heap of (charged, ticket, flow)
         self._tickets = count()
         self._level = 0.0
+        self._is_serving = False
 
     def size_of(self, flow: Hashable) -> int:
         """Return the number of queued items in one flow."""
@@ -45,19 +46,24 @@ class FairQueue(Generic[T]):
         A flow keeps its turn until it has cost more than `quantum`. The last turn may exceed the
         budget, so that large items do not starve.
         """
-        while self.size and budget > 0:
+        self._is_serving = True
+        while self.size and budget > 0 and self._is_serving:
             self._level, _, flow = heappop(self._order)
             items, cost = self._flows[flow], 0.0
             if not items:  # it was kept until now, so that it could not shed its debt
                 del self._flows[flow]
                 continue
-            while items and cost <= quantum:
+            while items and cost <= quantum and self._is_serving:
                 self.size -= 1
                 cost += handle(items.popleft())
             budget -= cost
             heappush(self._order, (self._level + cost, next(self._tickets), flow))
         if not self.size:
             self._flows, self._order = {}, []
+
+    def interrupt(self) -> None:
+        """Make `serve` return after the item that is being handled."""
+        self._is_serving = False
 
     def remove(self, is_unwanted: Callable[[T], bool]) -> list[T]:
         """Remove and return the items for which `is_unwanted` holds."""

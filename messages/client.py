@@ -30,6 +30,9 @@ VALUE_BYTES_LIMIT = 16 * 1024 * 1024
 WATCHES_PER_CLIENT_MAX = 16_384
 """The most watches that one connection may have in a region."""
 
+NAME_BYTES_MAX, SAMPLED_KEY_BYTES_MAX = 64, 128
+"""A `WorkSample` has at most this much of a program's or a user's name, and of a key."""
+
 LINEARIZABLE, LEASE, STALE, WAIT, RENEW = 0, 1, 2, 3, 4
 """The consistency levels of a read request.
 
@@ -83,6 +86,17 @@ class Welcome(NamedTuple):
     lineage: Natural = 0  # differs after each bootstrap or recovery
     nodes: Natural = 0  # how many nodes the cluster has ever had, as far as the server knows
     is_only_voter: Natural = 0
+
+
+class Introduction(NamedTuple):
+    """Name the process that uses this connection, for `kvorum top`. It has no response.
+
+    This is not a part of Hello, which servers of every version must be able to decode.
+    """
+
+    request_id: Natural
+    program: bytes
+    pid: Natural
 
 
 class Login(NamedTuple):
@@ -302,7 +316,7 @@ class WatchEvents(NamedTuple):
     updates: tuple[WatchUpdate, ...]
 
 
-# Status and monitoring. These need no login, except for ClientsRequest.
+# Status and monitoring. These need no login, except for ClientsRequest and WorkloadRequest.
 
 
 class StatusRequest(NamedTuple):
@@ -441,7 +455,7 @@ class PeerList(NamedTuple):
 
 
 class ClientsRequest(NamedTuple):
-    """Ask a node to list its client sessions and the key ranges that are being watched."""
+    """Ask a node to list the key ranges that its clients are watching."""
 
     request_id: Natural
 
@@ -456,11 +470,40 @@ class WatchedRange(NamedTuple):
 
 
 class ClientList(NamedTuple):
-    """The most recently used sessions, and the ranges that are watched on this node."""
+    """The ranges that are watched on this node."""
 
     request_id: Natural
-    sessions: tuple[TraceRow, ...]  # (low 16 bits of the ID, ms since last use, writes)
     watches: tuple[WatchedRange, ...]
+
+
+class WorkloadRequest(NamedTuple):
+    """Ask a node which clients have caused its recent work. The response is `Workload`."""
+
+    request_id: Natural
+
+
+class WorkSample(NamedTuple):
+    """One operation, with the estimated totals of the requests that it stands for."""
+
+    program: bytes  # from the connection's `Introduction`; empty if it has sent none
+    pid: Natural
+    address: str
+    user: bytes | None  # None without a login, and empty for the operator
+    operation: str  # such as "scan"
+    space: bytes
+    key: bytes  # one of its keys, or the start of its range
+    steps: Annotated[int, Meta(ge=1)]
+    calls: Natural
+    size: Natural
+
+
+class Workload(NamedTuple):
+    """Samples of the work that a node has done in the last few seconds."""
+
+    request_id: Natural
+    duration_ms: Annotated[int, Meta(ge=1)]
+    busy_percent: Natural
+    samples: tuple[WorkSample, ...]
 
 
 # Maintenance
@@ -500,11 +543,11 @@ class Durations:
         self.count = 0
         self.total_ns = 0
 
-    def add(self, duration_ns: int) -> None:
-        """Record one duration."""
-        self.count += 1
-        self.total_ns += duration_ns
-        self._buckets[duration_ns.bit_length()] += 1
+    def add(self, duration_ns: int, count: int = 1) -> None:
+        """Record a duration, `count` times."""
+        self.count += count
+        self.total_ns += count * duration_ns
+        self._buckets[duration_ns.bit_length()] += count
 
     def counters(self, name: str) -> CounterList:
         """Return the histogram as counters: the count, the sum, and one for each non-empty bucket.
@@ -517,6 +560,7 @@ class Durations:
 
 ClientRequest = (
     Hello
+    | Introduction
     | Login
     | Forward
     | OpenSession
@@ -532,6 +576,7 @@ ClientRequest = (
     | RaftViewRequest
     | SamplesRequest
     | ClientsRequest
+    | WorkloadRequest
     | PeersRequest
     | BootstrapRequest
     | DefragmentRequest
@@ -551,6 +596,7 @@ ClientReply = (
     | RaftView
     | Samples
     | ClientList
+    | Workload
     | PeerList
     | DefragmentResponse
     | Sealed

@@ -27,6 +27,7 @@ from .client import (
     ErrorResponse,
     Forward,
     Hello,
+    Introduction,
     Login,
     LoginResponse,
     MemberList,
@@ -47,6 +48,8 @@ from .client import (
     StatusRequest,
     WatchEvents,
     Welcome,
+    Workload,
+    WorkloadRequest,
     WriteRequest,
     WriteResponse,
 )
@@ -95,6 +98,8 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     CheckWatches: 17,
     Forward: 24,
     DefragmentRequest: 26,
+    Introduction: 30,
+    WorkloadRequest: 31,
     Welcome: 65,
     SessionOpened: 66,
     WriteResponse: 67,
@@ -112,6 +117,7 @@ TAGS: dict[type, int] = {  # part of the wire format: never reuse a tag
     PeerList: 79,
     WatchEvents: 81,
     DefragmentResponse: 86,
+    Workload: 91,
 }
 _FIRST_REPLY_TAG = 65
 

@@ -91,6 +91,7 @@ class NodeHealth(NamedTuple):
     internal_errors: int | None
     is_superseded: bool | None  # reported only if it is true
     is_address_space_full: bool | None
+    busy_percent: int | None  # of the last few seconds
     open_files: int | None
     open_files_max: int | None
     snapshot_bytes_received: int | None
@@ -120,6 +121,7 @@ def health_of(counters: Mapping[str, int]) -> NodeHealth:
         internal_errors=counters.get("internal_errors"),
         is_superseded=_flag(counters, "superseded"),
         is_address_space_full=_flag(counters, "address_space_full"),
+        busy_percent=counters.get("busy_percent"),
         open_files=counters.get("open_files"),
         open_files_max=counters.get("open_files_max"),
         snapshot_bytes_received=counters.get("snapshot_bytes"),

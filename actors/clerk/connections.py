@@ -64,6 +64,7 @@ from ...net.sockets import (
 from ...platforms.clocks import monotonic
 from .acceptance import AcceptanceMonitor
 from .diagnosis import NO_DIRECTORY, Diagnosis
+from .introduction import INTRODUCTION_S, encode_introduction
 from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
 
 RECEIVE_FRAMES_MAX = 1_024
@@ -122,6 +123,7 @@ class Target(NamedTuple):
     forwarding: Forwarding | None = None  # only for gateways
     nodes_min: int = 0  # a single voter that knows fewer nodes is an outdated copy
     restore_fingerprint: int = 0  # only for a restore, which writes while clients are kept out
+    name: str = ""  # replaces the program's name in `kvorum top`
 
 
 def check_public_key(target: Target, make_error: ErrorFactory) -> None:
@@ -188,6 +190,7 @@ class Connection:
         self.created_at = now
         self.received_at = -NEVER
         self.doubted_since = NEVER  # when DNS omitted the address, until the right node answers
+        self.introduce_at = -NEVER
         self.is_up = False
         # The server's version is None until it is requested, and "" until the response arrives.
         self.version: str | None = None
@@ -284,6 +287,7 @@ class Connections:
         self._encryption = target.encryption
         self._credentials = target.credentials
         self._forwarder = target.forwarding.operator if target.forwarding else None
+        self._introduction = encode_introduction(target.name)
         self._tracks_acceptance = tracks_acceptance
         self._check_keys_at = 0.0
         self._wake_at = NEVER
@@ -484,6 +488,7 @@ class Connections:
         if was_up and not is_up:  # the server may come back with another version
             connection.version = connection.refusal = None
             connection.doubted_since = NEVER
+            connection.introduce_at = -NEVER
         if connection is self._spares.get(connection.endpoint):
             return
         if is_up:
@@ -559,6 +564,9 @@ class Connections:
             if connection.buffered is None:
                 if type(frame) is not bytes:
                     frame = self._encode_with_secret(frame, connection)
+                if monotonic() >= connection.introduce_at:
+                    send_frame(connection.socket, self._introduction, NO_BLOCK)
+                    connection.introduce_at = monotonic() + INTRODUCTION_S
                 send_frame(connection.socket, frame, NO_BLOCK)
             else:
                 connection.buffered.append(frame)

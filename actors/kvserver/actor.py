@@ -106,6 +106,7 @@ class KVServerActor(Actor):
         self._listener = Listener(context, *bind, request_bytes, CLIENT_DOMAIN, keys, local)
         self._inbox = Inbox(self._listener)
         server.audit.use_addresses(self._inbox.address_of)
+        server.work.use_addresses(self._inbox.address_of)
         self._router = self._listener.router
         self._raft = local_dealer(context, INPROC_KVSERVER, KVSERVER)
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
@@ -202,6 +203,7 @@ class KVServerActor(Actor):
     def _on_client(self, frames: list[bytes]) -> None:
         if not self._client_frames:
             self._first_frame_at = time.monotonic_ns()
+            self._server.metrics.reads.on_first_request(self._first_frame_at)
         self._client_frames += 1
         client, frame = frames
         server, is_timed = self._server, len(frame) >= TIMED_FRAME_BYTES_MIN
@@ -273,3 +275,5 @@ class KVServerActor(Actor):
         self.timers.call_within(HEALTH_LOG_MS, self._log_health)
         self._audit.write()  # what a full disk has held back
         self._health.log_problems()
+        with self._server.containment.around("metrics"):
+            self._health.log_saturation()

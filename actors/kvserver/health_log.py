@@ -6,8 +6,11 @@ from ...host.logging import EventLog
 from ...kv.server.server import Server
 from ...messages.hello import node_of
 from ...messages.local import RoleChanged
+from ...messages.workload import SATURATED_PERCENT, rows_without_secrets
 from ..connections.inbox import Inbox
 from ..connections.listener import Listener
+
+SATURATION_LOG_MS, SATURATION_ROWS = 60_000, 3
 
 
 class HealthLog:
@@ -20,6 +23,7 @@ class HealthLog:
         self._inbox = inbox
         self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
         self._had_space = True
+        self._saturation_due_ms = 0
 
     def log_disk_space(self) -> None:
         """Log if the disk has filled up, or has space again."""
@@ -41,6 +45,17 @@ class HealthLog:
                 fields: dict[str, Any] = {"region": region.id} if region.id else {}
                 reason = region.hash_check.disagreement
                 self._log.event("states_differ", "warning", **fields, reason=reason)
+
+    def log_saturation(self) -> None:
+        """Log who causes the most work while the node is nearly saturated, once a minute."""
+        work, now_ms = self._server.work, self._server.timers.now_ms
+        if now_ms < self._saturation_due_ms or work.busy_percent(now_ms) < SATURATED_PERCENT:
+            return
+        workload = work.report(0, now_ms)
+        for row in rows_without_secrets([workload])[:SATURATION_ROWS]:
+            self._saturation_due_ms = now_ms + SATURATION_LOG_MS
+            fields = {name: value for name, value in row._asdict().items() if value != ""}
+            self._log.event("saturated", "warning", busy_percent=workload.busy_percent, **fields)
 
     def log_role(self, message: RoleChanged) -> None:
         """Log this node's new role in a region."""

@@ -53,6 +53,7 @@ class TurnMeter:
                     metrics.on_proposed(decoded_at, message.region)
                     break
             self._disk_reads.end_turn()
-            metrics.on_turn_end(time.monotonic_ns(), self._server.queued_writes)
+            server, now = self._server, time.monotonic_ns()
+            metrics.on_turn_end(now, server.queued_writes, has_backlog=server.needs_turn)
         except Exception as error:  # noqa: BLE001
             self._server.containment.contain("metrics", error)

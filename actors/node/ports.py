@@ -22,6 +22,7 @@ from ...messages.client import (
     Counters,
     CountersRequest,
     ErrorResponse,
+    Introduction,
     Status,
     StatusRequest,
     WriteRequest,
@@ -119,7 +120,8 @@ class StandbyPort:
             request = decode_request(frames[-1])
         except CodecError:
             return
-        send(self.listener.router, [frames[0], encode(self._reply(request))])
+        if not isinstance(request, Introduction):
+            send(self.listener.router, [frames[0], encode(self._reply(request))])
 
     def close(self) -> None:
         """Write the last audit records, and close the port."""

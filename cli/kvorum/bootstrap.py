@@ -23,6 +23,7 @@ from ...messages.hello import MemberStage
 from ...messages.meta import BackupRecord
 from ...net.keys import FILE as KEY_FILE
 from ..commands import Command
+from ..options import named_after_command
 from ..output import ExitCode, report, wait_reporter, warn
 from ..termination import if_interrupted
 from .backup_files import report_backup
@@ -168,7 +169,7 @@ def _create_and_restore(
 ) -> None:
     started = time.monotonic()
     cluster = _ensure_cluster(selector, timeout, embedded=embedded)
-    target = restore_target(operator_target(cluster.config), reader)
+    target = restore_target(named_after_command(operator_target(cluster.config)), reader)
     with (
         keep_running(cluster, any_member=True),
         BulkClerk(target, wait_reporter(), timeout) as clerk,

@@ -12,7 +12,7 @@ from ...messages import client as wire
 from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
-from ..errors import ClerkClosed, InternalError, NotApplied, WrongVersion
+from ..errors import ClerkClosed, InternalError, NotApplied, PermissionDenied, WrongVersion
 from ..steps import ClientSteps, call, call_all, current_transport
 from ..target import TIMEOUT_S
 
@@ -83,7 +83,7 @@ def read_samples(
 def read_clients(
     node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
 ) -> ClientSteps[wire.ClientList]:
-    """Return the most recently active client sessions, and the key ranges watched on a node.
+    """Return the key ranges that are watched on a node.
 
     Raises:
         LookupError: No node with this name or ID responded.
@@ -92,6 +92,26 @@ def read_clients(
     yield from _log_in(endpoint, timeout)
     clients: wire.ClientList = yield from ask(endpoint, wire.ClientsRequest, timeout)
     return clients
+
+
+def read_workloads(
+    endpoints: Iterable[str], *, timeout: Duration | None = None
+) -> ClientSteps[dict[str, wire.Workload]]:
+    """Return the samples of each node's recent work. Nodes that do not answer are left out.
+
+    Raises:
+        PermissionDenied: The client is not an administrator.
+    """
+    if login := (yield from _login_builder(timeout)):
+        endpoints = _answers((yield from ask_all(endpoints, login, timeout)))
+    return _answers((yield from ask_all(endpoints, wire.WorkloadRequest, timeout)))
+
+
+def _answers(results: dict[str, Any]) -> dict[str, Any]:
+    for result in results.values():
+        if isinstance(result, PermissionDenied | WrongVersion):
+            raise result
+    return {node: each for node, each in results.items() if not isinstance(each, NotApplied)}
 
 
 def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
@@ -107,14 +127,20 @@ def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
 
 
 def _log_in(endpoint: str, timeout: Duration) -> ClientSteps[None]:
+    if login := (yield from _login_builder(timeout)):
+        yield from ask(endpoint, login, timeout)
+
+
+def _login_builder(timeout: Duration | None) -> ClientSteps[Callable[[int], wire.Login] | None]:
+    """Return the function that builds this client's `Login`, or None if it needs none."""
     transport = yield from current_transport()
-    if credentials := transport.target.credentials:
-        if not credentials.secret:
-            yield from call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
-        secret = credentials.secret or (transport.core and transport.core.secret)
-        if secret:
-            login = partial(wire.Login, user=credentials.user, secret=secret.hex())
-            yield from ask(endpoint, login, timeout)
+    credentials = transport.target.credentials
+    if not credentials:
+        return None
+    if not credentials.secret:
+        yield from call(op.spaces(timeout=timeout))  # derives the secret, if it is needed
+    secret = credentials.secret or (transport.core and transport.core.secret)
+    return partial(wire.Login, user=credentials.user, secret=secret.hex()) if secret else None
 
 
 def list_members(

@@ -101,10 +101,8 @@ async def _serve(
     if stopping is not None:
         loop.add_reader(stopping, stop)
     own_first = sorted(cluster.nodes, key=lambda node: node.node_id != cluster.own)
-    async with (
-        AsyncClerk(operator._replace(endpoints=[node.client for node in own_first])) as clerk,
-        serving(clerk, cluster) as api,
-    ):
+    target = operator._replace(endpoints=[node.client for node in own_first], name="etcd gateway")
+    async with AsyncClerk(target) as clerk, serving(clerk, cluster) as api:
         if stopped.is_set():
             return
         connections = ConnectionTracker(connection_limit(), report=report)

@@ -28,7 +28,8 @@ class EntryCost(Struct):
 
     duration_ms: int = 0
     steps: int = 0  # of all sessions
-    steps_by_session: dict[int, int] = field(default_factory=dict)
+    # By each request's session and first sequence number.
+    steps_by_request: dict[tuple[int, int], int] = field(default_factory=dict)
     history_bytes: int = 0  # of the old key versions that it left behind
     stored_bytes: int = 0  # of the new ones
 
@@ -36,8 +37,8 @@ class EntryCost(Struct):
         """Record a slice of work, if a client's request has caused it."""
         if request is not None:
             self.steps += steps
-            earlier = self.steps_by_session.get(request.session, 0)
-            self.steps_by_session[request.session] = earlier + steps
+            key = request.session, request.first_sequence
+            self.steps_by_request[key] = self.steps_by_request.get(key, 0) + steps
 
 
 class Applier:

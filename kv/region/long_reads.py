@@ -1,81 +1,100 @@
 """Runs a read that may take several turns, such as a scan, one slice at a time."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ..commands import OPCODE, TRANSACTION
+from ..commands import OPCODE, TRANSACTION, Scope, specs_in
 from ..commands.command import Rejected, Sliced
 from ..commands.scan import PAGE_BYTES
 from ..state.view import ReadView
 from .cold_reads import FETCHES_MAX
-from .disk_queue import DiskQueue
 from .replica import Replica
-from .scheduler import Job, Lane, ReadScheduler
-from .shared import Limits
+from .scheduler import JOB_STEPS, Job, Lane, ReadScheduler
+from .shared import NodeServices
 
-OnDone = Callable[[object], None]
-"""Takes a read's result, or the `Rejected` that it has raised."""
+OnDone = Callable[[object], int]
+"""Responds with a read's result, or the `Rejected` that it has raised, and returns the size."""
 
 
 class _LongRead(NamedTuple):
     first_job: Job
     view: ReadView
+    operation: Operation
     slices: Sliced[Any]
     on_done: OnDone
     may_restart: bool  # it began on a cold node, and has not been restarted yet
+    is_scan: bool  # False for a transaction that reads only single keys
 
 
 class LongReads:
     """Pauses a read when its slice is used up, or when it needs a page that is not in memory."""
 
-    def __init__(
-        self, replica: Replica, scheduler: ReadScheduler, disk_queue: DiskQueue, limits: Limits
-    ) -> None:
+    def __init__(self, replica: Replica, scheduler: ReadScheduler, node: NodeServices) -> None:
         self._replica = replica
         self._scheduler = scheduler
-        self._disk_queue = disk_queue
-        self._slice_steps = limits.slice_steps
+        self._disk_queue = node.disk_queue
+        self._slice_steps = node.limits.slice_steps
+        self._scan_pace = node.scan_pace
+        self._work = node.work
 
     def start(
         self, job: Job, view: ReadView, operation: Operation, slices: Sliced[Any], on_done: OnDone
     ) -> int:
         """Run the first slice of a job's only operation, and return the work done."""
+        is_scan = True
         if operation[OPCODE] == TRANSACTION:
             slices = _with_revision(view.revision, slices)
+            is_scan = any(spec.scope is Scope.RANGE for spec in specs_in(operation))
         may_restart = self._disk_queue.cache_if_cold is not None and job.fetches < FETCHES_MAX
-        read = _LongRead(job, view, slices, on_done, may_restart)
-        return self._continue(replace(job, lane=Lane.LONG_READ, run=self._continue, subject=read))
+        read = _LongRead(job, view, operation, slices, on_done, may_restart, is_scan)
+        job = replace(job, lane=Lane.LONG_READ, run=self._continue, subject=read)
+        # This slice is never shortened, because a read that pauses can be refused or compacted.
+        return self._run_slice(job, self._slice_steps)
 
     def _continue(self, job: Job) -> int:
         read: _LongRead = job.subject
-        view = read.view
-        if view.machine is not self._replica.machine:  # a snapshot has replaced the state
+        if read.view.machine is not self._replica.machine:  # a snapshot has replaced the state
             self._replica.refuse(job.client, 0, job.request_id, ErrorCode.OVERLOADED)
             return 0
+        steps_max = self._scan_pace.turn_steps if read.is_scan else self._slice_steps
+        return self._run_slice(job, steps_max)
+
+    def _run_slice(self, job: Job, steps_max: int) -> int:
+        read: _LongRead = job.subject
+        view = read.view
         cache = self._disk_queue.cache_if_cold
         view.avoid_disk(cache.without_waiting if cache and job.fetches < FETCHES_MAX else None)
         steps = 1
+        size = None  # of the response, once there is one
         try:
-            while steps <= self._slice_steps and not view.missing:
+            while steps <= steps_max and not view.missing:
                 steps += next(read.slices)
         except StopIteration as stop:
-            read.on_done(stop.value)
+            size = read.on_done(stop.value)
         except Rejected as rejected:
             if rejected.code == ErrorCode.COMPACTED and read.may_restart:
                 # Waiting for the disk must not fail a short scan in a space with little history.
                 return steps + read.first_job.run(replace(read.first_job, fetches=FETCHES_MAX))
-            read.on_done(rejected)
+            size = read.on_done(rejected)
         else:
-            missing = view.missing
-            fetches = (0 if steps > 1 else job.fetches) + bool(missing)
-            size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # with its rows so far
-            self._scheduler.add_again(replace(job, size=size, missing=missing, fetches=fetches))
-            steps += len(missing)
+            self._pause(job, view.missing, has_progressed=steps > 1)
+            steps += len(view.missing)
+        if read.is_scan:
+            self._scheduler.on_scanned(JOB_STEPS + steps, self._scan_pace.turn_steps)
+        else:
+            self._scan_pace.give_way()
+        calls = 0 if size is None else 1
+        self._work.add(job.client, [read.operation], steps, calls, size or 0)
         return steps
+
+    def _pause(self, job: Job, missing: Sequence[range], *, has_progressed: bool) -> None:
+        fetches = (0 if has_progressed else job.fetches) + bool(missing)
+        size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # with its rows so far
+        self._scheduler.add_again(replace(job, size=size, missing=missing, fetches=fetches))
 
 
 def _with_revision(revision: int, transaction: Sliced[tuple[Any, ...]]) -> Sliced[tuple[Any, ...]]:

@@ -70,6 +70,7 @@ class Pauses:
 def _steps_by_account(cost: EntryCost, writes: Batch) -> Counter[bytes]:
     accounts = {pending.session: pending.account for pending in writes}
     steps = Counter[bytes]()
-    for session, account in accounts.items():
-        steps[account] += cost.steps_by_session.get(session, 0)
+    for (session, _), its_steps in cost.steps_by_request.items():
+        if session in accounts:
+            steps[accounts[session]] += its_steps
     return steps

@@ -45,6 +45,7 @@ class Pending(Struct):
     cost: int  # its share of a batch, in bytes
     request: LogRequest
     changes_members: bool = False
+    frame_bytes: int = 0
 
 
 Batch = list[Pending]

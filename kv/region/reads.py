@@ -17,12 +17,11 @@ from ..commands import SPACE, decode, revision_of
 from ..commands.command import Rejected, approximate_size
 from ..state.view import ReadView
 from .cold_reads import postpone_if_cold
-from .disk_queue import DiskQueue
 from .long_reads import LongReads
 from .renewals import Renewals
 from .replica import Replica
 from .scheduler import OPERATION_STEPS, Job, Lane, ReadScheduler
-from .shared import LARGE_BYTES, RESPONSE_BYTES_MAX, Clients, Limits, ResponseBudget
+from .shared import LARGE_BYTES, RESPONSE_BYTES_MAX, NodeServices
 
 REQUEST_BYTES = 2_048
 """A request's charge besides its size, by which an account gets half of the default `reads_max`."""
@@ -43,23 +42,19 @@ class Reads:
     """Executes the read requests of one region when the scheduler gives them their turn."""
 
     def __init__(
-        self,
-        replica: Replica,
-        scheduler: ReadScheduler,
-        renewals: Renewals,
-        responses: ResponseBudget,
-        clients: Clients,
-        disk_queue: DiskQueue,
-        limits: Limits,
+        self, replica: Replica, scheduler: ReadScheduler, renewals: Renewals, node: NodeServices
     ) -> None:
         self.operations_served = self.operations_refused = 0  # served includes refused
         self._replica = replica
-        self._responses = responses
-        self._clients = clients
-        self._disk_queue = disk_queue
+        self._responses = node.budgets.responses
+        self._clients = node.clients
+        self._disk_queue = node.disk_queue
+        self._work = node.work
+        self._latency = node.read_latency
+        self._scan_pace = node.scan_pace
         self._scheduler = scheduler
         self._renewals = renewals
-        self._long_reads = LongReads(replica, scheduler, disk_queue, limits)
+        self._long_reads = LongReads(replica, scheduler, node)
 
     @property
     def waiting(self) -> int:
@@ -77,8 +72,9 @@ class Reads:
         account = self._clients.account_of(client)
         size += REQUEST_BYTES
         job = Job(Lane.READ, account, client, request.request_id, self._serve, request, size)
+        job.received_ns = self._latency.received_ns
         if consistency == RENEW:
-            job.lane, job.run = Lane.RENEWAL, self._renewals.serve
+            job.lane, job.run = Lane.RENEWAL, self._renew
         if consistency == STALE and self._replica.is_joining:
             self._refuse(job, ErrorCode.NOT_LEADER)
         elif not scheduler.has_capacity(job):
@@ -88,6 +84,11 @@ class Reads:
             scheduler.add_linearizable(job, lease=consistency == LEASE)
         else:
             scheduler.add(job)
+
+    def _renew(self, job: Job) -> int:
+        leases = self._renewals.serve(job)
+        self._work.add(job.client, job.subject.operations, 0, leases, 0)
+        return leases
 
     def _serve(self, job: Job) -> int:
         view = self._replica.read_view(self._clients.user_of(job.client))
@@ -122,18 +123,23 @@ class Reads:
             size += len(value) if type(value) is bytes else approximate_size(value)
             if values and (size > RESPONSE_BYTES_MAX or view.steps > REQUEST_STEPS_MAX):
                 self._refuse(job, ErrorCode.TOO_LARGE)
+                self._work.add(job.client, request.operations, view.steps, 0, 0)
                 return view.steps
             values.append(value)
         self.operations_served += len(values)
         self.operations_refused += refused
         self._respond(job, tuple(values), size)
-        return view.steps + OPERATION_STEPS * len(values)
+        self._scan_pace.give_way()
+        steps = view.steps + OPERATION_STEPS * len(values)
+        self._work.add(job.client, request.operations, steps, len(values), size)
+        return steps
 
     def _respond(self, job: Job, values: tuple[Any, ...], size: int) -> None:
         client, request_id = job.client, job.request_id
         revision = self._replica.machine.revision
+        self._latency.on_answered(job.received_ns)
         if size < LARGE_BYTES:
-            response = ReadResponse(request_id, revision, 0, values)
+            response = tuple.__new__(ReadResponse, (request_id, revision, 0, values))  # faster
             self._replica.outbox.replies.append((client, response))
         elif self._responses.has_capacity(client, size):
             for offset, part, part_size in split_values(values, size):
@@ -142,13 +148,15 @@ class Reads:
         else:
             self._refuse(job, ErrorCode.OVERLOADED)
 
-    def _on_long_read_done(self, job: Job, operation: Operation, result: object) -> None:
+    def _on_long_read_done(self, job: Job, operation: Operation, result: object) -> int:
         if isinstance(result, Rejected):
             value = self._on_rejected(job.client, operation, result)
         else:
             value = _wire_format(result)
         self.operations_served += 1
-        self._respond(job, (value,), approximate_size(value))
+        size = approximate_size(value)
+        self._respond(job, (value,), size)
+        return size
 
     def _on_rejected(self, client: bytes, read: Operation, error: Rejected) -> tuple[int, int]:
         self._clients.audit_rejection(client, read, error.code)

@@ -75,22 +75,21 @@ class Region:
         )
         self.fullness = Fullness(replica, node.disk, limits.quota_bytes)
         self.writes = Writes(
-            replica, self.proposals, renewals, self.compaction, self.fullness, node.disk, limits
+            replica, self.proposals, renewals, self.compaction, self.fullness, node
         )
         self.applier = Applier(replica, limits.slice_steps, self._on_applied, node.on_apply_failed)
         self._scheduler = scheduler = ReadScheduler(
             replica, limits, budgets.jobs, node.disk_queue, wake, self._on_job_failed
         )
-        self.reads = Reads(
-            replica, scheduler, renewals, budgets.responses, clients, node.disk_queue, limits
-        )
-        self.watches = Watches(replica, scheduler, clients, budgets, node.containment, limits)
+        self.reads = Reads(replica, scheduler, renewals, node)
+        self.watches = Watches(replica, scheduler, node)
         self.flushes = Flushes(replica, self.compaction)
         self._sweeper = Sweeper(replica, self.writes, node.containment)
         self.hash_check = HashCheck(setup.id, setup.server_id, setup.hash_check_ms)
         self.snapshot_percent: int | None = None  # see `SnapshotProgress`
         self._disk = node.disk
         self._flush_policy = node.flush_policy
+        self._scan_pace = node.scan_pace
         self._audit = node.audit
         self._containment = node.containment
         self._startup_index = setup.commit_index
@@ -185,6 +184,8 @@ class Region:
         if self.replica.has_expiry_backlog:
             self.replica.update_expiry_backlog()
             self._is_timer_due = True  # the history has aged too, and a short run may soon end
+        if responses:
+            self._scan_pace.give_way()
         target = machine.take_leader_transfer()
         if self.replica.is_leader:
             if is_long(cost):

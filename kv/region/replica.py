@@ -220,7 +220,7 @@ class Replica:
         Raft may be ahead, even with a new member, but it tells no other node about that until this
         state has the member too (decision 0098).
         """
-        return self.machine.membership.is_only(self.server_id) and self.is_caught_up_leader
+        return self.machine.applied.membership.is_only(self.server_id) and self.is_caught_up_leader
 
     @property
     def is_joining(self) -> bool:

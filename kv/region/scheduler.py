@@ -64,6 +64,7 @@ class Job(Struct):
     revision: int | None = None  # if set, it needs only this revision and the acknowledged writes
     missing: Sequence[range] = ()  # the extents that the disk must read first
     fetches: int = 0  # how often it has waited for the disk since it last made progress
+    received_ns: int = 0  # see `ReadLatency`
 
 
 class ReadScheduler:
@@ -103,6 +104,7 @@ class ReadScheduler:
         # The jobs that wait for the disk, by their lane and account, and then by `id`.
         self._fetching: dict[tuple[Lane, bytes], dict[int, Job]] = {}
         self._ready = FairQueue[Job]()
+        self._scanned_steps = 0  # in the current turn
 
     def has_capacity(self, job: Job) -> bool:
         """Return whether a read's lane, and its account's jobs there, are below their limits."""
@@ -163,9 +165,16 @@ class ReadScheduler:
                 self._ready.add((job.lane, job.account), job)
         if not (self._ready.size and may_run):
             return False
+        self._scanned_steps = 0
         budget = self._limits.slice_steps
         self._ready.serve(budget, self._run, quantum=budget / FLOWS_PER_TURN)
         return self._ready.size > 0
+
+    def on_scanned(self, steps: int, steps_max: int) -> None:
+        """Count the running job's work, and end the turn once its scans have done `steps_max`."""
+        self._scanned_steps += steps
+        if self._scanned_steps >= steps_max:
+            self._ready.interrupt()
 
     def _start_batches(self, now_ms: int) -> None:
         for lease, jobs in self._unbatched.items():

@@ -13,7 +13,10 @@ from ..containment import Containment
 from ..shares import Shares, is_within_share
 from ..state.machine import StateMachine
 from ..timers import Timers
+from ..work_sampler import WorkSampler
 from .disk_queue import DiskQueue
+from .read_latency import ReadLatency
+from .scan_pace import ScanPace
 
 LARGE_BYTES = 65_536
 """Responses of at least this size are charged to the response budget."""
@@ -253,5 +256,8 @@ class NodeServices(NamedTuple):
     flush_policy: FlushDecisions
     audit: Auditor
     containment: Containment
+    work: WorkSampler
+    read_latency: ReadLatency
+    scan_pace: ScanPace
     wake: Callable[[int], None]  # gives a region a turn
     on_apply_failed: Callable[[int, int, Exception], None]  # takes the region and the index

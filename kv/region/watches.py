@@ -22,6 +22,7 @@ from ...messages.client import (
     CheckWatches,
     ContinueWatch,
     OpenWatch,
+    Operation,
     WatchedRange,
     WatchUpdate,
 )
@@ -32,13 +33,12 @@ from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
 from ..commands.watch import ESTABLISHED, Changes
-from ..containment import Containment
 from ..shares import watch_bytes
 from ..state.view import LAG_REVISIONS_MAX, ReadView
 from .range_index import RangeIndex
 from .replica import Replica
 from .scheduler import JOB_STEPS, Job, Lane, ReadScheduler
-from .shared import Budgets, Clients, Limits
+from .shared import NodeServices
 from .watch_pages import EMPTY_PAGE, EventPage, MessageBuilder, PageReader
 
 LISTED_PER_MS = 20
@@ -89,6 +89,7 @@ class WatchGroup:
     size: int  # what that account is charged for each watch
     space: bytes
     command: Changes  # the range and options that it was opened with
+    operation: Operation  # that command, as it was received
     position: tuple[int, int]  # the revision and offset up to which it has no unsent events
     sent: tuple[int, int]  # the position that the client knows of
     report_revision: int = 0  # if set, the client gets an update there even without events
@@ -138,24 +139,17 @@ class Watches:
     The methods that work on the index of idle watches are called through `run`.
     """
 
-    def __init__(
-        self,
-        replica: Replica,
-        scheduler: ReadScheduler,
-        clients: Clients,
-        budgets: Budgets,
-        containment: Containment,
-        limits: Limits,
-    ) -> None:
+    def __init__(self, replica: Replica, scheduler: ReadScheduler, node: NodeServices) -> None:
         self.count = 0
         self.connections: dict[bytes, Watcher] = {}  # least recently checked first
         self._replica = replica
-        self._clients = clients
-        self._containment = containment
-        self._watches_per_user = limits.watches_per_user
-        self._watch_budget = budgets.watches
-        self._job_budget = budgets.jobs
-        self._responses = budgets.responses
+        self._clients = node.clients
+        self._containment = node.containment
+        self._work = node.work
+        self._watches_per_user = node.limits.watches_per_user
+        self._watch_budget = node.budgets.watches
+        self._job_budget = node.budgets.jobs
+        self._responses = node.budgets.responses
         self._scheduler = scheduler
         self._count_by_user = Counter[bytes | None]()
         self._idle: dict[bytes, IdleWatches] = {}  # by space
@@ -203,7 +197,8 @@ class Watches:
 
     def open(self, client: bytes, request: OpenWatch) -> None:
         """Open a watch from a validated request, replacing any with the same ID."""
-        command = decode(request.operations[0])
+        (operation,) = request.operations
+        command = decode(operation)
         assert isinstance(command, Changes)
         self.run(self.close, client, request.request_id)
         connection = self._keep_alive(client)
@@ -213,7 +208,9 @@ class Watches:
         account = connection.account
         size = watch_bytes(command.start, command.end)
         ids = {request.request_id: request.credit}
-        group = WatchGroup(client, ids, user, account, size, space, command, start, start)
+        group = WatchGroup(
+            client, ids, user, account, size, space, command, operation, start, start
+        )
         if command.offset:  # the client holds back the first part of that revision
             group.report_revision = command.after + 1
         has_room = self._watch_budget.allows(account, size)
@@ -445,7 +442,7 @@ class Watches:
         try:
             page = self._read(group, reader)
         except Rejected as rejected:
-            self._clients.audit_rejection(group.client, encode(group.command), rejected.code)
+            self._clients.audit_rejection(group.client, group.operation, rejected.code)
             self._end(group, rejected.code, rejected.limit)
             return reader.view.steps
         steps = reader.view.steps
@@ -462,6 +459,7 @@ class Watches:
         completes_revision = sent_offset and not page.offset
         if page.changes or is_reported or completes_revision:
             steps += self._update(group, page)
+        self._work.add(group.client, [group.operation], steps, len(page.changes), page.size)
         if self._merge(group):
             return steps + len(group.credits) // WATCHES_PER_STEP
         if page.revision < revision or machine.is_sealed:

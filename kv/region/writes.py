@@ -6,7 +6,7 @@ from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOp
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
-from ...messages.payload import LogRequest, Payload, SessionWrite, encode_payload
+from ...messages.payload import LogRequest, Payload, SessionOpen, SessionWrite, encode_payload
 from ...messages.peer import SYSTEM_REGION, Entry, LimitWrites, SupportedLevel
 from ..commands import decode, encode, operations_in
 from ..commands.alarms import SetAlarm
@@ -14,7 +14,7 @@ from ..commands.command import Signed
 from ..commands.members import RemoveMember
 from ..state.machine import Response
 from ..timers import NEVER_MS
-from .applier import EntryCost
+from .applier import OPERATION_STEPS, EntryCost
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
 from .fullness import Fullness, cost_on_full_disk
@@ -23,7 +23,7 @@ from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
 from .scheduler import Job
-from .shared import DiskStatus, Limits
+from .shared import NodeServices
 from .throttle import REPEAT_MS, Throttle
 
 TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
@@ -42,6 +42,9 @@ BUSY_INTERVAL_MS, BUSY_MS_MAX = 250, 600_000
 The messages keep clients from timing out. They stop eventually because the disk may have hung.
 """
 
+WRITTEN_STEP_BYTES = 256
+"""For `kvorum top`, replicating and storing this many bytes counts as one step of work."""
+
 
 class Writes:
     """Proposes a region's log entries.
@@ -57,16 +60,16 @@ class Writes:
         renewals: Renewals,
         compaction: AutoCompaction,
         fullness: Fullness,
-        disk: DiskStatus,
-        limits: Limits,
+        node: NodeServices,
     ) -> None:
         self._replica = replica
         self._proposals = proposals
         self._renewals = renewals
         self._compaction = compaction
         self._fullness = fullness
-        self._disk = disk
-        self._limits = limits
+        self._disk = node.disk
+        self._limits = node.limits
+        self._work = node.work
         self._lease_grace = LeaseGrace()
         self._throttle = Throttle()
         self._pauses = Pauses()
@@ -163,6 +166,7 @@ class Writes:
         batch, is_ours = self._proposals.on_committed(index, entry.term)
         if is_ours:
             self._respond(batch, responses)
+            self._count_work(batch, cost)
         else:  # another leader overwrote the entry that was proposed here
             self.refuse(batch, ErrorCode.NOT_LEADER)
         self._renewals.on_applied()
@@ -185,6 +189,16 @@ class Writes:
                 replies.append((client, response if session else response._replace(number=number)))
         for (client, _), response in latest.items():
             replies.append((client, response))
+
+    def _count_work(self, batch: Batch, cost: EntryCost) -> None:
+        for pending in batch:
+            if type(pending.request) is SessionOpen:
+                continue
+            operations = pending.request.operations
+            size = pending.frame_bytes
+            steps = OPERATION_STEPS * len(operations) + size // WRITTEN_STEP_BYTES
+            steps += cost.steps_by_request.get((pending.session, pending.number), 0)
+            self._work.add(pending.client, operations, steps, len(operations), size)
 
     def refuse(self, batch: Batch, code: int) -> None:
         """Send each request an error."""

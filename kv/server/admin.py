@@ -27,6 +27,7 @@ from ...messages.client import (
     Status,
     StatusRequest,
     Welcome,
+    WorkloadRequest,
 )
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -59,8 +60,6 @@ SLOWNESS = {
 INITIAL_MEMBER = MemberAddress("", "", "")
 """A placeholder address for an initial member whose real address is only in config.yaml."""
 
-SESSIONS_LISTED = 100
-
 QUEUED_MAX = 128
 """How many listings, and how many requests for a Raft view, all accounts together may queue."""
 
@@ -73,7 +72,7 @@ LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 Both kinds of request need no login and take up to 2 ms each.
 """
 
-ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | PeersRequest
+ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | WorkloadRequest | PeersRequest
 AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
 
 
@@ -140,6 +139,7 @@ class AdminService:
         self._probe = probe
         self._write_budget = node.budgets.writes
         self._audit = node.audit
+        self._work = node.work
         self._placement = placement
         self._totals = OperationTotals()
         self._samples: deque[tuple[int, ...]] = deque(maxlen=SAMPLES_MAX)
@@ -391,6 +391,7 @@ class AdminService:
             *self._restore_counters(),
             ("internal_errors", self._containment.count + raft.internal_errors),
             ("audit_records_lost", self._audit.lost),
+            ("busy_percent", self._work.busy_percent(self._timers.now_ms)),
             ("auth_enabled", int(machine.auth.is_enabled)),
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
@@ -416,6 +417,7 @@ class AdminService:
         now_ms = self._timers.now_ms
         self._timers.call_within(SAMPLE_MS - now_ms % SAMPLE_MS, self._on_sample_due)
         with self._containment.around("metrics"):
+            self._work.begin_second(now_ms)
             self._take_sample(now_ms)
 
     def _take_sample(self, now_ms: int) -> None:
@@ -446,8 +448,12 @@ class AdminService:
         elif isinstance(request, SamplesRequest):
             samples = tuple([(now_ms - at_ms, *values) for at_ms, *values in self._samples])
             self._reply(client, Samples(request.request_id, samples))
-        elif self._admission.require_admin(client, request.request_id, "list_clients"):
-            self._reply(client, self._list_clients(request.request_id))  # it reveals key names
+        elif not self._admission.require_admin(client, request.request_id, "list_clients"):
+            return  # the remaining ones reveal key names
+        elif isinstance(request, WorkloadRequest):
+            self._reply(client, self._work.report(request.request_id, now_ms))
+        else:
+            self._reply(client, self._list_clients(request.request_id))
 
     def _list_members(self) -> tuple[ListedMember, ...]:
         """List the cluster's members, including nodes that are still joining or were removed."""
@@ -474,16 +480,9 @@ class AdminService:
         return tuple(listed)
 
     def _list_clients(self, request_id: int) -> ClientList:
-        sessions = self._system.machine.sessions
-        now_ms = self._system.now_ms
-        # Anyone who knows a session's ID can write in it, so only its low bits are listed.
-        rows = tuple(
-            (session.id % 2**16, now_ms - session.used_at_ms, session.last_sequence)
-            for session in sessions.most_recent(SESSIONS_LISTED)
-        )
         ranges = [each for one in self._regions.values() for each in one.watches.top_ranges()]
         ranges.sort(key=lambda watched: -watched.clients)
-        return ClientList(request_id, rows, tuple(ranges[:RANGES_MAX]))
+        return ClientList(request_id, tuple(ranges[:RANGES_MAX]))
 
 
 def _valid_endpoint(endpoint: str) -> str:

@@ -146,6 +146,7 @@ class Admission:
             return None
         if user and operations and operations[0][OPCODE] == _PREPARE:
             operations = (self._limit_lock(user, operations[0]), *operations[1:])
+        frame_bytes = size
         size += len(user or b"")  # the log entry includes the user's name
         cost = size + OPERATION_COST * len(operations)
         size += OPERATION_OVERHEAD_BYTES * len(operations)
@@ -154,7 +155,15 @@ class Admission:
             write = self._audit.stamp(client, write)
         changes_members = self._write_validator.changes_members
         pending = Pending(
-            client, account, session, first_sequence, size, cost, write, changes_members
+            client,
+            account,
+            session,
+            first_sequence,
+            size,
+            cost,
+            write,
+            changes_members,
+            frame_bytes,
         )
         self.valid_writes += 1
         return pending if region.writes.admit(pending) else None

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from ...messages.client import CounterList, Durations
 from ...messages.peer import SYSTEM_REGION
+from ..region.read_latency import ReadLatency
 from ..region.region import Region
 
 SAMPLE_MS = 1_000
@@ -36,17 +37,21 @@ class ServerMetrics:
 
     Attributes:
         latency: The time from receiving a batch's first request to sending its responses.
+        reads: The same for read requests.
+        busy_ns: For how long the server has had work since it started.
     """
 
     def __init__(self) -> None:
         self.latency = Durations()
+        self.reads = ReadLatency()
+        self.busy_ns = 0
         self.expelled_connections = 0
         self._turn_started_at = 0  # 0 until something happens in this turn
         self._has_requests = False  # some have arrived in this turn, or are left from the last
         self._oldest_at = 0  # when the first of them was received
         self._in_flight: _TimedBatch | None = None
         self._applied: _TimedBatch | None = None
-        self._turns = self._busy_ns = 0
+        self._turns = 0
         self._frames = 0
         self._waits = Durations()
         self._batches = Durations()
@@ -65,7 +70,7 @@ class ServerMetrics:
         """Return the name and value of every counter."""
         return (
             ("kvserver_turns", self._turns),
-            ("kvserver_busy_ns", self._busy_ns),
+            ("kvserver_busy_ns", self.busy_ns),
             ("expelled_connections", self.expelled_connections),
             ("frames", self._frames),
             *self._waits.counters("batch_waits"),
@@ -73,6 +78,7 @@ class ServerMetrics:
             *self._applies.counters("batch_applies"),
             *self._replies.counters("batch_replies"),
             *self.latency.counters("batch_answers"),
+            *self.reads.durations.counters("read_answers"),
         )
 
     def on_local_message(self, now: int) -> None:
@@ -116,8 +122,12 @@ class ServerMetrics:
         if region == self.timed_region:
             self._in_flight = None
 
-    def on_turn_end(self, now: int, queued_writes: int = 0) -> None:
-        """Record that this iteration's responses have been sent, and how many writes still wait."""
+    def on_turn_end(self, now: int, queued_writes: int = 0, *, has_backlog: bool = False) -> None:
+        """Record that this iteration's responses have been sent, and how many writes still wait.
+
+        With `has_backlog`, some work did not fit in this turn, so the server stays busy.
+        """
+        self.reads.on_responses_sent(now)
         if self._applied is not None:
             applied_at, _, oldest_at, _ = self._applied
             self._replies.add(now - applied_at)
@@ -126,8 +136,8 @@ class ServerMetrics:
         self._has_requests = queued_writes > 0
         if self._turn_started_at:
             self._turns += 1
-            self._busy_ns += now - self._turn_started_at
-            self._turn_started_at = 0
+            self.busy_ns += now - self._turn_started_at
+        self._turn_started_at = now if has_backlog else 0
 
 
 class OperationTotals:

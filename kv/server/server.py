@@ -18,6 +18,7 @@ from ...messages.client import (
     ErrorResponse,
     Forward,
     Hello,
+    Introduction,
     Login,
     OpenSession,
     OpenWatch,
@@ -78,6 +79,7 @@ from ..region.disk_queue import DiskQueue
 from ..region.proposals import Pending
 from ..region.region import Region
 from ..region.replica import RegionSetup
+from ..region.scan_pace import ScanPace
 from ..region.shared import (
     JOBS_BYTES_MAX,
     WATCHES_BYTES_MAX,
@@ -93,6 +95,7 @@ from ..region.shared import (
 )
 from ..shares import Shares
 from ..timers import Timers
+from ..work_sampler import WorkSampler
 from .admin import AdminRequest, AdminService, NodeInfo
 from .admission import Admission
 from .defragment import DefragmentService
@@ -101,7 +104,7 @@ from .metrics import ProcessProbe, ServerMetrics
 
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
 _RegionRequest = WriteRequest | ReadRequest | OpenSession | Hello | StatusRequest | _WatchRequest
-_NodeRequest = Login | Forward | DefragmentRequest | BootstrapRequest | AdminRequest
+_NodeRequest = Introduction | Login | Forward | DefragmentRequest | BootstrapRequest | AdminRequest
 
 
 class Server:
@@ -120,6 +123,7 @@ class Server:
     Attributes:
         timers: All periodic and delayed work. The actor may add its own.
         audit: The audit records, which the actor takes after each turn.
+        work: Samples which clients cause the work.
         needs_turn: Whether the last turn left work that did not fit in it.
         queued_writes: The number of write requests that the last turn left waiting for a batch.
     """
@@ -160,6 +164,9 @@ class Server:
             watches=Shares(WATCHES_BYTES_MAX),
             responses=ResponseBudget(self._outbox, self._admission.account_of),
         )
+        self.work = WorkSampler(
+            self._admission.user_of, lambda: self.metrics.busy_ns, self.containment
+        )
         self.needs_turn = False
         self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
         self._catalog: object = None  # as of the last turn
@@ -183,6 +190,9 @@ class Server:
             flush_policy=self._flush_policy,
             audit=self.audit,
             containment=self.containment,
+            work=self.work,
+            read_latency=self.metrics.reads,
+            scan_pace=ScanPace(self.timers, limits.slice_steps),
             wake=self._pending.setdefault,
             on_apply_failed=store.on_apply_failed,
         )
@@ -331,7 +341,9 @@ class Server:
         return self._outbox.take()
 
     def _on_node_request(self, client: bytes, request: _NodeRequest) -> None:
-        if isinstance(request, Login):
+        if isinstance(request, Introduction):
+            self.work.on_introduction(client, request)
+        elif isinstance(request, Login):
             response = self._admission.log_in(client, request, self.timers.now_ms)
             self._outbox.replies.append((client, response))
         elif isinstance(request, Forward):
@@ -378,6 +390,7 @@ class Server:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
         self._admission.log_out_all()
         self.audit.on_disconnected()
+        self.work.on_disconnected()
 
     def _on_disk_space(self, message: DiskSpace) -> None:
         self.disk.on_log_status(message)

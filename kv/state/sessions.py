@@ -107,10 +107,6 @@ class Sessions:
         # This passes long before the session can expire, so a delayed duplicate cannot reopen it.
         return self.clock_ms + self._idle_ms // 2
 
-    def most_recent(self, count: int) -> list[Session]:
-        """Return up to `count` sessions, most recently used first."""
-        return list(islice(reversed(self._sessions.values()), count))
-
     def open(
         self,
         session_id: int,

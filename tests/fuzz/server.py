@@ -115,7 +115,8 @@ class Fuzzer:
 
     def _ask_about_the_node(self) -> None:
         requests = wire.StatusRequest, wire.CountersRequest, wire.MembersRequest
-        for build in (*requests, wire.ClientsRequest, wire.PeersRequest, wire.CheckWatches):
+        listings = wire.ClientsRequest, wire.WorkloadRequest, wire.PeersRequest
+        for build in (*requests, *listings, wire.CheckWatches):
             self._node.send(build(1))
 
     def _count_conditions(self) -> None:

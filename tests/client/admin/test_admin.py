@@ -6,7 +6,7 @@ from kvorum import AsyncClerk, Clerk, Cluster, Compacted, QuotaExceeded, Unavail
 from kvorum.client import Alarm, Permission, StatusPoller
 from kvorum.client import link as async_link
 from kvorum.client._sync.link import perform
-from kvorum.client.admin.nodes import read_clients, read_raft_view, read_samples
+from kvorum.client.admin.nodes import read_clients, read_raft_view, read_samples, read_workloads
 from kvorum.messages.access import READ
 from kvorum.messages.meta import NOSPACE
 from tests.client.conftest import operator_clerk
@@ -33,7 +33,8 @@ async def test_monitoring_calls_work_with_the_async_clerk(cluster):
         revision = await clerk.put("monitored", "1")
         assert (await admin.counters(node, timeout=TIMEOUT_S))["revision"] == revision
         assert (await async_link.perform(admin, read_raft_view(node, timeout=TIMEOUT_S))).state
-        assert (await async_link.perform(admin, read_clients(node, timeout=TIMEOUT_S))).sessions
+        workloads = await async_link.perform(admin, read_workloads([node], timeout=TIMEOUT_S))
+        assert workloads[node].samples
         assert isinstance(
             await async_link.perform(admin, read_samples(node, timeout=TIMEOUT_S)), tuple
         )
@@ -70,7 +71,7 @@ def test_users_and_roles_are_managed_regardless_of_the_clerks_space_and_codec():
         admin.add_user("ann", "sesame", roles=["reader"])
         admin.enable_auth()
         assert admin.roles() == {"reader": (Permission(READ, None, b"a/", b"a0"),)}
-        assert perform(admin, read_clients(node, timeout=TIMEOUT_S)).sessions
+        assert perform(admin, read_clients(node, timeout=TIMEOUT_S)).watches == ()
 
         with operator.as_user(("ann", "sesame")) as ann:
             assert ann.get("a/1") == b""

@@ -25,5 +25,5 @@ def test_recovery_ends_sessions_but_does_not_expire_keys_early(tmp_path):
         ]
         remaining_ms = Ttl(b"session/42").apply(machine.read_view(b""))  # type: ignore[arg-type]
         assert remaining_ms is not None and remaining_ms > 500_000
-        assert [session.id for session in machine.sessions.most_recent(9)] == [SESSION]
+        assert len(machine.sessions) == 1 and machine.sessions.get(SESSION)
         assert not machine.sessions.open(7, machine.sessions.open_before_ms)

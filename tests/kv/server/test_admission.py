@@ -17,6 +17,7 @@ from kvorum.messages.client import (
     ReadRequest,
     ReadResponse,
     StatusRequest,
+    WorkloadRequest,
     WriteRequest,
 )
 from kvorum.messages.errors import ErrorCode
@@ -37,9 +38,10 @@ def test_unauthenticated_requests_are_refused_except_for_status(node):
         ((_, response),) = node.send(OTHER, request)
         assert isinstance(response, ErrorResponse)
         assert (response.code, response.number) == (ErrorCode.UNAUTHENTICATED, 5)
-    for client in (OTHER, ANN):  # the list reveals key names
-        ((_, response),) = node.send(client, ClientsRequest(5))
-        assert (response.code, response.number) == (ErrorCode.PERMISSION_DENIED, 5)
+    for client in (OTHER, ANN):
+        for listing in (ClientsRequest(5), WorkloadRequest(5)):  # they reveal key names
+            ((_, response),) = node.send(client, listing)
+            assert (response.code, response.number) == (ErrorCode.PERMISSION_DENIED, 5)
     assert node.send(OTHER, StatusRequest(6)) == []  # it waits for Raft's log status
     assert node.send(ANN, get(7, b"k", consistency=STALE)) == [
         (ANN, ReadResponse(7, 1, 0, (None,)))

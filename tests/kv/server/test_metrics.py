@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.kv.server.metrics import SAMPLES_MAX, OperationTotals, ProcessProbe, ServerMetrics
 from kvorum.messages.client import SamplesRequest
-from tests.kv.conftest import Node, put
+from tests.kv.conftest import Node, get, put
 
 
 @pytest.fixture
@@ -142,3 +142,27 @@ def test_totals_survive_a_snapshot_and_the_deletion_of_a_peer():
     totals.update([region(0, 4, is_leader=True), region(5, 200)])
 
     assert (totals.writes, totals.leader_writes, totals.reads) == (314, 101, 3)
+
+
+def test_a_read_is_timed_from_its_turn_until_its_response_is_sent():
+    node = Node()
+    metrics = node.server.metrics
+    metrics.reads.on_first_request(1_000)
+    node.send(b"client", get(1, b"k"), get(2, b"k"))
+    metrics.on_turn_end(1_100)
+
+    metrics.reads.on_first_request(2_000)
+    node.confirm_reads(0)
+    metrics.on_turn_end(2_500)
+
+    counters = dict(metrics.counters())
+    assert (counters["read_answers"], counters["read_answers_ns"]) == (2, 2 * 1_500)
+
+
+def test_a_server_with_a_backlog_is_busy_between_its_turns(metrics):
+    metrics.on_frames(1, 1_000)
+    metrics.on_turn_end(1_100, has_backlog=True)
+    metrics.on_turn_end(1_500)
+    metrics.on_turn_end(9_000)
+
+    assert metrics.busy_ns == 500

@@ -405,4 +405,4 @@ def test_a_full_session_table_evicts_from_the_user_with_the_most(monkeypatch):
         table.advance(1)
         assert table.open(number, table.open_before_ms, user)
 
-    assert [session.id for session in table.most_recent(9)] == [10, 9, 8, 1]
+    assert list(filter(table.get, range(11))) == [1, 8, 9, 10]

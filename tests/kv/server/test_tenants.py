@@ -91,7 +91,7 @@ def test_a_delayed_request_cannot_reopen_a_displaced_session_even_after_a_restar
     assert not sessions.open(1, old_deadline, b"ann", 1)
     assert sessions.open(3, old_deadline, b"bob", 1)
     assert sessions.open(4, sessions.open_before_ms, b"ann", 1)
-    assert [session.id for session in sessions.most_recent(9)] == [4, 3]
+    assert list(filter(sessions.get, range(5))) == [3, 4]
 
 
 def test_the_watch_quota_covers_all_connections_of_a_user():

@@ -77,7 +77,7 @@ def test_the_sessions_with_the_largest_results_are_evicted_first(machine, monkey
     for session_id in (8, 9, 10):
         apply(machine, SessionOpen(session_id, FAR_FUTURE), write(1, long, session=session_id))
 
-    assert [session.id for session in machine.sessions.most_recent(9)] == [10, 9, 7]
+    assert list(filter(machine.sessions.get, range(11))) == [7, 9, 10]
 
 
 def test_an_idle_session_expires_on_the_replicated_clock(machine):

@@ -1,0 +1,24 @@
+"""What a client tells the nodes about itself, so that `kvorum top` can name it."""
+
+import os
+import sys
+from pathlib import PurePath
+
+from ...messages.client import NAME_BYTES_MAX, Introduction
+from ...messages.client_codec import encode
+
+INTRODUCTION_S = 10.0
+"""How often a connection that is in use repeats its name, as ZeroMQ may reconnect unnoticed."""
+
+
+def encode_introduction(name: str) -> bytes:
+    """Return the frame that introduces this process, by default with its program's name."""
+    program = (name or _program_name()).encode(errors="backslashreplace")
+    return encode(Introduction(0, program[:NAME_BYTES_MAX], os.getpid()))
+
+
+def _program_name() -> str:
+    script = PurePath(sys.argv[0] if sys.argv else "")
+    if script.name == "__main__.py":  # `python -m package`
+        return script.parent.name
+    return "python" if script.name in ("", "-", "-c", "-m") else script.name
