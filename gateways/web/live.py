@@ -14,12 +14,19 @@ from typing import Any, NamedTuple, TypeVar
 from ... import __version__
 from ...client import AsyncClerk, NotApplied, PermissionDenied, RaftView, Target
 from ...client.admin.monitor import ClusterMonitor, NodeStatus
-from ...client.admin.nodes import read_clients, read_peers, read_raft_view, read_samples
+from ...client.admin.nodes import (
+    read_clients,
+    read_peers,
+    read_raft_view,
+    read_samples,
+    read_workloads,
+)
 from ...client.admin.region_admin import read_catalog
 from ...client.link import perform
 from ...client.steps import ClientSteps
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.supervisor import Processes
+from ...messages.workload import work_rows
 from .model.cluster import ClusterModel
 from .model.history import history
 from .model.regions import Catalog, RegionMap
@@ -31,6 +38,8 @@ SUPERVISOR_INTERVAL_S = 0.25
 REGIONS_INTERVAL_S = 0.25
 TIMEOUT_S = 1.0
 RAFT_VIEW_TIMEOUT_S = 5.0
+
+TOP_ROWS = 30
 
 FRAMES_MAX = 50
 """The most updates queued for a slow browser. Beyond that, the browser has to reconnect."""
@@ -123,17 +132,18 @@ class LiveCluster:
         samples = await self._request_all(read_samples)
         return {"rows": history(samples, self._model.names, self._model.unix_ms(_now_us()))}
 
-    async def sessions(self) -> dict[str, Any]:
-        """Return the most recently used client sessions, for the page's session list."""
-        clients = await self._request_all(read_clients)
-        # Every node has all sessions, but only the leader's idle times are accurate.
-        leader = self._model.status.leadership.leader
-        source = max(clients, key=lambda name: name == leader, default="")
+    async def top(self) -> dict[str, Any]:
+        """Return how busy each node is, and the largest rows of `kvorum top`."""
+        nodes = self._model.status.members
+        async with AsyncClerk(self._target) as clerk:
+            request = read_workloads([node.endpoint for node in nodes], timeout=TIMEOUT_S)
+            workloads = await perform(clerk, request)
+        percents = {endpoint: workload.busy_percent for endpoint, workload in workloads.items()}
         return {
-            "items": [
-                {"session": f"{session_id:04x}", "idle_ms": idle_ms, "writes": writes}
-                for session_id, idle_ms, writes in (clients[source].sessions if source else ())
-            ]
+            "nodes": [
+                {"name": node.name, "busy_percent": percents.get(node.endpoint)} for node in nodes
+            ],
+            "rows": [row._asdict() for row in work_rows(workloads.values())[:TOP_ROWS]],
         }
 
     async def watches(self) -> dict[str, Any]:

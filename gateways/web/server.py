@@ -95,7 +95,7 @@ class PageServer:
         # The page has no login, so it must never act with the operator's credentials.
         local = operator_target(config)._replace(endpoints=[node.client], credentials=None)
         others = (other.client for other in config.nodes if other is not node)
-        target = local._replace(endpoints=[node.client, *others])
+        target = local._replace(endpoints=[node.client, *others], name="web page")
         self._page = Page(settings, key.current().cluster, target, self._token)
         log = EventLog(node.name, config.logging.level, config.logging.format)
         self._monitoring = Monitoring(local, log)
@@ -146,7 +146,7 @@ class Page:
             "jobs": self._jobs.overview,
             "queue": self._jobs.queue,
             "leases": lambda _: self._browser.leases(),
-            "sessions": lambda _: self._live.sessions(),
+            "top": lambda _: self._live.top(),
             "watches": lambda _: self._live.watches(),
         }
 

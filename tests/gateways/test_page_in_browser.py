@@ -11,7 +11,9 @@ pytest.importorskip("playwright")
 
 from playwright.sync_api import expect
 
+from kvorum import Clerk
 from tests.gateways.browser import BrowserCluster, chromium, needs_chromium
+from tests.support.waiting import DEADLINE_S, until
 
 pytestmark = [pytest.mark.slow, needs_chromium]
 
@@ -49,6 +51,22 @@ def cli_status(cluster):
 
 def node_row(page, node):
     return page.locator(f'.row[data-node="{node}"]')
+
+
+def test_the_table_of_top_clients_follows_the_load_and_escapes_names(cluster):
+    page = cluster.open()
+    page.get_by_role("button", name="Top clients").click()
+    expect(page.locator("#side")).to_contain_text("% busy")
+
+    with Clerk(cluster.endpoint(1), name="<b>greedy</b>", timeout=DEADLINE_S) as clerk:
+
+        def is_first() -> bool:
+            clerk.get_many(f"bulk/{number}" for number in range(200))
+            rows = page.locator("#side tbody tr").all_inner_texts()
+            return bool(rows) and "<b>greedy</b>[" in rows[0] and "bulk/" in rows[0]
+
+        until(is_first)
+    page.close()
 
 
 def test_the_page_matches_kvorum_status(cluster):

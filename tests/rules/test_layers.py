@@ -213,7 +213,7 @@ def test_only_metrics_are_looked_up_by_name():
     sources = [file.read_text() for file in files(*set(SHIPPED) - {"messages"})]
     lines = [line for text in sources for line in text.splitlines() if "counters" in line]
     names = {read or tested for line in lines for read, tested in lookup.findall(line)}
-    assert names == {"memory_bytes", "sessions", "leases", "watches"}
+    assert names == {"memory_bytes", "leases", "watches"}
 
 
 def test_directories_are_created_durably():

@@ -390,7 +390,6 @@ class ClusterModel:
             "disk_full": bool(disk.is_full),
             "disk_hung": bool(disk.is_hung),
             "problems": [problem.detail for problem in node.problems],
-            "sessions": counters.get("sessions"),
             "leases": counters.get("leases"),
             "watches": counters.get("watches"),
         }

@@ -217,4 +217,4 @@ def test_gateways_work_with_encrypted_nodes(tmp_path, machines):
         page = f"http://{SERVERS}:7303/api"
         cluster.find(f"{page}/keys?token={token}", b64encode(b"a").decode())
         cluster.find(f"{page}/live?token={token}", '"role":"leader"')
-        cluster.find(f"{page}/sessions?token={token}", '"session":')
+        cluster.find(f"{page}/top?token={token}", '"client":')

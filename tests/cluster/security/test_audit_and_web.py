@@ -218,7 +218,7 @@ def test_the_page_has_the_permissions_of_its_user(secured, link):
         expect(page.locator("#rows > li")).to_have_count(2)
         expect(page.locator("#source")).to_have_text("served by kvorum web")
         expect(page.get_by_role("button", name="Kill")).to_have_count(0)
-        page.get_by_role("button", name=re.compile("session")).click()
+        page.get_by_role("button", name="Top clients").click()
         expect(page.locator("#side")).to_contain_text("permission")
 
         page.click("#to-keys")

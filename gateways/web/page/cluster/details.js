@@ -1,10 +1,13 @@
-/* The details pane, which replaces the event list. It shows one node, or the cluster's sessions,
-   leases or watches. */
+/* The details pane, which replaces the event list. It shows one node, or the cluster's top
+   clients, leases or watches. */
 
-import { byId, el } from "../dom.js";
+import { byId, el, updateChildren } from "../dom.js";
 import { decode, preview } from "../keys/values.js";
 import { bytes, count, pluralize, duration, joinNames, milliseconds } from "../model/format.js";
 import { getJson } from "../api.js";
+import { topClients } from "./top.js";
+
+const TOP_REFRESH_MS = 1000;
 
 export class Details {
   #shown = null;
@@ -27,6 +30,7 @@ export class Details {
       const list = await readList(name);
       if (this.#shown !== name) return; // something else was opened meanwhile
       this.#show(LISTS[name], list);
+      if (name === "top") refreshWhileShown(name, list);
     } else this.#showNode(frame.nodes.find((node) => node.name === name));
     byId("side").querySelector("button").focus({ preventScroll: true });
     if (innerWidth < 860) byId("side").scrollIntoView({ behavior: "smooth" });
@@ -93,18 +97,14 @@ function nodeFields(node) {
   );
 }
 
-const LISTS = { sessions: "Sessions", leases: "Leases", watches: "Watches" };
+const LISTS = { top: "Top clients", leases: "Leases", watches: "Watches" };
 
 const DESCRIPTIONS = {
-  sessions: "Each client that writes has a session, which deduplicates its retries.",
+  top: "Estimates of who has caused the work of the last five seconds.",
   leases: "Keys attached to a lease are deleted when the lease expires.",
   watches: "Key ranges that clients are watching for changes.",
 };
 const FORMATTERS = {
-  sessions: ({ session, writes, idle_ms: idle }) => [
-    pluralize(writes, "write"),
-    `${idle < 1000 ? "active" : `idle for ${duration(idle)}`}, session …${session}`,
-  ],
   leases: ({ lease, ttl_s: ttl, remaining_s: remaining, key_count: total, keys }) => [
     total ? keyNames(total, keys) : "no keys",
     `${duration(remaining * 1000)} of ${duration(ttl * 1000)} left, lease ${lease}`,
@@ -118,17 +118,29 @@ const FORMATTERS = {
 /** Fetch and render a list. With authentication enabled, the server's error is shown instead. */
 async function readList(name) {
   const description = el("p", { className: "quiet" }, DESCRIPTIONS[name]);
-  let items;
+  const list = (...content) => el("div", { className: `${name}-list` }, description, ...content);
+  let response;
   try {
-    ({ items } = await getJson(name));
+    response = await getJson(name);
   } catch (error) {
-    return el("div", {}, description, el("p", {}, error.message));
+    return list(el("p", { className: "failure" }, error.message));
   }
-  const rows = items.map((item) => {
+  if (name === "top") return list(...topClients(response));
+  const rows = response.items.map((item) => {
     const [title, text] = FORMATTERS[name](item);
     return el("li", {}, el("code", {}, title), el("p", {}, text));
   });
-  return el("div", {}, description, el("ol", { className: "items", tabIndex: 0 }, ...rows));
+  return list(el("ol", { className: "items", tabIndex: 0 }, ...rows));
+}
+
+/** This stops at an error, because each denied request is a record in the audit log. */
+async function refreshWhileShown(name, list) {
+  while (!list.querySelector(".failure")) {
+    await new Promise((resolve) => setTimeout(resolve, TOP_REFRESH_MS));
+    if (!list.isConnected) return;
+    if (!list.checkVisibility()) continue;
+    updateChildren(list, [...(await readList(name)).childNodes]);
+  }
 }
 
 const decodeName = (base64) => preview(decode(base64));

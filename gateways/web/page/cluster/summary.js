@@ -32,13 +32,13 @@ export function showStatus(summary) {
   byId("icon").href = `icons/${summary.sign === "replay" ? "starting" : summary.sign}.svg`;
 }
 
-/** Show the current metrics. `open` is called with "sessions", "leases" or "watches". */
+/** Show the current metrics. `open` is called with "top", "leases" or "watches". */
 export function showMetrics(frame, keys, map, warning, open) {
   const line = byId("figures");
   if (!line.querySelector(".rates")) line.replaceChildren(...createMetrics(open));
   const sum = (field) => total(frame.nodes, field);
   const max = (field) => Math.max(0, ...frame.nodes.map((node) => node[field] ?? 0));
-  const [warningText, rates, keyCount, regions, sessions, leases, watches] = line.children;
+  const [warningText, rates, keyCount, regions, top, leases, watches] = line.children;
   setText(warningText, warning);
   warningText.hidden = !warning;
   const [writes, reads] = [sum("writes_per_s"), sum("reads_per_s")];
@@ -47,7 +47,7 @@ export function showMetrics(frame, keys, map, warning, open) {
   const sharded = servingRegions(map).reduce((sum, region) => sum + region.keys, 0);
   showKeys(keyCount, keys && { count: keys.count + sharded });
   showRegions(regions, map);
-  setText(sessions, pluralize(max("sessions"), "session"));
+  setText(top, "Top clients");
   setText(leases, pluralize(max("leases"), "lease"));
   setText(watches, `${count(sum("watches"))} watch${sum("watches") === 1 ? "" : "es"}`);
 }
@@ -89,7 +89,7 @@ function createMetrics(open) {
     " reads/s",
   );
   const regions = el("a", { className: "link", href: "#regions" });
-  const lists = ["sessions", "leases", "watches"].map(link);
+  const lists = ["top", "leases", "watches"].map(link);
   return [el("strong"), rates, el("span"), regions, ...lists];
 }
 
