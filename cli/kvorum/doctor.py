@@ -7,11 +7,12 @@ import click
 from ...client.target import operator_target
 from ...cluster.doctor.checks import Finding, Result, diagnose
 from ...cluster.doctor.jobs import check_jobs
+from ...cluster.doctor.load import check_load
 from ...cluster.doctor.survey import survey_local, survey_remote
 from ...cluster.handle import ClusterHandle, Selector
 from ..commands import Command
 from ..durations import parse_duration
-from ..options import ConnectionOptions, connection_options
+from ..options import ConnectionOptions, connection_options, named_after_command
 from ..output import ExitCode, format_table, report, wants_json
 from ..progress import spinner
 from .connection import client_target, node_timeout_option
@@ -54,9 +55,9 @@ def doctor(
 ) -> None:
     """Check this host and its cluster, and say how to fix any problems.
 
-    Checks disks, descriptor limits, the network, versions, access control and backups. It works
-    before the first start, needs no login, and changes nothing. With --endpoints, it uses only what
-    the nodes report.
+    Checks disks, descriptor limits, the network, the load, versions, access control and backups. It
+    works before the first start, needs no login, and changes nothing. With --endpoints, it uses
+    only what the nodes report.
     """
     target = client_target(selector, connection) if connection.endpoints else None
     with spinner("Checking"):
@@ -65,12 +66,13 @@ def doctor(
         else:
             cluster = ClusterHandle.select(selector)
             survey = survey_local(cluster, timeout)
-            target = operator_target(cluster.config)
+            target = named_after_command(operator_target(cluster.config))
+        load = check_load(survey, target)  # first, or it would name the search for jobs
         jobs = []
         if survey.leader:
             leader = target._replace(endpoints=[survey.leader.endpoint])
             jobs = check_jobs(leader)
-    findings = diagnose(survey, backup_age) + jobs
+    findings = diagnose(survey, backup_age) + load + jobs
     counts = Counter(finding.result for finding in findings)
     warnings = counts[Result.WARNING]
     summary = (

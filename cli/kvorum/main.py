@@ -22,6 +22,7 @@ MODULES = {
     "init": "init",
     "bootstrap": "bootstrap",
     "status": "cluster",
+    "top": "top",
     "doctor": "doctor",
     "logs": "cluster",
     "web": "web",

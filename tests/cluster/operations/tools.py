@@ -25,7 +25,7 @@ Tool = Callable[[FragileCluster], list[str]]
 
 HTTP_TIMEOUT_S = 10
 
-EXPECTED_WARNINGS = {"backup", "speed", "peer", "fsync"}
+EXPECTED_WARNINGS = {"backup", "load", "speed", "peer", "fsync"}
 """The cluster has no backup, and the machine that runs the tests may really be slow."""
 
 HEALTHY_VALUES = {
