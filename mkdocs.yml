@@ -110,6 +110,7 @@ nav:
           - Undo a deletion: guides/operations/undo.md
           - Check a cluster: guides/operations/doctor.md
           - Test the guarantees: guides/operations/torture.md
+          - Find the busiest client: guides/operations/top.md
           - Troubleshoot and recover: guides/operations/troubleshooting.md
           - Secure a cluster: guides/operations/security.md
           - Rotate the cluster key: guides/operations/key-rotation.md

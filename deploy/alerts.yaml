@@ -167,7 +167,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} is overloaded and is rejecting requests."
-          action: "Use the dashboard to find the slowest stage, or find the busiest client."
+          action: "Run `kvorum top` to find the busiest client, or use the dashboard to find the slowest stage."
 
       - alert: KvorumBackupTooOld
         # Allow 26 hours for daily backups, and 2 for hourly ones. `min` ignores lagging nodes.
