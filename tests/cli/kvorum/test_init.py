@@ -295,3 +295,12 @@ def test_an_unusable_backup_location_is_rejected_before_anything_is_written(loca
     assert main(["init", "--hosts", "a", "--backups", location]) == 2
     assert "hunter2" not in capsys.readouterr().err
     assert not OUTPUT.exists()
+
+
+def test_a_node_may_ask_which_of_its_pages_are_in_memory():
+    assert main(["init", "--hosts", "a"]) == 0
+
+    lines = (OUTPUT / "hosts/a/kvorum.service").read_text().splitlines()
+
+    (allowed,) = (line for line in lines if line.startswith("SystemCallFilter="))
+    assert "mincore" in allowed.split()
