@@ -48,6 +48,15 @@ def major_faults(*, this_thread: bool = False) -> int:
     return resource.getrusage(who).ru_majflt
 
 
+def can_check_pages() -> bool:
+    """Return whether `is_in_memory` works. A sandbox may forbid its system call."""
+    answer = ctypes.c_char()
+    address = ctypes.addressof(answer)  # any mapped address will do
+    start, size = _from_page_start(range(address, address + 1))
+    has_failed = _mincore()(start, size, address)
+    return not has_failed
+
+
 def is_in_memory(addresses: range) -> bool:
     """Return whether these mapped pages can be read without the disk.
 

@@ -18,6 +18,7 @@ import lmdb
 from ..messages.meta import ALL_DATABASES
 from ..messages.peer import Snapshot
 from ..platforms.memory import trim_heap
+from ..platforms.pages import can_check_pages
 from .errors import OutOfSpace
 from .lmdb_env import RESERVE_BYTES, Disk
 from .mvcc.database import RawRow
@@ -392,7 +393,7 @@ class StateStore:
         self, txn: "lmdb.Transaction[bytes]", slot: int, cache: PageCache | None
     ) -> Databases:
         databases = databases_of(txn, self.slots[slot])
-        if cache is None or not self.disk.has_known_layout:
+        if cache is None or not self.disk.has_known_layout or not can_check_pages():
             return databases
 
         def open_cold(number: int) -> ColdDatabase:

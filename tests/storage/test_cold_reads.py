@@ -218,6 +218,20 @@ def test_a_read_ends_on_a_file_system_that_ignores_hints(node):
     assert node.server.disk_queue.cache_if_cold is node.cache
 
 
+def test_a_read_waits_on_the_thread_if_a_sandbox_forbids_mincore(node, monkeypatch):
+    node.evict()
+    node.cache.set_cold(is_cold=False)
+    node.server.tick(0)
+    monkeypatch.setattr("kvorum.platforms.pages._mincore", lambda: lambda *_: -1)
+    node.cache.set_cold(is_cold=True)
+    node.server.tick(0)
+
+    node.send(get(KEYS[0]))
+
+    assert [reply.values for _, reply in node.turn()] == [(VALUES[KEYS[0]],)]
+    assert node.cache.misses == 0
+
+
 def test_a_node_that_warms_up_while_its_hints_are_ignored_stops_checking(node):
     node.evict()
     node.server.disk_queue._on_expired(node.now_ms)
