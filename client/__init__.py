@@ -50,6 +50,7 @@ from .errors import (
     KeyNotFound,
     KvorumError,
     LeaseExpired,
+    LockTimeout,
     MembershipRejected,
     NoSuchSpace,
     NotANumber,

@@ -987,7 +987,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         Args:
             name: The lock's name. The lock stores its keys under the prefix `name//`.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
-            timeout: Raise `TimeoutError` after waiting this long; see `AsyncLock.acquire`.
+            timeout: Raise `LockTimeout` after waiting this long; see `AsyncLock.acquire`.
             time_limit: The lock expires this long after each acquisition, even if its holder
                 hangs. The holder is not interrupted, so it should fence its writes.
 

@@ -132,6 +132,13 @@ class LeaseExpired(NotApplied):
     """The lease has expired, was revoked or never existed."""
 
 
+class LockTimeout(NotApplied, TimeoutError):
+    """Other clients held a lock, a semaphore's permits or a leadership until the timeout.
+
+    The cluster did respond. An outage raises `Unavailable` or `OutcomeUnknown` instead.
+    """
+
+
 class NotANumber(NotApplied, ValueError):
     """The value to increment is not a 64-bit integer, or the result would overflow."""
 

@@ -98,7 +98,7 @@ async def _transfer_fenced(client: Client) -> None:
             call.succeeded = result.succeeded
             call.reads = tuple(Version(LAST_TOKEN, value) for value in result.results[:1])
 
-    with suppress(KvorumError, TimeoutError):
+    with suppress(KvorumError):
         await lock.acquire(timeout=2 * TTL_S)
         await attempt("transfer")
         await lock.release()

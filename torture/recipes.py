@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, op
+from ..client import AsyncClerk, BatchFailed, Clerk, KvorumError, LockTimeout, op
 from ..client.recipes.common import LeaseHolder
 from ..jobs import AsyncJob, AsyncQueue, AsyncRun, AsyncScheduler, Job, Queue, Run, Scheduler
 from .child_jobs import ChildJob, child_handler, lease_of
@@ -226,6 +226,8 @@ async def _in_time(waiting: Awaitable[T]) -> T | None:
     """Return None if a recipe gives up waiting, as opposed to one of its requests timing out."""
     try:
         return await waiting
+    except LockTimeout:
+        return None
     except KvorumError:
         raise
     except TimeoutError:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 
 import click
 
-from ...client import KvorumError
+from ...client import KvorumError, LockTimeout
 from ...client.recipes._sync.lock import Lock
 from ...platforms.clocks import wait_until
 from ...platforms.processes import adopting_orphans
@@ -124,9 +124,7 @@ def _hold(holder: Lock, timeout_message: str) -> Iterator[None]:
     with on_termination(raise_terminated):
         try:
             holder.acquire()
-        except KvorumError:  # some are also a TimeoutError
-            raise
-        except TimeoutError:
+        except LockTimeout:
             raise CommandError(timeout_message, ExitCode.FAILED) from None
         try:
             yield

@@ -32,7 +32,7 @@ class AsyncElection(AsyncLock, Generic[V]):
         """Wait until this candidate is the leader, and return the fencing token, like `acquire`.
 
         Raises:
-            TimeoutError: Another candidate led for the whole timeout that was set on the election.
+            LockTimeout: Another candidate led for the whole timeout that was set on the election.
             UsageError: This candidate already leads or is campaigning.
         """
         return await self.acquire()

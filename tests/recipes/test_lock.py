@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import pickle
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,8 @@ from kvorum import (
     Cluster,
     LeaseExpired,
     Lock,
+    LockTimeout,
+    NotApplied,
     OutcomeUnknown,
     Unavailable,
     UsageError,
@@ -28,6 +31,7 @@ from kvorum.jobs import AsyncQueue, Queue
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.platforms.clocks import continuous_time
 from tests.client.faults.harness import Fault, Trial
+from tests.support.ports import reserve_base_port
 from tests.support.waiting import async_until, until
 
 FAULT_POINTS = range(1, 6)
@@ -134,6 +138,51 @@ def test_timeout_and_exception_both_leave_the_queue(clerk):
         until(lambda: clerk.count("busy//") == 1, seconds=5)  # sooner than the leases expire
         raise ZeroDivisionError
     assert clerk.count("busy//") == 0
+
+
+RECIPES = {
+    "lock": lambda db, name, **options: db.lock(name, **options),
+    "semaphore": lambda db, name, **options: db.semaphore(name, 1, **options),
+    "election": lambda db, name, **options: db.election(name, **options),
+}
+
+
+@pytest.mark.parametrize("wait_s", [0, 0.05])
+@pytest.mark.parametrize("recipe", RECIPES.values(), ids=RECIPES)
+async def test_a_busy_recipe_raises_lock_timeout(cluster, clerk, recipe, wait_s):
+    with recipe(clerk, "taken"):
+        with pytest.raises(LockTimeout, match="'taken'") as raised:
+            recipe(clerk, "taken", timeout=wait_s).acquire()
+        async with cluster.async_clerk(30) as db:
+            with pytest.raises(LockTimeout):
+                await recipe(db, "taken", timeout=wait_s).__aenter__()
+
+    copy = pickle.loads(pickle.dumps(raised.value))
+    assert (type(copy), str(copy)) == (LockTimeout, str(raised.value))
+    assert isinstance(copy, NotApplied) and isinstance(copy, TimeoutError)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_an_unreachable_cluster_is_not_reported_as_a_busy_lock(timeout):
+    with Clerk(f"127.0.0.1:{reserve_base_port()}", timeout=0.2) as db, pytest.raises(Unavailable):
+        db.lock("lock").acquire(timeout=timeout)
+
+
+@pytest.mark.slow
+def test_an_outage_during_the_wait_is_not_reported_as_a_busy_lock(monkeypatch):
+    with Cluster(nodes=1) as cluster, cluster.clerk(30) as db:
+        db.lock("lock", ttl=600).acquire()
+        wait = Lock._wait_for_deletion
+
+        def kill_and_wait(lock, older, after, lease, patience):
+            cluster.kill("node1")
+            wait(lock, older, after, lease, patience)
+
+        monkeypatch.setattr(Lock, "_wait_for_deletion", kill_and_wait)
+        with pytest.raises(Unavailable):
+            db.lock("lock", ttl=600).acquire(timeout=3)
+        cluster.start("node1")
 
 
 @pytest.mark.parametrize("ttl", [2, 3600], ids=["at its next renewal", "when its turn comes"])

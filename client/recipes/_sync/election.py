@@ -33,7 +33,7 @@ class Election(Lock, Generic[V]):
         """Wait until this candidate is the leader, and return the fencing token, like `acquire`.
 
         Raises:
-            TimeoutError: Another candidate led for the whole timeout that was set on the election.
+            LockTimeout: Another candidate led for the whole timeout that was set on the election.
             UsageError: This candidate already leads or is campaigning.
         """
         return self.acquire()

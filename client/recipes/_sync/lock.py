@@ -21,6 +21,7 @@ from ...errors import (
     Compacted,
     KvorumError,
     LeaseExpired,
+    LockTimeout,
     NotApplied,
     OutcomeUnknown,
     Overloaded,
@@ -76,8 +77,8 @@ class Lock(BaseLock[Lease]):
                 timeout.
 
         Raises:
-            TimeoutError: Another client held the lock for the whole timeout. If the cluster did not
-                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
+            LockTimeout: Another client held the lock for the whole timeout. If the cluster did not
+                respond, the error is `Unavailable` or `OutcomeUnknown` instead.
             UsageError: This instance already holds the lock or is waiting for it.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
@@ -136,7 +137,7 @@ class Lock(BaseLock[Lease]):
     def _acquire(self, timeout: op.Duration | None, *, is_in_block: bool) -> int:
         token = self._try_acquire(Patience(timeout), is_in_block=is_in_block)
         if not token:
-            raise TimeoutError(f"could not acquire {self._name!r} before the timeout")
+            raise LockTimeout(f"could not acquire {self._name!r} before the timeout")
         return token
 
     def _try_acquire(self, patience: Patience, *, is_in_block: bool) -> int:
@@ -226,10 +227,12 @@ class Lock(BaseLock[Lease]):
         assert lease is not None
         has_waited = False
         while len(queue) > self._holders_max:
-            own, *older = queue
-            if not self._wait_for_deletion(older, revision, lease, patience):
+            if not patience.seconds_left:
                 return 0
+            own, *older = queue
+            self._wait_for_deletion(older, revision, lease, patience)
             has_waited = True
+            # Read even at the deadline, because a watch is also silent during an outage.
             with suppress(Compacted):  # a slow read has outlasted the history
                 read = together(self._newest(own.create_revision))
                 response = self._clerk.call(patience.limit(read))
@@ -249,10 +252,8 @@ class Lock(BaseLock[Lease]):
 
     def _wait_for_deletion(
         self, older: list[Item], after: int, lease: Lease, patience: Patience
-    ) -> bool:
-        """Wait until one of these keys may have been deleted. Return False at the deadline."""
-        if not patience.seconds_left:
-            return False
+    ) -> None:
+        """Wait until one of these keys may have been deleted, or until the deadline."""
         patience.on_waiting()
         keys = [item.key for item in older]
         end = max(keys) + b"\0"
@@ -260,12 +261,11 @@ class Lock(BaseLock[Lease]):
             while seconds := min(patience.seconds_left, lease.ttl / RENEWALS_PER_TTL):
                 try:
                     if watch.poll(seconds) is not None:
-                        return True
+                        return
                 except Compacted:
-                    return True
+                    return
                 if not state_of(lease).is_held:  # a renewal has found that it has ended
                     raise LeaseExpired(_PLACE_LOST)
-        return False
 
     def _start_time_limit(self, place: _Place) -> None:
         unlimited = place.lease

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from kvorum import AsyncClerk, Compacted, OutcomeUnknown, op
+from kvorum import AsyncClerk, Compacted, LockTimeout, OutcomeUnknown, op
 from kvorum.jobs import AsyncQueue, AsyncScheduler, Queue, Scheduler
 from kvorum.kv.commands.leases import Renew
 from tests.client.faults.harness import WAIT_S, Trial
@@ -129,7 +129,7 @@ async def lock_waits_for_its_holder_and_can_be_reused(db: AsyncClerk, trial: Tri
 
 @scenario
 async def busy_lock_times_out(db: AsyncClerk, trial: Trial):
-    with trial.other.lock("lock"), trial.attempt(TimeoutError) as outcome:
+    with trial.other.lock("lock"), trial.attempt(LockTimeout) as outcome:
         trial.expect_timeout(TIMEOUT_S)
         await db.lock("lock").acquire(timeout=TIMEOUT_S)
     assert outcome.error
