@@ -1045,6 +1045,8 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     def cache(self, prefix: Text = "") -> AsyncCache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
+        This call sends no request. `AsyncCache` describes when the keys are loaded.
+
         Example:
             >>> async with db.cache("config/") as config:
             ...     config.get("config/colour")

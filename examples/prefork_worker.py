@@ -13,7 +13,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 from kvorum import Clerk
 
 db = Clerk(codec="text")  # KVORUM_ENDPOINTS, or the cluster of `kvorum up`
-config = db.cache("config/").open()
+config = db.cache("config/")
 
 
 def app(_: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:

@@ -1035,6 +1035,8 @@ class Clerk(BaseClerk[Transport, V]):
     def cache(self, prefix: Text = "") -> Cache[V]:
         """Return a local mapping of the keys with a prefix, which a watch keeps up to date.
 
+        This call sends no request. `Cache` describes when the keys are loaded.
+
         Example:
             >>> with db.cache("config/") as config:
             ...     config.get("config/colour")

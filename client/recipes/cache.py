@@ -91,8 +91,11 @@ class _Mirror(BaseMirror):
 class AsyncCache(BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
-    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
-    stopped raises `ClerkClosed`, instead of returning stale data.
+    Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of
+    returning stale data.
+
+    With a blocking clerk, the first use opens the cache. If that fails, as with `Unavailable`, the
+    next use tries again. With asyncio, a read cannot wait, so it raises `UsageError` before `open`.
     """
 
     _mirror: _Mirror | None
@@ -101,6 +104,7 @@ class AsyncCache(BaseCache[V]):
         check_clerk(clerk, "AsyncCache")
         super().__init__(clerk.codec, prefix)
         self._clerk = clerk.with_codec("bytes")
+        self._was_open_called = False
 
     async def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
@@ -108,13 +112,13 @@ class AsyncCache(BaseCache[V]):
         An `async with` block does this for you.
 
         Raises:
-            UsageError: The cache has been opened before.
+            UsageError: `open` has succeeded before, or the cache is closed.
         """
-        if self._mirror or self._is_closed:
+        if self._was_open_called or self._is_closed:
             raise UsageError("a cache can be opened only once")
-        self._mirror = await _Mirror(self._clerk, self._prefix).start()
-        if self._is_closed:  # while it was loading
-            self._mirror.stop()
+        if self._mirror is None:
+            await self._load()
+        self._was_open_called = True
         return self
 
     async def refresh(self) -> None:
@@ -127,25 +131,31 @@ class AsyncCache(BaseCache[V]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    def _current(self) -> _Mirror:
+    def _current(self) -> BaseMirror:
         mirror = self._mirror
         if self._is_closed:
             raise ClerkClosed("the cache is closed")
         if mirror is None:
+            # async-only: begin
             raise UsageError(
                 "the cache is not open; use it in an `async with` block or call open()"
             )
+            # async-only: end
+            # sync-only: return _require_running(self._load())
         if mirror.is_outdated:
             # async-only: begin
             raise UsageError(
                 "this cache belongs to the parent process or to another cluster; open a new one"
             )
             # async-only: end
-            # sync-only: mirror = mirror.successor()
-            # sync-only: if self._mirror and not self._mirror.is_outdated:  # another thread won
-            # sync-only:     mirror.stop()
-            # sync-only:     return self._mirror
-            # sync-only: self._mirror = mirror
-        if mirror.stop_reason:
-            raise ClerkClosed(mirror.stop_reason)
-        return mirror
+            # sync-only: return _require_running(self._adopt(mirror.successor()))
+        return _require_running(mirror)
+
+    async def _load(self) -> BaseMirror:
+        return self._adopt(await _Mirror(self._clerk, self._prefix).start())
+
+
+def _require_running(mirror: BaseMirror) -> BaseMirror:
+    if mirror.stop_reason:
+        raise ClerkClosed(mirror.stop_reason)
+    return mirror

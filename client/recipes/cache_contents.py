@@ -10,7 +10,7 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from ...concurrency.forks import current_process
+from ...concurrency.forks import PerProcess, current_process
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
@@ -29,6 +29,9 @@ LOAD_ATTEMPTS = 10
 """How often a load starts over because the revision that it reads has been compacted."""
 
 _START = itemgetter(0)
+
+# It guards each cache's choice of a mirror. It is reentrant, because a signal handler may use one.
+_mirror_lock = PerProcess(threading.RLock)
 
 
 class CacheSnapshot(NamedTuple):
@@ -208,9 +211,11 @@ class BaseCache(ProcessLocal, Mapping[Any, V]):
 
     def close(self) -> None:
         """Stop following changes. The clerk stays open."""
-        self._is_closed = True
-        if self._mirror is not None:
-            self._mirror.stop()
+        with _mirror_lock.get():
+            self._is_closed = True
+            mirror = self._mirror
+        if mirror is not None:
+            mirror.stop()
 
     def items(self) -> ItemsView[bytes, V]:
         """Return the cached keys and values, as of one revision per region."""
@@ -242,6 +247,20 @@ class BaseCache(ProcessLocal, Mapping[Any, V]):
     def _decode_all(self) -> dict[bytes, V]:
         values = self._current().contents.snapshot.values
         return {key: decode_value(self._codec, key, value) for key, value in values.items()}
+
+    def _adopt(self, started: BaseMirror) -> BaseMirror:
+        """Use a new mirror, unless another thread was faster. Return the one that is in use.
+
+        Each thread loads its own, so that none waits for another's timeout during an outage.
+        """
+        with _mirror_lock.get():
+            if self._mirror is None or self._mirror.is_outdated:
+                self._mirror = started
+            mirror = self._mirror
+            was_closed_meanwhile = self._is_closed
+        if mirror is not started or was_closed_meanwhile:
+            started.stop()
+        return mirror
 
     def _current(self) -> BaseMirror:
         """Return the mirror, or raise the reason why it cannot be read."""

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from kvorum.cluster.files.data_directory import ATTACH_LOCK
+from tests.support.ports import reserve_base_port
 
 pytestmark = pytest.mark.slow
 
@@ -91,6 +92,30 @@ def test_clerks_created_at_import_use_the_fixtures_cluster(tmp_path, monkeypatch
     check_passes(tmp_path, MODULE_LEVEL_TESTS)
 
     assert (clerk.count(), clerk.space("real").count()) == (0, 1)
+
+
+MODULE_LEVEL_CACHE_TESTS = """
+import pytest
+from kvorum import Clerk
+
+db = Clerk(codec="json")
+flags = db.cache("flags/")
+
+@pytest.mark.parametrize("repetition", range(3))
+def test_each_test_has_its_own_flags(kvorum_cluster, repetition):
+    assert not flags
+    db.put("flags/number", repetition)
+    flags.refresh()
+    assert flags["flags/number"] == repetition
+    if repetition == 1:
+        kvorum_cluster.kill("node1")
+"""
+
+
+def test_a_cache_created_at_import_needs_no_real_cluster(tmp_path, monkeypatch):
+    monkeypatch.setenv("KVORUM_ENDPOINTS", f"127.0.0.1:{reserve_base_port()}")
+
+    check_passes(tmp_path, MODULE_LEVEL_CACHE_TESTS)
 
 
 FORK_SERVER_TESTS = """

@@ -2,13 +2,19 @@
 
 import os
 import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
-from kvorum import ClerkClosed, Cluster, UsageError, op
+from kvorum import ClerkClosed, Cluster, NoSuchSpace, UsageError, op
+from kvorum.client.recipes._sync.cache import _Mirror
 from tests.client.conftest import run_in_fork
 from tests.cluster.harness.clients import fails
-from tests.support.waiting import until
+from tests.support.waiting import DEADLINE_S, until
 
 
 def test_cache_follows_changes_under_its_prefix(clerk):
@@ -51,8 +57,6 @@ def test_cache_keeps_following_after_compaction(clerk):
 
 def test_cache_that_is_not_following_raises_instead_of_serving_old_data(cluster, clerk):
     cache = clerk.cache()
-    with pytest.raises(UsageError, match="not open"):
-        cache.get("key")
     with cache:
         assert len(cache) == len(list(cache))
     with pytest.raises(ClerkClosed):
@@ -61,6 +65,111 @@ def test_cache_that_is_not_following_raises_instead_of_serving_old_data(cluster,
     with cluster.clerk() as other:
         cache = other.cache().open()
     until(lambda: fails(cache.__len__))
+
+
+READS = {
+    "getitem": lambda cache: cache["first/key"] == b"value",
+    "get": lambda cache: cache.get("first/key") == b"value",
+    "contains": lambda cache: "first/key" in cache,
+    "len": lambda cache: len(cache) == 1,
+    "keys": lambda cache: list(cache.keys()) == [b"first/key"],
+    "values": lambda cache: list(cache.values()) == [b"value"],
+    "items": lambda cache: list(cache.items()) == [(b"first/key", b"value")],
+    "revision": lambda cache: cache.revision > 0,
+    "refresh": lambda cache: cache.refresh() is None and "keys=1" in repr(cache),
+}
+
+
+@pytest.fixture
+def started(monkeypatch):
+    """The mirrors that have loaded their keys. `after_load` runs before each is returned."""
+    start = _Mirror.start
+    started = SimpleNamespace(mirrors=[], after_load=lambda: None)
+
+    def record(mirror):
+        started.mirrors.append(start(mirror))
+        started.after_load()
+        return mirror
+
+    monkeypatch.setattr(_Mirror, "start", record)
+    return started
+
+
+@pytest.mark.parametrize("read", READS.values(), ids=READS)
+def test_a_blocking_cache_opens_itself_on_its_first_use(clerk, read):
+    with closing(clerk.cache("first/")) as cache:
+        clerk.put("first/key", "value")
+        assert "keys=0" in repr(cache)
+
+        assert read(cache)
+
+        clerk.delete("first/key")
+        until(lambda: not cache)
+
+
+def test_a_cache_that_has_opened_itself_can_still_be_opened_once(clerk, started):
+    cache = clerk.cache("once/")
+    assert not cache
+    with cache, pytest.raises(UsageError, match="only once"):
+        cache.open()
+    assert len(started.mirrors) == 1
+
+
+def test_a_cache_that_is_closed_before_or_during_its_first_use_stays_closed(clerk, started):
+    before, during = clerk.cache(), clerk.cache()
+    before.close()
+    started.after_load = during.close
+
+    for cache in before, during:
+        with pytest.raises(ClerkClosed):
+            cache.get("key")
+
+    assert [mirror.stop_reason for mirror in started.mirrors] == ["the cache is closed"]
+
+
+def test_a_first_use_that_fails_can_be_repeated(clerk):
+    with closing(clerk.space("later").cache()) as cache:
+        with pytest.raises(NoSuchSpace):
+            cache.get("key")
+        clerk.create_space("later")
+        clerk.space("later").put("key", "value")
+
+        assert cache["key"] == b"value"
+
+
+def test_threads_that_race_on_the_first_use_leave_one_watch(clerk, started):
+    clerk.put("race/key", "value")
+    started.after_load = threading.Barrier(8, timeout=DEADLINE_S).wait
+
+    with closing(clerk.cache("race/")) as cache, ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(cache.get, ["race/key"] * 8)) == [b"value"] * 8
+        assert sum(not mirror.stop_reason for mirror in started.mirrors) == 1
+        clerk.delete("race/key")
+        until(lambda: not cache)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_child_that_is_forked_during_the_first_use_opens_the_cache_itself(clerk, started):
+    clerk.put("forked/key", "value")
+    may_finish = threading.Event()
+    started.after_load = partial(may_finish.wait, DEADLINE_S)
+
+    def read():
+        started.after_load = lambda: None
+        assert cache["forked/key"] == b"value"
+
+    with closing(clerk.cache("forked/")) as cache, ThreadPoolExecutor(1) as pool:
+        first_use = pool.submit(len, cache)
+        until(lambda: started.mirrors)
+        code = run_in_fork(read)
+        may_finish.set()
+        assert (code, first_use.result()) == (0, 1)
+
+
+async def test_an_async_cache_must_be_opened(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk:
+        with pytest.raises(UsageError, match="not open"):
+            clerk.cache().get("key")
 
 
 async def test_async_cache_is_read_without_await(cluster):

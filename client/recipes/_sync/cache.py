@@ -92,8 +92,11 @@ class _Mirror(BaseMirror):
 class Cache(BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
-    Keys include the prefix. Reading before `open` raises `UsageError`. Reading after the watch has
-    stopped raises `ClerkClosed`, instead of returning stale data.
+    Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of
+    returning stale data.
+
+    With a blocking clerk, the first use opens the cache. If that fails, as with `Unavailable`, the
+    next use tries again. With asyncio, a read cannot wait, so it raises `UsageError` before `open`.
     """
 
     _mirror: _Mirror | None
@@ -102,6 +105,7 @@ class Cache(BaseCache[V]):
         check_clerk(clerk, "Cache")
         super().__init__(clerk.codec, prefix)
         self._clerk = clerk.with_codec("bytes")
+        self._was_open_called = False
 
     def open(self) -> Self:
         """Load the keys, start following changes, and return the cache.
@@ -109,13 +113,13 @@ class Cache(BaseCache[V]):
         A `with` block does this for you.
 
         Raises:
-            UsageError: The cache has been opened before.
+            UsageError: `open` has succeeded before, or the cache is closed.
         """
-        if self._mirror or self._is_closed:
+        if self._was_open_called or self._is_closed:
             raise UsageError("a cache can be opened only once")
-        self._mirror = _Mirror(self._clerk, self._prefix).start()
-        if self._is_closed:  # while it was loading
-            self._mirror.stop()
+        if self._mirror is None:
+            self._load()
+        self._was_open_called = True
         return self
 
     def refresh(self) -> None:
@@ -128,18 +132,21 @@ class Cache(BaseCache[V]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _current(self) -> _Mirror:
+    def _current(self) -> BaseMirror:
         mirror = self._mirror
         if self._is_closed:
             raise ClerkClosed("the cache is closed")
         if mirror is None:
-            raise UsageError("the cache is not open; use it in a `with` block or call open()")
+            return _require_running(self._load())
         if mirror.is_outdated:
-            mirror = mirror.successor()
-            if self._mirror and not self._mirror.is_outdated:  # another thread won
-                mirror.stop()
-                return self._mirror
-            self._mirror = mirror
-        if mirror.stop_reason:
-            raise ClerkClosed(mirror.stop_reason)
-        return mirror
+            return _require_running(self._adopt(mirror.successor()))
+        return _require_running(mirror)
+
+    def _load(self) -> BaseMirror:
+        return self._adopt(_Mirror(self._clerk, self._prefix).start())
+
+
+def _require_running(mirror: BaseMirror) -> BaseMirror:
+    if mirror.stop_reason:
+        raise ClerkClosed(mirror.stop_reason)
+    return mirror
