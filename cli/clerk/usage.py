@@ -10,13 +10,12 @@ import click
 
 from ...client import Clerk, Item, op
 from ...kv.clerk.op.values import key_range
+from ...messages.segments import first_segment
 from ..commands import Command
 from ..output import format_bytes
 from .output import Result, json_field, write_row
 from .ranges import KeyRange
 from .session import BYTES, CliSession, pass_session
-
-SEPARATOR = b"/"
 
 
 @dataclass(slots=True)
@@ -41,7 +40,7 @@ class Usage:
     default=1,
     show_default=True,
     metavar="N",
-    help="Group the keys up to the Nth slash after PREFIX.",
+    help="Group the keys up to the Nth / or : after PREFIX.",
 )
 @click.option(
     "--limit",
@@ -97,10 +96,12 @@ def _measure(items: Iterable[Item], prefix: bytes, depth: int, total: Usage) -> 
     """
 
     def group_of(item: Item) -> bytes:
-        parts = item.key.removeprefix(prefix).split(SEPARATOR)
-        if len(parts) <= depth:
-            return item.key
-        return prefix + SEPARATOR.join(parts[:depth]) + SEPARATOR
+        group = prefix
+        for _ in range(depth):
+            group = first_segment(item.key, len(group))
+            if group == item.key:
+                break
+        return group
 
     for group, members in groupby(items, group_of):
         usage = Usage(group)

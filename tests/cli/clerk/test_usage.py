@@ -20,6 +20,15 @@ def test_keys_are_grouped_up_to_a_slash_and_listed_by_size(run, clerk):
     assert run("du", "--depth", "0")[0] == run("du", "--limit", "-1")[0] == ExitCode.INVALID
 
 
+def test_a_colon_ends_a_prefix_like_a_slash(run, clerk):
+    for key in "id:a", "id:a/b:1", "id:a/b:2", "id:a:1", "id:a:2/b":
+        clerk.put(key, "")
+
+    assert run("du", "id")[1] == b"34\t5\tid:\n34\t5\ttotal\n"
+    assert run("du", "id:")[1] == b"16\t2\tid:a/\n14\t2\tid:a:\n4\t1\tid:a\n34\t5\ttotal\n"
+    assert run("du", "id", "--depth", "3")[1].startswith(b"16\t2\tid:a/b:\n8\t1\tid:a:2/\n")
+
+
 def test_a_binary_prefix_is_encoded_in_json_and_escaped_on_a_terminal(run, clerk, monkeypatch):
     clerk.put(b"raw\xff/k", bytes(2_042))
 
