@@ -7,6 +7,8 @@ import os
 import stat
 import sys
 import time
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
@@ -17,7 +19,9 @@ from typing import IO, Any, NamedTuple
 import click
 
 from ...backup.lifetime import Lifetime, Skip
-from ...client import Clerk, Consistency, Item, NotApplied, Request, Unavailable, op
+from ...client import BatchFailed, Clerk, Consistency, Item, NotApplied, Request, Unavailable, op
+from ...client._sync.link import perform
+from ...client.admin.region_admin import read_catalog
 from ...client.bulk import BulkClerk
 from ...kv.clerk.op.values import encode_key, to_milliseconds
 from ...messages.client import KEY_BYTES_LIMIT, VALUE_BYTES_LIMIT
@@ -132,8 +136,8 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
             size = _file_size(lines)
             with KeyCounter() as bar:
                 for chunk in read_chunks(lines):
-                    if missing or not _try_put_many(clerk, chunk):
-                        _put_each(clerk, chunk, skipped, missing=missing)
+                    unwritten = chunk.keys if missing else _try_put_many(clerk, chunk.keys)
+                    _put_each(clerk, unwritten, skipped, missing=missing)
                     keys += len(chunk.keys)
                     bar.advance(len(chunk.keys))
                     if size and chunk.end_offset:
@@ -145,28 +149,44 @@ def import_keys(session: CliSession, file: Path, *, missing: bool) -> None:
     _summarize(session, "imported", keys - sum(skipped.values()), started, skipped)
 
 
-def _try_put_many(clerk: Clerk, chunk: Chunk) -> bool:
-    """Write a chunk in one command, or return False if its keys need one each."""
-    items = {key: value for key, value, _ in chunk.keys}
-    has_expiry = any(each.lifetime.had_lease or each.lifetime.ttl_s for each in chunk.keys)
-    if has_expiry or not items or len(items) < len(chunk.keys):
-        return False
-    if is_sharded(clerk, clerk.target.space):  # separate puts are faster than a two-phase commit
-        return False
+def _try_put_many(clerk: Clerk, keys: list[SavedKey]) -> list[SavedKey]:
+    """Write the keys with one command per region, and return those that need one each."""
+    has_expiry = any(each.lifetime.had_lease or each.lifetime.ttl_s for each in keys)
+    has_duplicates = len({each.key for each in keys}) < len(keys)
+    if has_expiry or has_duplicates or not keys:
+        return keys
+    shares = _divide_by_region(clerk, keys)
+    refused = []
     try:
-        clerk.put_many(items)
-    except Unavailable:
-        raise
-    except NotApplied:  # the error of a separate put names the key that is refused
-        return False
-    return True
+        clerk.batch(op.put_many({key: value for key, value, _ in share}) for share in shares)
+    except BatchFailed as failure:
+        for share, result in zip(shares, failure.results, strict=True):
+            if isinstance(result, NotApplied) and not isinstance(result, Unavailable):
+                refused += share  # the error of a separate put names the key
+            elif isinstance(result, Exception):
+                raise result from None
+    return refused
 
 
-def _put_each(clerk: Clerk, chunk: Chunk, skipped: dict[str, int], *, missing: bool) -> None:
+def _divide_by_region(clerk: Clerk, keys: list[SavedKey]) -> list[list[SavedKey]]:
+    """Group the keys by region. An outdated boundary only costs a two-phase commit."""
+    if not clerk.target.space:
+        return [keys]
+    _, regions = perform(clerk, read_catalog(clerk.target.space))
+    starts = sorted(region.start for region in regions)
+    shares = defaultdict[int, list[SavedKey]](list)
+    for each in keys:
+        shares[bisect_right(starts, each.key)].append(each)
+    return list(shares.values())
+
+
+def _put_each(
+    clerk: Clerk, keys: list[SavedKey], skipped: dict[str, int], *, missing: bool
+) -> None:
     write: Callable[..., Request[Any]] = op.create if missing else op.put
     calls = []
     with clerk.pipeline() as pipeline:
-        for key, value, lifetime in chunk.keys:
+        for key, value, lifetime in keys:
             ttl = lifetime.remaining(time.time())
             if isinstance(ttl, Skip):
                 skipped[ttl.value] += 1

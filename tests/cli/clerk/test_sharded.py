@@ -3,10 +3,12 @@
 import json
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
-from kvorum import Clerk
+from kvorum import BatchFailed, Clerk, OutcomeUnknown, Unavailable, op
+from kvorum.cli.clerk import transfer
 from kvorum.cli.output import ExitCode
 from tests.support.waiting import until
 
@@ -108,3 +110,60 @@ def test_du_reads_every_region_of_its_prefix(run, orders):
         orders.put(key, "")
 
     assert run("du", "du", *ORDERS)[1] == b"10\t2\tdu9/\n5\t1\tdu1/\n15\t3\ttotal\n"
+
+
+def as_export(values: dict[str, str]) -> bytes:
+    lines = (json.dumps({"key": key, "value": value}) for key, value in values.items())
+    return "\n".join(lines).encode()
+
+
+def test_import_writes_the_share_of_each_region_with_one_command(run, orders, stdin, monkeypatch):
+    put_many = Mock(wraps=op.put_many)
+    monkeypatch.setattr(op, "put_many", put_many)
+    values = dict.fromkeys(["x1/", "la/", "m/", "lb/", "x2/"], "imported")
+    stdin(as_export(values))
+
+    assert run("import", *ORDERS)[0] == ExitCode.OK
+
+    shares = sorted(sorted(call.args[0]) for call in put_many.call_args_list)
+    assert shares == [[b"la/", b"lb/"], [b"m/", b"x1/", b"x2/"]]
+    assert orders.get_many(values) == [b"imported"] * 5
+
+
+def test_import_succeeds_with_outdated_boundaries(run, orders, stdin, monkeypatch):
+    divide = transfer._divide_by_region
+
+    def divide_and_split(clerk, keys):
+        shares = divide(clerk, keys)
+        orders.admin.split_region("orders", "z5/")
+        return shares
+
+    monkeypatch.setattr(transfer, "_divide_by_region", divide_and_split)
+    stdin(as_export({"z1/": "1", "z9/": "9"}))
+
+    assert run("import", *ORDERS)[0] == ExitCode.OK
+    assert orders.get_many(["z1/", "z9/"]) == [b"1", b"9"]
+
+
+def test_import_names_a_refused_key_and_writes_the_others_once(run, clerk, stdin):
+    clerk.create_space("small", sharded=True, value_bytes_max=3)
+    clerk.admin.split_region("small", "m")
+    stdin(as_export({"a": "1", "x": "2", "y": "too long"}))
+
+    code, _, error = run("import", "--space", "small")
+
+    assert (code, b"(key b'y')" in error) == (ExitCode.FAILED, True)
+    written = [(item.key, item.version) for item in clerk.space("small").scan()]
+    assert written == [(b"a", 1), (b"x", 1)]
+
+
+@pytest.mark.parametrize("error", [Unavailable("no leader"), OutcomeUnknown("no reply")])
+def test_import_stops_if_the_share_of_one_region_times_out(run, orders, stdin, monkeypatch, error):
+    monkeypatch.setattr(Clerk, "batch", Mock(side_effect=BatchFailed([1, error], [error])))
+    stdin(as_export({"fails/": "1", "waits/": "2"}))
+
+    code, _, message = run("import", *ORDERS)
+
+    assert code != ExitCode.OK
+    assert error.message.encode() in message
+    assert orders.count("waits/") == 0  # it was not repeated with a separate put
