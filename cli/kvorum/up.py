@@ -88,11 +88,14 @@ def up(
     cluster = _prepare(selector, has_lock=embedded)
     printer = EventPrinter(cluster.config.logging.format)
     if result_fd:
+        _ensure_directory_and_key(cluster)
         notify = detach.result_writer(result_fd)
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
         raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=embedded))
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
+    # This comes last, because a new key would lock commands out of the cluster that has the ports.
+    _ensure_directory_and_key(cluster)
     if background:
         from .detached import start_in_background  # noqa: PLC0415
 
@@ -114,7 +117,7 @@ def up(
 
 
 def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
-    """Load the cluster to start, and create its data directory and cluster.key if necessary.
+    """Load the cluster to start.
 
     Raises `ConfigError` if the cluster is already running, has no node on this machine, or needs
     more than this machine's limits allow.
@@ -129,9 +132,8 @@ def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
             )
         # This supervisor was started by `kvorum.open`, and its application has since exited.
         cluster.stop_supervisor()
-    make_directory(cluster.data)
-    cluster.ensure_key()
     if not cluster.local_nodes:
+        _ensure_directory_and_key(cluster)  # without a local node, this never creates a key
         with LocalMonitor(cluster) as monitor:
             monitor.read()  # a node may have been added since a supervisor last ran here
             monitor.save()
@@ -144,3 +146,8 @@ def _prepare(selector: Selector, *, has_lock: bool) -> ClusterHandle:
         )
     check_threads(len(cluster.local_nodes))
     return cluster
+
+
+def _ensure_directory_and_key(cluster: ClusterHandle) -> None:
+    make_directory(cluster.data)
+    cluster.ensure_key()

@@ -11,6 +11,7 @@ import pytest
 from kvorum.actors.node.limits import DESCRIPTORS_MIN, check_threads
 from kvorum.cli.kvorum.main import main
 from kvorum.config import ConfigError
+from kvorum.net.keys import make_key, read_key
 from tests import ROOT
 from tests.support.ports import reserve_base_port
 
@@ -94,6 +95,21 @@ def test_taken_ports_are_refused_with_the_option_that_moves_the_cluster(up):
     code, _, errors = up(1, 102)
 
     assert code == 2 and "--base-port" in errors
+
+
+def test_a_start_that_is_refused_for_its_ports_leaves_no_key(up, tmp_path):
+    assert up(1, 2)[0] == 2
+    assert not (tmp_path / "data").exists()
+
+
+def test_a_start_that_is_refused_for_its_ports_keeps_an_existing_key(up, tmp_path):
+    data = tmp_path / "data"
+    data.mkdir()
+    make_key(data)
+    key = read_key(data)
+
+    assert up(1, 2)[0] == 2
+    assert read_key(data) == key
 
 
 def test_the_page_of_another_node_is_printed_if_the_first_port_is_taken(up):
