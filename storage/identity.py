@@ -170,8 +170,9 @@ def describe_other_format(path: Path, found: int, expected: int) -> str:
     """Explain what to do with data that this version cannot read."""
     return (
         f"{path} uses storage format {found}; this version requires {expected}: back it up with the"
-        " previous version, move it aside, and run `kvorum bootstrap --from BACKUP` with its"
-        " cluster.key (add --embedded for `kvorum.open`). If you can lose it, run `kvorum wipe`"
+        " previous version, move it aside, start the empty nodes with its cluster.key, and run"
+        " `kvorum bootstrap --from BACKUP` (for `kvorum.open`, start nothing and add --embedded)."
+        " If you can lose it, run `kvorum wipe`"
     )
 
 

@@ -39,6 +39,7 @@ def test_a_cluster_does_not_start_but_can_be_wiped(command, tmp_path):
     error = run(data, "kvorum", *command.split(), f"--base-port={reserve_base_port(3)}", code=2)
 
     assert ADVICE in error
+    assert error.index("start the empty nodes") < error.index("kvorum bootstrap --from")
     assert contents(data) == before
     run(data, "kvorum", "wipe", "--yes")
     assert not data.exists()
