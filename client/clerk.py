@@ -1073,8 +1073,9 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         Args:
             name: 1 to 64 bytes.
-            history: How many recent revisions stay readable in this space. The default is every
-                revision that has not been compacted. With 0, the space cannot be watched.
+            history: At most this many recent revisions stay readable in this space. The cluster's
+                `storage.history_ms` and `storage.history_bytes` apply too, and by default are the
+                only limits. With 0, the space cannot be watched.
             value_bytes_max: The size limit for the values in this space, in bytes.
             sharded: Divide the space into regions, which split and spread over the nodes as it
                 grows. Revisions and the order of events are then limited to one shard key.
