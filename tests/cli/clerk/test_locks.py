@@ -1,6 +1,7 @@
 """`clerk lock` and `clerk elect`."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -11,7 +12,8 @@ import pytest
 from kvorum import Election
 from kvorum.cli.clerk.locks import GRACE_S
 from kvorum.cli.output import ExitCode
-from tests.support.needs import needs_proc
+from tests import ROOT
+from tests.support.needs import needs_proc, needs_program
 from tests.support.waiting import stays, until
 
 
@@ -135,6 +137,36 @@ def test_a_command_keeps_its_programs_while_it_stops(cluster, clerk, ending, cod
         with pytest.raises(ProcessLookupError):
             os.kill(program, 0)
         assert holder.stdout.read() == output
+
+
+JOB = """#!/bin/sh
+trap 'echo stopping; read -r _ <&3; echo stopped; exit' TERM
+echo working
+while :; do sleep 0.1; done
+"""
+
+
+@needs_proc
+@pytest.mark.slow
+@pytest.mark.parametrize("shell", ["sh", pytest.param("bash", marks=needs_program("bash"))])
+@pytest.mark.parametrize("cause", ["sigterm", "ctrl-c"])
+def test_the_guides_exit_trap_runs_after_the_program_has_ended(cluster, tmp_path, shell, cause):
+    guide = (ROOT / "docs/guides/applications/shell.md").read_text()
+    (example,) = re.findall(r"```sh\n(trap \S+ EXIT\n.*?)```", guide, re.DOTALL)
+    for name, text in ("job", JOB), ("clean-up", "#!/bin/sh\necho cleaning"), ("script", example):
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o700)
+
+    with start_holder(cluster, "trap", f"cd {tmp_path}; exec {shell} script 3<&0") as holder:
+        assert holder.stdin and holder.stdout
+        assert holder.stdout.readline() == b"working\n"
+        if cause == "sigterm":
+            holder.terminate()
+        else:
+            os.killpg(holder.pid, signal.SIGINT)
+        assert holder.stdout.readline() == b"stopping\n"
+        holder.stdin.close()
+        assert holder.stdout.read() == b"stopped\ncleaning\n"
 
 
 @pytest.mark.slow
