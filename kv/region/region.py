@@ -32,7 +32,6 @@ from .applier import Applier, EntryCost
 from .batch_delay import BatchDelay
 from .compaction import AutoCompaction
 from .flushes import Flushes
-from .fullness import Fullness
 from .hash_check import HashCheck
 from .pauses import is_long
 from .proposals import Pending, Proposals
@@ -41,6 +40,7 @@ from .renewals import Renewals
 from .replica import RegionSetup, Replica
 from .scheduler import Job, Lane, ReadScheduler
 from .shared import NodeServices
+from .storage_status import StorageStatus
 from .sweeper import Sweeper
 from .watches import Watches
 from .writes import BUSY_INTERVAL_MS, Writes
@@ -73,10 +73,8 @@ class Region:
             limits.reserve_bytes,
             replica.machine.saved_compaction,
         )
-        self.fullness = Fullness(replica, node.disk, limits.quota_bytes)
-        self.writes = Writes(
-            replica, self.proposals, renewals, self.compaction, self.fullness, node
-        )
+        self.storage = StorageStatus(replica, node.disk, limits.quota_bytes)
+        self.writes = Writes(replica, self.proposals, renewals, self.compaction, self.storage, node)
         self.applier = Applier(replica, limits.slice_steps, self._on_applied, node.on_apply_failed)
         self._scheduler = scheduler = ReadScheduler(
             replica, limits, budgets.jobs, node.disk_queue, wake, self._on_job_failed
@@ -127,7 +125,7 @@ class Region:
             case SupportedLevel() | LimitWrites():
                 self.writes.on_peer(message)
             case FullDisk():
-                self.fullness.on_followers_full()
+                self.storage.on_followers_full()
             case SnapshotProgress():
                 self.snapshot_percent = message.percent
             case StateHashRequest():
@@ -275,9 +273,9 @@ class Region:
         replica, machine, writes = self.replica, self.replica.machine, self.writes
         if scanned_revision := machine.retention.take_unfinished_scan():
             self.compaction.on_scan(now_ms, scanned_revision)
-        self.fullness.update()
+        self.storage.update()
         self.compaction.on_compacted(machine.compacted)
-        self.compaction.update(now_ms, replica.now_ms, is_full=self.fullness.is_reclaiming)
+        self.compaction.update(now_ms, replica.now_ms, is_full=self.storage.is_reclaiming)
         writes.do_periodic_work(now_ms)
         if replica.parked:
             replica.release_parked()

@@ -17,13 +17,13 @@ from ..timers import NEVER_MS
 from .applier import OPERATION_STEPS, EntryCost
 from .compaction import AutoCompaction
 from .feature_level import FeatureLevelNegotiation
-from .fullness import Fullness, cost_on_full_disk
 from .pauses import Pauses
 from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
 from .replica import Replica
 from .scheduler import Job
 from .shared import NodeServices
+from .storage_status import StorageStatus, cost_on_full_disk
 from .throttle import REPEAT_MS, Throttle
 
 TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
@@ -59,14 +59,14 @@ class Writes:
         proposals: Proposals,
         renewals: Renewals,
         compaction: AutoCompaction,
-        fullness: Fullness,
+        storage: StorageStatus,
         node: NodeServices,
     ) -> None:
         self._replica = replica
         self._proposals = proposals
         self._renewals = renewals
         self._compaction = compaction
-        self._fullness = fullness
+        self._storage = storage
         self._disk = node.disk
         self._limits = node.limits
         self._work = node.work
@@ -95,9 +95,9 @@ class Writes:
         if not self._replica.is_leader:
             self._replica.redirect(pending.client, pending.session, pending.number)
             return False
-        if self._fullness.is_disk_full:
+        if self._storage.is_disk_full:
             pending.cost = cost_on_full_disk(pending)
-            if not self._fullness.accepts(pending.request):
+            if not self._storage.accepts(pending.request):
                 self.refuse([pending], ErrorCode.DISK_FULL)
                 return False
         return True
@@ -126,7 +126,7 @@ class Writes:
 
     def _propose(self, batch: Batch) -> None:
         replica = self._replica
-        fullness = self._fullness
+        storage = self._storage
         limits = self._limits
         requests = tuple([pending.request for pending in batch])
         number = self._proposals.on_proposed(batch)
@@ -139,20 +139,20 @@ class Writes:
             self._compaction.revision,
             requests,
             limits.value_bytes_max,
-            bool(limits.quota_bytes) and fullness.exceeds_quota(batch),
+            bool(limits.quota_bytes) and storage.exceeds_quota(batch),
             lease_grace_ms=self._lease_grace.ms,
             quotas=limits.quotas,
             renewed=renewed,
             operations=self._internal,
             peer_flags=replica.system.peer_flags() if changes_members else (),
             first_id=int(replica.timers.wall_clock() * 1e6) if is_new else 0,
-            full=fullness.code,
+            full=storage.code,
             wall_ms=int(replica.timers.wall_clock() * 1000),
         )
         if self._internal:
             self._internal = ()
             self._internal_proposal = number
-        fits_reserve = fullness.is_disk_full and all(map(fullness.accepts, requests))
+        fits_reserve = storage.is_disk_full and all(map(storage.accepts, requests))
         removes_member = changes_members and any(map(_removes_member, requests))
         data = encode_payload(payload)
         replica.outbox.to_raft.append(
@@ -213,7 +213,7 @@ class Writes:
             self._internal_proposal = 0
         for pending in self._proposals.on_refused(message.number):
             # The disk may have filled up while the batch was on its way.
-            fits = message.code == ErrorCode.DISK_FULL and self._fullness.accepts(pending.request)
+            fits = message.code == ErrorCode.DISK_FULL and self._storage.accepts(pending.request)
             self.refuse([pending], ErrorCode.OVERLOADED if fits else message.code)
 
     def on_deposed(self) -> None:
@@ -237,7 +237,7 @@ class Writes:
     def do_periodic_work(self, now_ms: int) -> None:
         """Disarm the NOSPACE alarm, answer overdue renewals, and report the feature level."""
         replica = self._replica
-        if self._fullness.is_reclaiming and self._fullness.has_recovered:
+        if self._storage.is_reclaiming and self._storage.has_recovered:
             kind, member = QUOTA_ALARM
             self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
         self._renewals.send_responses()
@@ -329,7 +329,7 @@ class Writes:
         revision = self._compaction.revision
         if not self._replica.machine.retention.has_history_before(revision):
             return NEVER_MS
-        if self._fullness.is_reclaiming or revision == self._compaction.large_deletion:
+        if self._storage.is_reclaiming or revision == self._compaction.large_deletion:
             return 0
         if not self._proposals.last_applied:  # it has just started, and may not run for long
             return 0

@@ -112,7 +112,7 @@ class FlushPolicy:
         self._disk.on_state_status(full)
         largest = self._largest_if_over_limits()
         for region in regions:
-            region.fullness.update()
+            region.storage.update()
             if reason := largest.get(region.id) or self._reason_for(region, now_s):
                 self._flushed_at_s[region.id] = now_s
                 self.request(region.id, reason)
@@ -127,7 +127,7 @@ class FlushPolicy:
             self._had_alarm = has_alarm
         if region_id in self._postponed:
             self.request(region_id, self._postponed.pop(region_id))
-        elif region.fullness.is_reclaiming and self._strains_reserve(region):
+        elif region.storage.is_reclaiming and self._strains_reserve(region):
             self.request(region_id, FlushReason.FULL)
 
     def _largest_if_over_limits(self) -> dict[int, FlushReason]:
@@ -145,7 +145,7 @@ class FlushPolicy:
         age_s = now_s - self._flushed_at_s.get(region.id, self._started_s)
         if age_s >= self._limits.age_s_max:
             return FlushReason.AGE
-        if region.fullness.is_reclaiming and age_s >= FULL_DISK_INTERVAL_S:
+        if region.storage.is_reclaiming and age_s >= FULL_DISK_INTERVAL_S:
             return FlushReason.FULL
         if region.id in self._failed:  # the other reasons would repeat it on every tick
             return None
@@ -170,7 +170,7 @@ class FlushPolicy:
     def blocks_writes(self, region_id: int) -> bool:
         """Return whether writes have to wait for a flush, for memory, disk space or the quota."""
         region = self._regions[region_id]
-        if region.fullness.is_reclaiming and self._strains_reserve(region):
+        if region.storage.is_reclaiming and self._strains_reserve(region):
             self.request(region_id, FlushReason.FULL)
             return region.flushes.is_running
         if self._quota_index and region_id == SYSTEM_REGION:

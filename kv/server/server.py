@@ -395,7 +395,7 @@ class Server:
     def _on_disk_space(self, message: DiskSpace) -> None:
         self.disk.on_log_status(message)
         for region in self.regions.values():
-            region.fullness.update()
+            region.storage.update()
         self.system.request_turn()
 
     def on_state_writer(self, message: FromStateWriter) -> None:

@@ -131,7 +131,7 @@ class SimulatedNode(Process):
     @property
     def has_space(self) -> bool:
         """Whether the disk has space, and no follower's report of a full disk still counts."""
-        is_full = any(region.fullness.is_disk_full for region in self.server.regions.values())
+        is_full = any(region.storage.is_disk_full for region in self.server.regions.values())
         return self.server.disk.has_space and not is_full
 
     @property

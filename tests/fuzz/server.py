@@ -124,7 +124,7 @@ class Fuzzer:
         region = server.regions[self._region]
         record = server.placement.catalog.regions.get(self._region)
         self.seen["cold"] += server.disk_queue.cache_if_cold is not None
-        self.seen["full"] += region.fullness.is_disk_full
+        self.seen["full"] += region.storage.is_disk_full
         self.seen["throttled"] += region.writes._throttle.is_active
         self.seen["splitting"] += record is not None and record.state is RegionState.SPLITTING
         self.seen["sealed"] += region.machine.is_sealed

@@ -30,7 +30,7 @@ RECOVERED_SHARE = 15 / 16
 """The NOSPACE alarm ends once the writes that raised it would fit in this much of the quota."""
 
 
-class Fullness:
+class StorageStatus:
     """Follows the disks and the quota of one region.
 
     Attributes:
