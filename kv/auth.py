@@ -1,7 +1,17 @@
 """Users, roles and permission checks.
 
-Users and roles are ordinary keys in the space `kvorum.users` (messages/access.py). A write is
-authorized while it is applied, so every replica allows or denies it at the same revision.
+Users and roles are ordinary keys in the space `kvorum.users` (messages/access.py). `Logins` knows
+the user of each connection, and `Authorizer.guard` returns that user's permissions as a `Guard`.
+Permissions are checked here:
+
+- **A read, a watch or a lease renewal** is checked each time that it runs. The command's view of
+  the state has the guard, and checks every key or range (kv/state/view.py).
+- **A write to an unsharded space** is checked in the same way while it is applied
+  (kv/state/write_txn.py), so every replica allows or denies it at the same revision. `Admission`
+  makes an early check too, but only to keep forbidden writes out of the log.
+- **A write to a sharded space** is checked only by `Admission`, on the leader. The users are in
+  another Raft group, which each node applies at its own pace, so replicas could disagree.
+- **A request about the node**, such as listing its clients, is checked by `Logins.require_admin`.
 """
 
 from bisect import bisect_right

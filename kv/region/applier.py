@@ -52,6 +52,7 @@ class Applier:
 
     Attributes:
         has_work: Whether any committed entry is not fully applied.
+        needs_turn: Whether it has work, or the state has changed since its last turn.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class Applier:
         because Raft learns it when the snapshot is installed.
         """
         self.has_work = False
+        self.needs_turn = True
         self._entries: deque[tuple[int, Entry]] = deque()
         self._slices: Sliced[list[Response]] | None = None  # of the first entry, once it has begun
         self._sizes_before = (0, 0)  # `Keyspaces.sizes()` before that entry
@@ -88,6 +90,7 @@ class Applier:
 
     def add(self, first_index: int, entries: Iterable[Entry]) -> None:
         """Queue committed entries, and apply as many as this event loop iteration has time for."""
+        self.needs_turn = True
         self._entries += enumerate(entries, first_index)
         self._run()
 
@@ -95,6 +98,7 @@ class Applier:
         """Apply more of the queued entries, and renew the budget for the next turn."""
         if self._entries:
             self._run()
+        self.needs_turn = self.has_work
         self._steps_left = self._slice_steps
         if (self._unreported_bytes or 0) >= APPLIED_REPORT_BYTES:
             self.report()

@@ -62,12 +62,10 @@ class Proposals:
 
     Attributes:
         queued: The number of requests that have not been proposed yet.
-        is_delayed: Whether the next batch is waiting briefly for more requests.
     """
 
     def __init__(self, budget: Shares, account_requests_max: int, delay: BatchDelay) -> None:
         self.queued = 0
-        self.is_delayed = False
         self.last_proposed = self.last_applied = 0  # proposal numbers
         self._queue = FairQueue[Pending]()
         self._delay = delay
@@ -92,6 +90,11 @@ class Proposals:
         """Whether nothing is queued or waiting to be committed."""
         return not (self.queued or self._in_flight)
 
+    @property
+    def is_delayed(self) -> bool:
+        """Whether requests are queued although no batch is in flight, as `BatchDelay` causes."""
+        return self.queued > 0 and not self._in_flight
+
     def add(self, pending: Pending) -> bool:
         """Queue a request for the next batch. Return False if too many are pending."""
         count = self._count_by_account.get(pending.account, 0)
@@ -114,17 +117,13 @@ class Proposals:
         A batch waits for the previous batch to commit, but only briefly. It may also wait
         for clients that are expected to write again (see `BatchDelay`).
         """
-        self.is_delayed = False
         if self._in_flight:
             return self.queued > 0 and now_ms >= self._overlap_at_ms
         if self._answered:
             commit_ms = now_ms - self._proposed_at_ms
             self._delay.start(self._answered, self._count_by_client, now_ms, commit_ms)
             self._answered = set()
-        if not self.queued:
-            return False
-        self.is_delayed = self._delay.should_wait(self._bytes, now_ms)
-        return not self.is_delayed
+        return self.queued > 0 and not self._delay.should_wait(self._bytes, now_ms)
 
     def take_batches(self, now_ms: int, cost_max: int = BATCH_COST_MAX) -> list[Batch]:
         """Dequeue the requests to propose now, in one batch for each log entry."""
@@ -181,8 +180,10 @@ class Proposals:
         """Remove and return the requests in proposal `number`, which Raft did not append."""
         return self._release(self._in_flight.pop(number, []))
 
-    def until_overlap_ms(self, now_ms: int) -> int:
-        """Return how soon the queued requests stop waiting for the batches in flight."""
+    def until_batch_ms(self, now_ms: int) -> int:
+        """Return how soon to ask `is_batch_due` again, after it has kept requests waiting."""
+        if self.is_delayed:
+            return 1
         if self._cost_in_flight >= BATCH_COST_MAX:
             return NEVER_MS  # only a commit makes room
         return max(1, self._overlap_at_ms - now_ms)
@@ -204,7 +205,6 @@ class Proposals:
         self._queue = FairQueue()
         self.queued = 0
         self._delay.reset()
-        self.is_delayed = False
         self._in_flight = {}
         self._appended = {}
         self._cost_in_flight = 0

@@ -1,6 +1,14 @@
-"""One region on one node: passes each input to the part that handles it, and runs its turns."""
+"""One region on one node: passes each input to the part that handles it, and runs its turns.
+
+A write is queued by `submit`, and proposed at the end of a turn, in a batch with the other queued
+ones. Its client gets the response once Raft has committed that entry and the applier has run it.
+
+A read is queued by `reads.submit`. It runs in the first turn in which it is safe: at once if it may
+be stale, and otherwise once Raft has confirmed an index that the applier has reached.
+"""
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import Any
 
@@ -17,7 +25,6 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.peer import (
-    SYSTEM_REGION,
     Entry,
     FullDisk,
     LimitWrites,
@@ -26,7 +33,6 @@ from ...messages.peer import (
     SupportedLevel,
 )
 from ...messages.regions import REGION_DATABASE
-from ..audit.records import CLUSTER, AuditRecord
 from ..state.machine import Response, StateMachine
 from .applier import Applier, EntryCost
 from .batch_delay import BatchDelay
@@ -42,6 +48,7 @@ from .scheduler import Job, Lane, ReadScheduler
 from .shared import NodeServices
 from .storage_status import StorageStatus
 from .sweeper import Sweeper
+from .system_duties import SystemDuties
 from .watches import Watches
 from .writes import BUSY_INTERVAL_MS, Writes
 
@@ -50,6 +57,14 @@ ACTIVE_TIMER_MS, IDLE_TIMER_MS = 10, 500
 
 The latter must be well below `PAUSE_MS`, or the region's clock would stop.
 """
+
+
+class _Timer(Enum):
+    """When a region does its periodic work next."""
+
+    IDLE = auto()  # within IDLE_TIMER_MS
+    ACTIVE = auto()  # within ACTIVE_TIMER_MS
+    DUE = auto()  # in the next turn
 
 
 class Region:
@@ -64,6 +79,11 @@ class Region:
         self.state = setup.state
         self._wake = wake = partial(node.wake, setup.id)
         self.replica = replica = Replica(setup, node.outbox, node.timers, node.system)
+        self._system_duties: SystemDuties | None = None
+        if not replica.is_sharded:
+            self._system_duties = SystemDuties(
+                replica, node.audit, is_new_cluster=setup.is_new_cluster
+            )
         self.batch_delay = BatchDelay()
         self.proposals = Proposals(budgets.writes, limits.client_requests_max, self.batch_delay)
         renewals = Renewals(replica, self.proposals, clients)
@@ -74,7 +94,15 @@ class Region:
             replica.machine.saved_compaction,
         )
         self.storage = StorageStatus(replica, node.disk, limits.quota_bytes)
-        self.writes = Writes(replica, self.proposals, renewals, self.compaction, self.storage, node)
+        self.writes = Writes(
+            replica,
+            self.proposals,
+            renewals,
+            self.compaction,
+            self.storage,
+            self._system_duties,
+            node,
+        )
         self.applier = Applier(replica, limits.slice_steps, self._on_applied, node.on_apply_failed)
         self._scheduler = scheduler = ReadScheduler(
             replica, limits, budgets.jobs, node.disk_queue, wake, self._on_job_failed
@@ -91,8 +119,8 @@ class Region:
         self._audit = node.audit
         self._containment = node.containment
         self._startup_index = setup.commit_index
-        self._has_entries = self._may_propose = False  # the parts that the next turn must run
-        self._is_timer_due = self._is_timer_near = False
+        self._timer = _Timer.IDLE
+        self._is_check_requested = False  # see `request_turn`
         self._busy_due_ms = 0
         node.timers.call_within(0, self._on_timer)
 
@@ -105,13 +133,11 @@ class Region:
         """Queue an admitted write for the next batch, or refuse it if too many are pending."""
         if not self.proposals.add(pending):
             self.writes.refuse([pending], ErrorCode.OVERLOADED)
-        self._may_propose = True
 
     def on_raft(self, message: Any) -> None:  # noqa: ANN401
         """Handle a message from this region's Raft peer."""
         match message:
             case Committed():
-                self._has_entries = True
                 self.applier.add(message.first_index, message.entries)
             case Proposed():
                 self.proposals.on_appended(message.number, message.term, message.log_index)
@@ -119,15 +145,22 @@ class Region:
                 self._on_read_index(message)
             case ProposalRefused():
                 self.writes.on_refused(message)
-                self._may_propose |= self.proposals.queued > 0
             case RoleChanged():
                 self._on_role_changed(message)
-            case SupportedLevel() | LimitWrites():
-                self.writes.on_peer(message)
-            case FullDisk():
-                self.storage.on_followers_full()
             case SnapshotProgress():
                 self.snapshot_percent = message.percent
+            case _:
+                self._on_other_replica(message)
+
+    def _on_other_replica(self, message: object) -> None:
+        match message:
+            case LimitWrites():
+                self.writes.on_limit(message)
+            case SupportedLevel():
+                if self._system_duties:
+                    self._system_duties.negotiation.on_report(message, self.replica.timers.now_ms)
+            case FullDisk():
+                self.storage.on_followers_full()
             case StateHashRequest():
                 self.hash_check.on_request(message)
             case _:
@@ -135,40 +168,52 @@ class Region:
                 self.hash_check.on_reply(message, self.machine)
 
     def turn(self, now_ms: int) -> bool:
-        """Run the parts that have work. Return whether some of it did not fit in this turn."""
-        if self.replica.is_leader:
+        """Apply entries, run reads, and then propose. Return whether some work did not fit."""
+        replica = self.replica
+        if replica.is_leader:
             # The clock stops once the reserve is used up, because leases cannot be renewed then.
-            self.replica.clock.advance(now_ms, is_running=self._disk.has_space_for_deletions)
-        may_have_changed = self._has_entries or self._is_timer_due
-        if self._has_entries:
+            replica.clock.advance(now_ms, is_running=self._disk.has_space_for_deletions)
+
+        has_entries = self.applier.needs_turn
+        if has_entries:
             self.applier.turn()
-            self._has_entries = self.applier.has_work
-            self._may_propose |= self._has_entries  # which starts the grace period for leases
-        if self._is_timer_due:
+
+        is_timer_due = self._timer is _Timer.DUE
+        if is_timer_due:
             self._do_periodic_work(now_ms)
-        elif not self._is_timer_near:
-            self._set_timer(is_active=True)
-        if may_have_changed and self.watches.connections:
+        elif self._timer is _Timer.IDLE:
+            self._set_timer(_Timer.ACTIVE)
+
+        if self.watches.connections and (has_entries or is_timer_due):
             self.watches.run(self.watches.wake)
-        has_jobs = False
-        if self._scheduler.size:
-            self._may_propose |= self._scheduler.sizes[Lane.RENEWAL] > 0
+        has_renewals = self._scheduler.sizes[Lane.RENEWAL] > 0
+        has_jobs_left = False
+        if self._scheduler.size:  # its jobs are the reads, the lease renewals and the watches
             # Reads must not return older data after a restart than before it.
-            is_replaying = self.replica.machine.applied_index < self._startup_index
+            is_replaying = replica.machine.applied_index < self._startup_index
             # `kvorum.open` returns after the first read. On a full disk, the backlog might not end.
-            is_expiring = self.replica.has_expiry_backlog and self._disk.has_space
-            has_jobs = self._scheduler.turn(now_ms, may_run=not (is_replaying or is_expiring))
+            is_expiring = replica.has_expiry_backlog and self._disk.has_space
+            has_jobs_left = self._scheduler.turn(now_ms, may_run=not (is_replaying or is_expiring))
         if self.watches.connections:
             self.watches.run(self.watches.send)
-        if self._may_propose:
+
+        # A write or a renewal needs an entry. So may what a leader has just applied, such as a TTL.
+        has_requests = self.proposals.queued > 0 or has_renewals
+        has_applied_as_leader = has_entries and replica.is_leader
+        if has_requests or has_applied_as_leader or self._is_check_requested:
             self._propose(now_ms)
-        return has_jobs or self._has_entries
+        return has_jobs_left or self.applier.has_work
 
     def _propose(self, now_ms: int) -> None:
+        """Propose the queued writes, unless they must wait, and arrange a turn for the rest."""
         # While an entry is being applied, more entries would only lengthen the wait behind it.
         is_blocked = self._flush_policy.blocks_writes(self.id) or self.applier.has_work
-        wait_ms = self.writes.propose(now_ms, is_blocked=is_blocked)
-        self._may_propose = is_blocked or self.proposals.is_delayed
+        self._is_check_requested = is_blocked
+        is_first = not self.proposals.last_proposed
+        if is_first and self._system_duties and self._system_duties.delays_first_entry(now_ms):
+            wait_ms = 1
+        else:
+            wait_ms = self.writes.propose(now_ms, is_blocked=is_blocked)
         if wait_ms < IDLE_TIMER_MS:
             self.replica.timers.call_within(wait_ms, self.request_turn)
 
@@ -181,7 +226,7 @@ class Region:
             self._write_audit(index, entry)
         if self.replica.has_expiry_backlog:
             self.replica.update_expiry_backlog()
-            self._is_timer_due = True  # the history has aged too, and a short run may soon end
+            self._timer = _Timer.DUE  # the history has aged too, and a short run may soon end
         if responses:
             self._scan_pace.give_way()
         target = machine.take_leader_transfer()
@@ -190,7 +235,6 @@ class Region:
                 readers = [job.account for job in self._scheduler.awaiting_entries()]
                 self.writes.on_long_entry(cost, readers)
             self.writes.on_applied(index, entry, responses, cost)
-            self._may_propose = True
             if target is not None:
                 transfer = TransferLeadership(self.id, target, "requested by an operator")
                 self.replica.outbox.to_raft.append(transfer)
@@ -235,8 +279,8 @@ class Region:
         self._flush_policy.request(self.id, reason)
 
     def request_turn(self) -> None:
-        """Have the next turn check whether an entry can be proposed."""
-        self._may_propose = True
+        """Have the next turn check whether an entry is due, even if no client is writing."""
+        self._is_check_requested = True
         self._wake()
 
     def on_installed(self) -> None:
@@ -244,11 +288,9 @@ class Region:
         first_index = self.machine.applied_index + 1
         self.state.adopt()
         self.replica.load()
-        if self.id == SYSTEM_REGION:
-            skipped = {"first_index": first_index, "last_index": self.machine.applied_index}
-            self._audit.record(AuditRecord(CLUSTER, "", "audit.gap", skipped))
+        if self._system_duties:
+            self._system_duties.on_installed(first_index)
         self.applier.restart()
-        self._has_entries = True
 
     def stop(self) -> None:
         """Send all waiting clients to other nodes, because this peer is being removed."""
@@ -260,14 +302,13 @@ class Region:
                 self.replica.refuse(job.client, 0, job.request_id, ErrorCode.NOT_LEADER)
 
     def _on_timer(self) -> None:
-        self._is_timer_due = True
+        self._timer = _Timer.DUE
         self.request_turn()
 
-    def _set_timer(self, *, is_active: bool) -> None:
-        self._is_timer_due, self._is_timer_near = False, is_active
-        self.replica.timers.call_within(
-            ACTIVE_TIMER_MS if is_active else IDLE_TIMER_MS, self._on_timer
-        )
+    def _set_timer(self, timer: _Timer) -> None:
+        self._timer = timer
+        delay_ms = ACTIVE_TIMER_MS if timer is _Timer.ACTIVE else IDLE_TIMER_MS
+        self.replica.timers.call_within(delay_ms, self._on_timer)
 
     def _do_periodic_work(self, now_ms: int) -> None:
         replica, machine, writes = self.replica, self.replica.machine, self.writes
@@ -276,19 +317,23 @@ class Region:
         self.storage.update()
         self.compaction.on_compacted(machine.compacted)
         self.compaction.update(now_ms, replica.now_ms, is_full=self.storage.is_reclaiming)
-        writes.do_periodic_work(now_ms)
+        writes.do_periodic_work()
+        if self._system_duties:
+            self._system_duties.report_level(now_ms)
         if replica.parked:
             replica.release_parked()
         self.applier.report()
         self.watches.run(self.watches.expire, now_ms)
         if now_ms >= self._busy_due_ms:
             self._report_progress(now_ms)
-            if self.id != SYSTEM_REGION:
+            if replica.is_sharded:  # a node has many such regions, so each keeps less history
                 self.compaction.scale_to(machine.keyspaces[REGION_DATABASE].live_bytes)
         replica.outbox.to_raft += self.hash_check.turn(now_ms, machine)
-        is_sweeping = self.id != SYSTEM_REGION and self._sweeper.turn(now_ms)
+        has_foreign_leases = replica.is_sharded  # they end in the system region
+        is_sweeping = has_foreign_leases and self._sweeper.turn(now_ms)
         has_requests = bool(self._scheduler.size or replica.parked)
-        self._set_timer(is_active=has_requests or writes.is_active or is_sweeping)
+        is_active = has_requests or writes.is_active or is_sweeping
+        self._set_timer(_Timer.ACTIVE if is_active else _Timer.IDLE)
 
     def _report_progress(self, now_ms: int) -> None:
         self._busy_due_ms = now_ms + BUSY_INTERVAL_MS
@@ -301,8 +346,8 @@ class Region:
         for error in self.machine.trail.take_errors():
             self._audit.on_bug(error)
         changes, attempts = self.machine.trail.take(index, entry)
-        if self.id == SYSTEM_REGION:  # the members of other regions change with every rebalancing
-            self._audit.record(*changes)
+        if self._system_duties:
+            self._system_duties.on_changes(changes)
         senders = self.proposals.senders(index, entry.term)
         for request, action, code in attempts:
             if client := senders.get(request.session):

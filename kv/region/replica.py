@@ -184,6 +184,8 @@ class Replica:
     Attributes:
         machine: The state machine. Installing a snapshot replaces this object.
         system: The node's replica of the system region, which has the users and the catalog.
+        is_sharded: Whether it holds a range of a sharded space. Such a region finds the users, the
+            quotas and the catalog in `system`, and not in its own log.
         is_leader: Whether this node believes that it leads the region.
         clock: The time that has not been logged yet. It runs only on the leader.
         parked: The requests that wait for a leader to be elected.
@@ -194,9 +196,9 @@ class Replica:
         self, setup: RegionSetup, outbox: Outbox, timers: Timers, system: SystemReplica
     ) -> None:
         self.id = setup.id
+        self.is_sharded = setup.id != SYSTEM_REGION
         self.server_id = setup.server_id
         self.state = setup.state
-        self.is_new_cluster = setup.is_new_cluster
         self.role = RoleChanged(setup.id, "follower", 0, 0)
         self.is_leader = False
         self.clock = LeaderClock()
@@ -247,8 +249,6 @@ class Replica:
     def load(self) -> None:
         """Load the state machine from disk."""
         self.machine = load_machine(self._setup.machine_factory, self.state, self._setup.log_base)
-        if self.id == SYSTEM_REGION:
-            self.system.on_loaded(self.machine)
 
     def update_expiry_backlog(self) -> None:
         """Check whether anything is still overdue. No log entry may be partly applied."""

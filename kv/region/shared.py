@@ -227,7 +227,7 @@ class FlushDecisions(Protocol):
 
 
 class Clients(Protocol):
-    """What regions need from the node's `Admission`, in kv/server/admission.py."""
+    """What regions need from the node's `Logins`, in kv/server/logins.py."""
 
     def user_of(self, client: bytes, /) -> bytes | None:
         """Return the user that a connection has logged in as."""

@@ -37,10 +37,12 @@ class StorageStatus:
         is_disk_full: Whether this node's disk is full. On the leader, it is also true if no entry
             can be committed without a follower whose disk is full.
         is_reclaiming: Whether the region frees space at once, at the expense of its history.
+        has_quota: Whether `storage.quota_bytes` applies. It does not to sharded spaces.
     """
 
     def __init__(self, replica: Replica, disk: DiskStatus, quota_bytes: int) -> None:
         self.is_disk_full = self.is_reclaiming = False
+        self.has_quota = quota_bytes > 0
         self._replica = replica
         self._disk = disk
         self._quota_bytes = quota_bytes
@@ -55,7 +57,7 @@ class StorageStatus:
         therefore keeps the alarm until an operator disarms it.
         """
         machine = self._replica.machine
-        is_ours = QUOTA_ALARM in machine.catalog.alarms and self._quota_bytes > 0
+        is_ours = QUOTA_ALARM in machine.catalog.alarms and self.has_quota
         return is_ours and machine.headroom.is_used
 
     @property

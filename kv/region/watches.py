@@ -28,7 +28,6 @@ from ...messages.client import (
 )
 from ...messages.errors import ErrorCode
 from ...messages.history import KeyRange, position_of
-from ...messages.peer import SYSTEM_REGION
 from ..commands import decode, encode
 from ..commands.command import Rejected
 from ..commands.scan import PINNED
@@ -230,7 +229,7 @@ class Watches:
             self._end(group, ErrorCode.SHARE_EXCEEDED)
         elif not self._job_budget.allows((Lane.WATCH, group.account), group.size):
             self._end(group, ErrorCode.OVERLOADED)  # closed watches keep their place in the queue
-        elif self._is_in_named_space(group) or self._is_far_ahead(group):
+        elif self._is_in_unsharded_named_space(group) or self._is_far_ahead(group):
             # A lagging node may lack the space, still have an older one of the same name, or not
             # know that the region has merged with one whose revisions are much higher.
             self._scheduler.add_linearizable(self._job(group))
@@ -279,7 +278,8 @@ class Watches:
         """Queue the idle watches that the entries applied since the last turn may affect."""
         machine = self._replica.machine
         system = self._replica.system
-        if self._replica.id != SYSTEM_REGION and not system.may_authorize:
+        has_outdated_users = self._replica.is_sharded and not system.may_authorize
+        if has_outdated_users:
             self.redirect_all()
         affects_all = machine.is_sealed or system.machine.users_revision != self._users_revision
         self._users_revision = system.machine.users_revision
@@ -358,8 +358,8 @@ class Watches:
         self.connections[client] = connection
         return connection
 
-    def _is_in_named_space(self, group: WatchGroup) -> bool:
-        return bool(group.space) and self._replica.id == SYSTEM_REGION
+    def _is_in_unsharded_named_space(self, group: WatchGroup) -> bool:
+        return bool(group.space) and not self._replica.is_sharded
 
     def _is_far_ahead(self, group: WatchGroup) -> bool:
         machine = self._replica.machine
@@ -495,7 +495,11 @@ class Watches:
         except Rejected as rejected:
             if rejected.code != ErrorCode.FUTURE_REVISION:
                 raise
-            if is_new and options & (ESTABLISHED | PINNED) and self._is_in_named_space(group):
+            if (
+                is_new
+                and options & (ESTABLISHED | PINNED)
+                and self._is_in_unsharded_named_space(group)
+            ):
                 # This node is not lagging, so the revision is from a dropped sharded space.
                 oldest = replica.machine.retention.oldest_retained(view.catalog.spaces[group.space])
                 raise Rejected(ErrorCode.COMPACTED, oldest + 1) from None

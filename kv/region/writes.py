@@ -1,13 +1,14 @@
 """The leader's write path: builds log entries, and responds once they are applied."""
 
 from collections.abc import Iterable, Sequence
+from operator import attrgetter
 
 from ...messages.client import Busy, ErrorResponse, Operation, Sealed, SessionOpened, WriteResponse
 from ...messages.errors import ErrorCode
 from ...messages.local import ProposalRefused, Propose
 from ...messages.meta import QUOTA_ALARM
 from ...messages.payload import LogRequest, Payload, SessionOpen, SessionWrite, encode_payload
-from ...messages.peer import SYSTEM_REGION, Entry, LimitWrites, SupportedLevel
+from ...messages.peer import Entry, LimitWrites
 from ..commands import decode, encode, operations_in
 from ..commands.alarms import SetAlarm
 from ..commands.command import Signed
@@ -16,7 +17,6 @@ from ..state.machine import Response
 from ..timers import NEVER_MS
 from .applier import OPERATION_STEPS, EntryCost
 from .compaction import AutoCompaction
-from .feature_level import FeatureLevelNegotiation
 from .pauses import Pauses
 from .proposals import Batch, Pending, Proposals
 from .renewals import LeaseGrace, Renewals
@@ -24,6 +24,7 @@ from .replica import Replica
 from .scheduler import Job
 from .shared import NodeServices
 from .storage_status import StorageStatus, cost_on_full_disk
+from .system_duties import SystemDuties
 from .throttle import REPEAT_MS, Throttle
 
 TTL_CLOCK_UPDATES, TTL_CLOCK_MS_MIN = 100, 1_000
@@ -60,6 +61,7 @@ class Writes:
         renewals: Renewals,
         compaction: AutoCompaction,
         storage: StorageStatus,
+        system_duties: SystemDuties | None,
         node: NodeServices,
     ) -> None:
         self._replica = replica
@@ -73,9 +75,7 @@ class Writes:
         self._lease_grace = LeaseGrace()
         self._throttle = Throttle()
         self._pauses = Pauses()
-        self._feature_level = FeatureLevelNegotiation(
-            replica.id, replica.server_id, is_new_cluster=replica.is_new_cluster
-        )
+        self._system_duties = system_duties
         self._internal: tuple[Operation, ...] = ()  # queued for the next entry
         self._internal_proposal = 0  # the last one that carried internal operations
         self._limit_due_ms = 0
@@ -106,22 +106,24 @@ class Writes:
         """Propose the entries that are due, and return in how many ms another may become due."""
         proposals = self._proposals
         self._lease_grace.update(now_ms, is_blocked=is_blocked)
-        replica = self._replica
-        if replica.is_leader and self._feature_level.awaits_first_reports(now_ms, replica.machine):
-            return 1
-        if proposals.is_batch_due(now_ms) and not is_blocked:
-            if self._throttle.is_active and not replica.machine.is_sealed:
-                return self._propose_slowly(now_ms)
-            for batch in proposals.take_batches(now_ms):
-                self._propose(batch)
-        elif proposals.is_delayed:
-            return 1
-        elif proposals.queued and not is_blocked:
-            return proposals.until_overlap_ms(now_ms)
-        elif replica.is_leader and not is_blocked and proposals.is_idle:
+        is_batch_due = proposals.is_batch_due(now_ms)
+        if is_blocked:
+            return NEVER_MS
+        if is_batch_due:
+            return self._propose_batches(now_ms)
+        if proposals.queued:
+            return proposals.until_batch_ms(now_ms)
+        if self._replica.is_leader and proposals.is_idle:
             if (wait_ms := self._until_empty_entry_ms()) > 0:
                 return wait_ms
             self._propose([])
+        return NEVER_MS
+
+    def _propose_batches(self, now_ms: int) -> int:
+        if self._throttle.is_active and not self._replica.machine.is_sealed:
+            return self._propose_slowly(now_ms)
+        for batch in self._proposals.take_batches(now_ms):
+            self._propose(batch)
         return NEVER_MS
 
     def _propose(self, batch: Batch) -> None:
@@ -131,8 +133,9 @@ class Writes:
         requests = tuple([pending.request for pending in batch])
         number = self._proposals.on_proposed(batch)
         renewed = self._renewals.for_entry(number, replica.clock.unlogged_ms, self._lease_grace.ms)
-        changes_members = any(pending.changes_members for pending in batch)
-        is_new = replica.id == SYSTEM_REGION and replica.machine.is_unused
+        changes_members = any(map(attrgetter("changes_members"), batch))
+        duties = self._system_duties
+        may_be_first = not self._proposals.last_applied
         payload = Payload(
             self._agreed_level(),
             replica.clock.take(number),
@@ -145,7 +148,7 @@ class Writes:
             renewed=renewed,
             operations=self._internal,
             peer_flags=replica.system.peer_flags() if changes_members else (),
-            first_id=int(replica.timers.wall_clock() * 1e6) if is_new else 0,
+            first_id=duties.first_id if duties and may_be_first else 0,
             full=storage.code,
             wall_ms=int(replica.timers.wall_clock() * 1000),
         )
@@ -234,16 +237,12 @@ class Writes:
         if self._replica.is_leader and not self.has_internal_operations:
             self._internal = tuple(operations)
 
-    def do_periodic_work(self, now_ms: int) -> None:
-        """Disarm the NOSPACE alarm, answer overdue renewals, and report the feature level."""
-        replica = self._replica
+    def do_periodic_work(self) -> None:
+        """Disarm the NOSPACE alarm if it is due, and answer overdue renewals."""
         if self._storage.is_reclaiming and self._storage.has_recovered:
             kind, member = QUOTA_ALARM
             self.submit_internal([encode(SetAlarm(kind, Signed(member), active=0))])
         self._renewals.send_responses()
-        if replica.id == SYSTEM_REGION:
-            leader = replica.role.leader_id
-            replica.outbox.to_raft += self._feature_level.turn(now_ms, replica.machine, leader)
 
     def report_progress(self, now_ms: int, readers: Iterable[Job]) -> None:
         """Send `Busy` to the clients that wait for a long command, a flush or the throttle."""
@@ -287,16 +286,13 @@ class Writes:
         self._limit_due_ms = replica.timers.now_ms + REPEAT_MS
         message = LimitWrites(replica.id, replica.server_id, replica.role.leader_id, cost_per_s)
         if replica.is_leader:
-            self.on_peer(message)
+            self.on_limit(message)
         elif replica.role.leader_id:
             replica.outbox.to_raft.append(message)
 
-    def on_peer(self, message: LimitWrites | SupportedLevel) -> None:
-        """Record what a replica asks of the leader's entries."""
-        if isinstance(message, LimitWrites):
-            self._throttle.limit(message.source, message.cost_per_s, self._replica.timers.now_ms)
-        else:
-            self._feature_level.on_report(message, self._replica.timers.now_ms)
+    def on_limit(self, message: LimitWrites) -> None:
+        """Slow the writers as a replica has asked."""
+        self._throttle.limit(message.source, message.cost_per_s, self._replica.timers.now_ms)
 
     def _propose_slowly(self, now_ms: int) -> int:
         wait_ms = self._throttle.wait_ms(now_ms)
@@ -346,9 +342,10 @@ class Writes:
         return timeout_ms - self._replica.clock.unlogged_ms
 
     def _agreed_level(self) -> int:
-        if self._replica.id != SYSTEM_REGION:  # any store may get a peer, so all must support it
-            return self._replica.system.machine.feature_level
-        return self._feature_level.agreed_level(self._replica.timers.now_ms, self._replica.machine)
+        replica = self._replica
+        if self._system_duties is None:  # any node may get a replica, so all must support the level
+            return replica.system.machine.feature_level
+        return self._system_duties.negotiation.agreed_level(replica.timers.now_ms, replica.machine)
 
 
 def _removes_member(request: LogRequest) -> bool:

@@ -40,7 +40,7 @@ from ..region.region import Region
 from ..region.shared import NodeServices
 from ..region.watches import RANGES_MAX
 from ..shares import is_within_share
-from .admission import Admission
+from .logins import Logins
 from .metrics import SAMPLE_MS, SAMPLES_MAX, OperationTotals, ProcessProbe, ServerMetrics
 
 JOINING = "the node is catching up with the cluster and does not vote yet"
@@ -119,7 +119,7 @@ class AdminService:
         self,
         info: NodeInfo,
         node: NodeServices,
-        admission: Admission,
+        logins: Logins,
         regions: Mapping[int, Region],
         metrics: ServerMetrics,
         probe: ProcessProbe,
@@ -129,7 +129,7 @@ class AdminService:
         self._limits = node.limits
         self._outbox = node.outbox
         self._timers = node.timers
-        self._admission = admission
+        self._logins = logins
         self._containment = node.containment
         self._disk = node.disk
         self._endpoints = node.system.endpoints  # which this object keeps up to date
@@ -186,7 +186,7 @@ class AdminService:
     def _has_room(self, queue: Collection[tuple[bytes, Any]], client: bytes, places: int) -> bool:
         if len(queue) < places // 2:
             return True
-        account_of = self._admission.account_of
+        account_of = self._logins.account_of
         held = [account_of(other) for other, _ in queue].count(account_of(client))
         return is_within_share(held, len(queue), 1, places)
 
@@ -405,7 +405,7 @@ class AdminService:
         return () if record.is_restoring else (("restore_revision", record.restore_revision),)
 
     def _region_counters(self) -> CounterList:
-        sharded = (each.replica for each in self._regions.values() if each.id != SYSTEM_REGION)
+        sharded = (each.replica for each in self._regions.values() if each.replica.is_sharded)
         led = (each.machine for each in sharded if each.is_leader and not each.machine.is_sealed)
         return (
             ("leader_operations", self._totals.leader_writes),
@@ -448,7 +448,7 @@ class AdminService:
         elif isinstance(request, SamplesRequest):
             samples = tuple([(now_ms - at_ms, *values) for at_ms, *values in self._samples])
             self._reply(client, Samples(request.request_id, samples))
-        elif not self._admission.require_admin(client, request.request_id, "list_clients"):
+        elif not self._logins.require_admin(client, request.request_id, "list_clients"):
             return  # the remaining ones reveal key names
         elif isinstance(request, WorkloadRequest):
             self._reply(client, self._work.report(request.request_id, now_ms))

@@ -59,7 +59,7 @@ class FlushPolicy:
         regions: The running regions, by ID.
         disk: Is told which regions lack the space for a flush.
         write_budget: The memory of the pending writes.
-        node_limits: The quota and the disk's reserve.
+        node_limits: The disk's reserve.
         limits: The thresholds for flushing.
         now_s: The current time on the clock that is passed to `tick`.
     """
@@ -120,7 +120,7 @@ class FlushPolicy:
     def on_applied(self, region_id: int) -> None:
         """Start a flush if one is due after the entry that a region has just applied."""
         region = self._regions[region_id]
-        if self._node_limits.quota_bytes and region_id == SYSTEM_REGION:
+        if region.storage.has_quota:
             has_alarm = region.machine.catalog.is_out_of_space
             if self._had_alarm and not has_alarm:
                 self._quota_index = region.machine.applied_index
@@ -157,7 +157,8 @@ class FlushPolicy:
 
     def _exceeds_its_share(self, region: Region) -> bool:
         share = max(REGION_BYTES_MAX, self._limits.bytes_max // 4)
-        return region.id != SYSTEM_REGION and region.machine.keyspaces.memtable_bytes >= share
+        is_one_of_many = region.replica.is_sharded
+        return is_one_of_many and region.machine.keyspaces.memtable_bytes >= share
 
     def _strains_reserve(self, region: Region) -> bool:
         """Return whether a full region must flush, so that its log and history can be deleted."""
@@ -173,7 +174,7 @@ class FlushPolicy:
         if region.storage.is_reclaiming and self._strains_reserve(region):
             self.request(region_id, FlushReason.FULL)
             return region.flushes.is_running
-        if self._quota_index and region_id == SYSTEM_REGION:
+        if self._quota_index and region.storage.has_quota:
             # A NOSPACE alarm was disarmed. Compacted history counts against the quota until a flush
             # deletes it from disk.
             if region.flushes.is_behind(self._quota_index) and self._disk.has_space:
@@ -238,7 +239,8 @@ class FlushPolicy:
 
 def _may_need_flush(region: Region) -> bool:
     is_changed = region.machine.applied_index > region.state.applied_index
-    return region.id == SYSTEM_REGION or is_changed or region.state.has_garbage
+    is_always_followed = region.id == SYSTEM_REGION  # which saves `on_turn` in most turns
+    return is_always_followed or is_changed or region.state.has_garbage
 
 
 def _unflushed_bytes(region: Region) -> int:

@@ -100,6 +100,7 @@ from .admin import AdminRequest, AdminService, NodeInfo
 from .admission import Admission
 from .defragment import DefragmentService
 from .flush import FlushLimits, FlushPolicy
+from .logins import Logins
 from .metrics import ProcessProbe, ServerMetrics
 
 _WatchRequest = OpenWatch | ContinueWatch | CloseWatch | CheckWatches
@@ -150,22 +151,16 @@ class Server:
         self.audit = Auditor(self.timers, wall_clock, self.containment)
         self._outbox = Outbox()
         self._system_replica = SystemReplica(info.endpoints)
-        self._admission = Admission(
-            self.regions,
-            self._system_replica,
-            limits,
-            info.operator_digest,
-            self._outbox,
-            self.audit,
-        )
+        self._logins = Logins(self.regions, self._system_replica, info.operator_digest, self.audit)
+        self._admission = Admission(self._system_replica, self._logins, limits, self.audit)
         self.budgets = Budgets(
             writes=Shares(limits.pending_bytes_max),
             jobs=Shares(JOBS_BYTES_MAX),
             watches=Shares(WATCHES_BYTES_MAX),
-            responses=ResponseBudget(self._outbox, self._admission.account_of),
+            responses=ResponseBudget(self._outbox, self._logins.account_of),
         )
         self.work = WorkSampler(
-            self._admission.user_of, lambda: self.metrics.busy_ns, self.containment
+            self._logins.user_of, lambda: self.metrics.busy_ns, self.containment
         )
         self.needs_turn = False
         self._pending: dict[int, None] = {}  # the regions that get a turn, as an ordered set
@@ -183,7 +178,7 @@ class Server:
             outbox=self._outbox,
             timers=self.timers,
             system=self._system_replica,
-            clients=self._admission,
+            clients=self._logins,
             budgets=self.budgets,
             disk=self.disk,
             disk_queue=self.disk_queue,
@@ -206,7 +201,7 @@ class Server:
         self._flush_policy.on_system_loaded(self.system)
         probe = probe or ProcessProbe()
         self._admin = AdminService(
-            info, services, self._admission, self.regions, self.metrics, probe, self.placement
+            info, services, self._logins, self.regions, self.metrics, probe, self.placement
         )
         self._defragment = DefragmentService(
             self.regions, self._outbox, self.timers, self._flush_policy
@@ -276,7 +271,8 @@ class Server:
             else:
                 self._admin.on_request(client, request)
             return None
-        if region.id != SYSTEM_REGION and is_admitted and request.operations:
+        may_split = region.replica.is_sharded
+        if may_split and is_admitted and request.operations:
             self._peers.meters[region.id].sample(request.operations)
         return write
 
@@ -329,7 +325,7 @@ class Server:
             del self._pending[region_id]
             if region := self.regions.get(region_id):  # its timers outlive a stopped region
                 try:
-                    if region_id != SYSTEM_REGION:
+                    if region_id != SYSTEM_REGION:  # the policy always follows that one
                         self._flush_policy.on_turn(region)
                     if region.turn(now_ms):
                         self._pending[region_id] = None
@@ -344,12 +340,12 @@ class Server:
         if isinstance(request, Introduction):
             self.work.on_introduction(client, request)
         elif isinstance(request, Login):
-            response = self._admission.log_in(client, request, self.timers.now_ms)
+            response = self._logins.log_in(client, request, self.timers.now_ms)
             self._outbox.replies.append((client, response))
         elif isinstance(request, Forward):
-            self._admission.on_forward(client, request)
+            self._logins.on_forward(client, request)
         elif isinstance(request, DefragmentRequest):
-            if self._admission.require_admin(client, request.request_id, "defragment"):
+            if self._logins.require_admin(client, request.request_id, "defragment"):
                 self._defragment.on_request(client, request)
         elif isinstance(request, BootstrapRequest):  # the cluster exists
             self.system.replica.refuse(client, 0, request.request_id, ErrorCode.BAD_REQUEST)
@@ -383,12 +379,12 @@ class Server:
 
     def set_key(self, operator_digest: bytes, generation: int, fingerprint: str) -> None:
         """Accept only this cluster key's operator login, and report the key in the status."""
-        self._admission.set_operator(operator_digest)
+        self._logins.set_operator(operator_digest)
         self._admin.set_key(generation, fingerprint)
 
     def on_disconnected(self) -> None:
         """Forget all logins after the listener was reset, because connection IDs may be reused."""
-        self._admission.log_out_all()
+        self._logins.log_out_all()
         self.audit.on_disconnected()
         self.work.on_disconnected()
 
@@ -468,7 +464,7 @@ class Server:
             region.request_flush(FlushReason.SHUTDOWN)
 
     def _on_damage(self, region: Region, error: Exception) -> None:
-        if region.id == SYSTEM_REGION:
+        if region.id == SYSTEM_REGION:  # the node cannot run without it
             raise error
         self._peers.quarantine(region.id, str(error))
 

@@ -5,7 +5,7 @@ import pytest
 from kvorum.kv.clerk import op
 from kvorum.kv.clerk.op.requests import read_changes
 from kvorum.kv.commands import encode
-from kvorum.kv.server.admission import FAILED_LOGINS_MAX
+from kvorum.kv.server.logins import FAILED_LOGINS_MAX
 from kvorum.messages.access import AUTH_ENABLED, USER_PREFIX, USERS, User, digest_of, encode_user
 from kvorum.messages.client import (
     STALE,

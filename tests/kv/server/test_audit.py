@@ -8,7 +8,7 @@ from kvorum.kv.clerk.op.admin import record_backup, set_member
 from kvorum.kv.commands import encode
 from kvorum.kv.commands.audit import RecordDenial
 from kvorum.kv.commands.command import Name, Value
-from kvorum.kv.server.admission import FAILED_LOGINS_MAX
+from kvorum.kv.server.logins import FAILED_LOGINS_MAX
 from kvorum.messages.access import AUTH_ENABLED, USERS
 from kvorum.messages.client import STALE, Forward, Login, ReadRequest, WriteRequest
 from kvorum.messages.errors import ErrorCode

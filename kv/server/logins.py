@@ -1,0 +1,161 @@
+"""Authenticates connections, and remembers which user each one has logged in as."""
+
+from collections.abc import Mapping
+
+from ...messages.access import OPERATOR, PASSWORD_BYTES, SALT_DIGITS, digest_of, matches_any
+from ...messages.client import ErrorResponse, Forward, Login, LoginResponse, Operation
+from ...messages.errors import ErrorCode
+from ...messages.peer import SYSTEM_REGION
+from ..audit.auditor import Auditor
+from ..region.region import Region
+from ..region.shared import SystemReplica
+from ..shares import user_account
+from .rate_limiter import RateLimiter
+
+LOGINS_MAX = 65_536
+"""The maximum number of authenticated connections. At the limit, a new login evicts the oldest."""
+
+FAILED_LOGINS_MAX = 10
+"""The failed logins allowed per user per second. Further password logins fail with OVERLOADED.
+
+Logins that use a random login key instead of a password are not throttled, so that an attacker
+cannot lock out the users who have such a key.
+"""
+
+
+class Logins:
+    """The logins of a node's connections. kv/auth.py says where their permissions are checked.
+
+    Args:
+        regions: The node's region replicas, by region ID.
+        system: The node's replica of the system region, which stores the users.
+        operator_digest: The hash of the built-in administrator's login secret.
+        audit: Records failed logins and denied requests.
+    """
+
+    def __init__(
+        self,
+        regions: Mapping[int, Region],
+        system: SystemReplica,
+        operator_digest: bytes,
+        audit: Auditor,
+    ) -> None:
+        self._regions = regions
+        self._system = system
+        self._audit = audit
+        self._operator = (operator_digest,)
+        self._logins: dict[bytes, tuple[bytes, bytes]] = {}  # (user, secret) by connection
+        self._failed_logins = RateLimiter(FAILED_LOGINS_MAX)
+
+    def account_of(self, client: bytes) -> bytes:
+        """Return the ID under which a connection's use of the node's time and memory is counted.
+
+        With authentication enabled, all connections of a user share one ID. Otherwise each
+        connection has its own.
+        """
+        login = self._logins.get(client)
+        return user_account(login[0]) if login and self._system.machine.auth.is_enabled else client
+
+    def user_of(self, client: bytes) -> bytes | None:
+        """Return the name of the user who is logged in on a connection.
+
+        Return None if the client has not logged in, or if its credentials are no longer valid.
+        """
+        login = self._logins.get(client)
+        if login is None:
+            return None
+        name, secret = login
+        if matches_any(secret, self._digests(name)):
+            return name
+        del self._logins[client]
+        return None
+
+    def require_admin(self, client: bytes, request_id: int, action: str) -> bool:
+        """Return whether a connection has all permissions. If not, refuse its request."""
+        if self._system.machine.auth.guard(self.user_of(client)) is None:
+            return True
+        self.audit_denial(client, action)
+        system = self._regions[SYSTEM_REGION].replica
+        system.refuse(client, 0, request_id, ErrorCode.PERMISSION_DENIED)
+        return False
+
+    def audit_rejection(self, client: bytes, operation: Operation, code: int) -> None:
+        """Record a failed operation, if its error belongs in the audit log."""
+        self._audit.on_rejected(client, self.user_of(client), operation, code)
+
+    def audit_denial(self, client: bytes, action: str) -> None:
+        """Record that a connection's user lacks the permission for an action."""
+        user = self.user_of(client)
+        self._audit.on_attempt(client, user, (action, {}), ErrorCode.PERMISSION_DENIED)
+
+    def log_in(self, client: bytes, request: Login, now_ms: int) -> LoginResponse | ErrorResponse:
+        """Authenticate a connection, or return the user's salt if the request has no secret."""
+        name = request.user.encode()
+        request_id = request.request_id
+        # A joining node may not know the user.
+        if self._regions[SYSTEM_REGION].replica.is_joining and name != OPERATOR:
+            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+        # A closed cluster may not have the user yet. The client must not conclude that its login
+        # is wrong, or derive its secret from a fake salt.
+        is_closed = self._system.machine.catalog.backups.is_restoring and name != OPERATOR
+        if is_closed and not self._is_admin(name):
+            return ErrorResponse(0, request_id, ErrorCode.IMPORTING, "")
+        if not request.secret:
+            return LoginResponse(request_id, "", self._salt(name))
+        secret = self._choose_secret(request.secret)
+        is_throttled = self._failed_logins.is_exhausted(digest_of(name), now_ms)
+        is_password = len(secret) == PASSWORD_BYTES and not matches_any(secret, self._operator)
+        if is_password and is_throttled:
+            self._audit.on_login(client, name, ErrorCode.OVERLOADED)
+            return ErrorResponse(0, request_id, ErrorCode.OVERLOADED, "")
+        if not matches_any(secret, self._digests(name)):
+            self._failed_logins.add(digest_of(name))
+            self._audit.on_login(client, name, ErrorCode.INVALID_CREDENTIALS)
+            code = ErrorCode.IMPORTING if is_closed else ErrorCode.INVALID_CREDENTIALS
+            return ErrorResponse(0, request_id, code, "")
+        if len(self._logins) >= LOGINS_MAX:
+            del self._logins[next(iter(self._logins))]
+        self._logins[client] = name, secret
+        self._audit.on_login(client, name, ErrorCode.OK)
+        return LoginResponse(request_id, request.user, "")
+
+    def on_forward(self, client: bytes, request: Forward) -> None:
+        """Believe what a gateway says about its clients, if it has the cluster key."""
+        if matches_any(self._choose_secret(request.secret), self._digests(OPERATOR)):
+            self._audit.on_forward(client, request.source)
+
+    def set_operator(self, digest: bytes) -> None:
+        """Replace the operator's login, which ends the logins that used the previous one."""
+        self._operator = (digest,)
+
+    def log_out_all(self) -> None:
+        """Require every connection to log in again."""
+        self._logins.clear()
+
+    def _choose_secret(self, offered: str) -> bytes:
+        """Decode a login's secret. During a key rotation, the operator may offer two."""
+        first, _, second = offered.partition(",")
+        is_second = matches_any(_from_hex(second), self._operator)
+        return _from_hex(second if is_second else first)
+
+    def _is_admin(self, name: bytes) -> bool:
+        auth = self._system.machine.auth
+        return auth.user(name) is not None and auth.guard(name) is None
+
+    def _salt(self, name: bytes) -> str:
+        """Return a user's salt. Unknown users get a stable fake one, to hide which users exist."""
+        user = self._system.machine.auth.user(name)
+        return user.salt if user else digest_of(self._operator[0] + name).hex()[:SALT_DIGITS]
+
+    def _digests(self, name: bytes) -> tuple[bytes, ...]:
+        if name == OPERATOR:
+            return self._operator
+        user = self._system.machine.auth.user(name)
+        return (*user.digests, *self._operator) if user else ()  # the operator may act as any user
+
+
+def _from_hex(secret: str) -> bytes:
+    try:
+        return bytes.fromhex(secret)
+    except ValueError:
+        return b""
