@@ -7,8 +7,7 @@ and its sample stands for the requests that were passed over. None of this is re
 import re
 from collections import deque
 from collections.abc import Callable, Sequence
-from random import Random
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ..messages.client import (
     NAME_BYTES_MAX,
@@ -23,6 +22,8 @@ from .commands.command import STEP_BYTES
 from .commands.spans import spans_of
 from .containment import Containment
 
+T = TypeVar("T")
+
 PERIOD_S = 5
 """A report covers this many seconds, of which the last one is incomplete."""
 
@@ -34,6 +35,9 @@ INTERVAL_DIVISOR = 50
 
 A quiet node therefore samples every request, and a saturated one a few hundred in each second.
 """
+
+GOLDEN_RATIO = (1 + 5**0.5) / 2
+"""The fractional parts of its multiples spread evenly, and so stand in for random numbers."""
 
 NAMES_MAX = 65_536
 """The most connections whose names are kept. A new one replaces the longest silent one."""
@@ -77,7 +81,7 @@ class WorkSampler:
         self._containment = containment
         self._address_of: Callable[[bytes], str] = lambda _: ""
         self._names: dict[bytes, tuple[bytes, int]] = {}  # the program and PID, by connection
-        self._random = Random(0)
+        self._requests = self._choices = 0
         self._seconds: deque[_Second] = deque(maxlen=PERIOD_S)
         self._samples: list[WorkSample] = []  # of the current second, like `_steps`
         self._steps = 0
@@ -112,12 +116,14 @@ class WorkSampler:
         steps += REQUEST_STEPS + CALL_STEPS * calls + size // STEP_BYTES
         interval = self._steps / INTERVAL_DIVISOR
         self._steps += steps
-        if steps < interval * self._random.random() or not operations:
+        self._requests += 1
+        chance = self._requests * GOLDEN_RATIO % 1
+        if steps < chance * interval or not operations:
             return
         weight = max(1, interval / steps)  # the number of such requests that the sample stands for
         try:
             figures = round(weight * steps), round(weight * calls), round(weight * size)
-            self._take_sample(client, self._random.choice(operations), *figures)
+            self._take_sample(client, self._choose(operations), *figures)
         except Exception as error:  # noqa: BLE001
             self._containment.contain("metrics", error)
 
@@ -146,9 +152,14 @@ class WorkSampler:
         spans = list(spans_of(operation))
         if not spans:
             return b"", b""
-        span = self._random.choice(spans)
+        span = self._choose(spans)
         start, _ = span.keys
         return span.space or b"", start
+
+    def _choose(self, items: Sequence[T]) -> T:
+        self._choices += 1
+        chance = self._choices * GOLDEN_RATIO % 1
+        return items[int(chance * len(items))]
 
     def begin_second(self, now_ms: int) -> None:
         """Forget the oldest second. Call this once a second, and before the first report."""

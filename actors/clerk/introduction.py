@@ -1,9 +1,9 @@
 """What a client tells the nodes about itself, so that `kvorum top` can name it."""
 
-import os
 import sys
 from pathlib import PurePath
 
+from ...concurrency.forks import current_process
 from ...messages.client import NAME_BYTES_MAX, Introduction
 from ...messages.client_codec import encode
 
@@ -14,7 +14,7 @@ INTRODUCTION_S = 10.0
 def encode_introduction(name: str) -> bytes:
     """Return the frame that introduces this process, by default with its program's name."""
     program = (name or _program_name()).encode(errors="backslashreplace")
-    return encode(Introduction(0, program[:NAME_BYTES_MAX], os.getpid()))
+    return encode(Introduction(0, program[:NAME_BYTES_MAX], current_process().pid))
 
 
 def _program_name() -> str:

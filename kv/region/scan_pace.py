@@ -25,7 +25,7 @@ class ScanPace:
     def turn_steps(self) -> int:
         """The work that a region's scans may do in the current turn."""
         if self._timers.now_ms < self._give_way_until_ms:
-            return self._slice_steps // SHORT_TURN_DIVISOR
+            return max(1, self._slice_steps // SHORT_TURN_DIVISOR)
         return self._slice_steps
 
     def give_way(self) -> None:

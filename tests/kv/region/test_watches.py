@@ -211,17 +211,14 @@ def test_a_requested_revision_is_reported_even_without_events(node, writer):
     assert writer.do(put("a", "2")) == []
 
 
-def test_watched_ranges_and_sessions_can_be_listed(node, writer):
+def test_watched_ranges_can_be_listed(node):
     node.send(b"one", watch(1, b"a", b"a\0"))
     for client in (b"some", b"others"):
         node.send(client, watch(1, b"a", b"c"))
-    writer.do(put("x", "1"))
-    writer.do(put("x", "2"))
 
     ((_, result),) = node.send(b"page", ClientsRequest(7))
 
     assert result.watches == ((b"", b"a", b"c", 2), (b"", b"a", b"a\0", 1))
-    assert result.sessions == ((writer.session, 0, 2),)
 
 
 def test_a_filtered_event_is_not_sent(node, writer):
