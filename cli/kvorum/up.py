@@ -12,6 +12,7 @@ import click
 
 from ...actors.node.limits import check_process_limits, check_threads
 from ...client.admin.monitor import ClusterStatus
+from ...cluster.embedded.observer import EmbeddedObserver
 from ...cluster.files import data_directory
 from ...cluster.handle import ClusterHandle, Selector
 from ...cluster.launch import detach
@@ -91,7 +92,8 @@ def up(
         _ensure_directory_and_key(cluster)
         notify = detach.result_writer(result_fd)
         waiter = StartupWaiter(time.monotonic() + timeout, notify, fails_fast=embedded)
-        raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=embedded))
+        wrap = EmbeddedObserver if embedded else None
+        raise click.exceptions.Exit(supervise(cluster, printer, waiter, embedded=wrap))
     warn_if_config_ignored(cluster)
     addresses = check_ports(cluster)
     # This comes last, because a new key would lock commands out of the cluster that has the ports.

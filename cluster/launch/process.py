@@ -2,15 +2,18 @@
 
 import math
 import signal
+from collections.abc import Callable
 
 from ...config import LAUNCHER_RECORD, ConfigError
 from ...host.markers import DOWN, UNINSTALLED
 from ...platforms.signals import stop_signals
 from ...platforms.systemd import Notifier
-from ..embedded.steward import Steward
 from ..files import data_directory
 from ..handle import ClusterHandle
 from .supervisor import Observer, StartupWaiter, Supervisor
+
+WrapObserver = Callable[[ClusterHandle, Observer, Callable[[], None]], Observer]
+"""Extends an observer. The last argument is a function that stops the supervisor."""
 
 
 def supervise(
@@ -18,7 +21,7 @@ def supervise(
     observer: Observer,
     waiter: StartupWaiter | None = None,
     *,
-    embedded: bool = False,
+    embedded: WrapObserver | None = None,
 ) -> int:
     """Run this machine's nodes until the supervisor is stopped, and return its exit code.
 
@@ -26,7 +29,8 @@ def supervise(
         cluster: The cluster, whose data directory and key must exist.
         observer: Receives the supervisor's events and the cluster's status.
         waiter: Is told whether the cluster has started. By default, systemd is told.
-        embedded: Whether this is for `kvorum.open`. If so, the caller must already hold the lock.
+        embedded: Adds the duties of a supervisor for `kvorum.open`. With it, the caller must
+            already hold the lock.
 
     Raises:
         ConfigError: Another supervisor is running in the data directory.
@@ -43,12 +47,13 @@ def supervise(
         supervisor.request_stop()
 
     if embedded:
-        observer = Steward(cluster, observer, stop)
+        observer = embedded(cluster, observer, stop)
     supervisor = Supervisor(cluster, observer, waiter)
     for number in stop_signals():
         signal.signal(number, stop)
     try:
-        data_directory.write_record(cluster.data, cluster.record()._replace(is_daemon=embedded))
+        record = cluster.record()._replace(is_daemon=embedded is not None)
+        data_directory.write_record(cluster.data, record)
     except OSError:
         if not embedded:
             raise

@@ -149,6 +149,16 @@ def test_modules_have_no_import_cycle():
     graph.prepare()  # raises CycleError
 
 
+def test_the_parts_of_cluster_have_no_import_cycle():
+    """Two packages can import each other although none of their modules do."""
+    graph = TopologicalSorter[str]()
+    for file in files("cluster"):
+        part = _module(file).split(".")[2]
+        used = {each.name.split(".")[2] for each in _imports_of(file) if each.package == "cluster"}
+        graph.add(part, *used - {part})
+    graph.prepare()  # raises CycleError
+
+
 def test_the_torture_checker_shares_no_code_with_the_store():
     own = ("kvorum.torture.checker.", "kvorum.torture.history.")
     used = [each for each in imports("torture/checker", "torture/history") if each.package]

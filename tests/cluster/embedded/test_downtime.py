@@ -8,7 +8,7 @@ import pytest
 import kvorum
 from kvorum import op
 from kvorum.cluster.embedded import startup
-from kvorum.cluster.embedded.steward import LINGER_S
+from kvorum.cluster.embedded.observer import LINGER_S
 from kvorum.cluster.files.data_directory import has_running_node, has_supervisor
 from kvorum.cluster.operations.processes import shut_down
 from kvorum.config import EMBEDDED_CONFIG

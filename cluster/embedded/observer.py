@@ -25,12 +25,12 @@ LINGER_S = 5.0
 PROMOTION_INTERVAL_S = 1.0
 
 
-class Steward:
+class EmbeddedObserver:
     """Observes a supervisor, stops it once no process is attached, and promotes its learner.
 
     Args:
         cluster: The embedded node's cluster.
-        log: Receives the supervisor's events and the steward's own.
+        log: Receives the supervisor's events and this observer's own.
         stop: Asks the supervisor to stop.
     """
 
