@@ -36,7 +36,8 @@ class WireClerk:
 
     def get(self, key: bytes) -> bytes:
         operations = [[GET, key, 0, 0, None]]
-        *_, values = self.call([READ, next(self.request_ids), LINEARIZABLE, operations, REGION])
+        request = [READ, next(self.request_ids), LINEARIZABLE, operations, REGION]
+        values = self.call(request)[4]
         return values[0] or b""
 
     def write(self, opcode: int, key: bytes, value: bytes) -> None:
@@ -47,9 +48,9 @@ class WireClerk:
         """Send the write with the current sequence number, which acknowledges all earlier ones."""
         operations = [[opcode, key, value, None]]
         request = [WRITE, self.session, self.sequence, self.sequence, operations, REGION]
-        *_, batches = self.call(request)
-        *_, results = batches[-1]
-        for _revision, code, _argument in results:
+        batches = self.call(request)[4]
+        _sequence, _revision, results, *_ = batches[-1]  # a later version may append fields
+        for _revision, code, *_ in results:
             if code:
                 raise RuntimeError(f"the write failed with error code {code}")
 
@@ -59,7 +60,7 @@ class WireClerk:
             response = self.receive()
             if response and response[0] != ERROR:
                 return response
-            code, leader = response[3:] if response else (NOT_LEADER, "")
+            code, leader = response[3:5] if response else (NOT_LEADER, "")
             if code not in (NOT_LEADER, OVERLOADED, STOPPING, LEADERSHIP_LOST):
                 raise RuntimeError(f"the request failed with error code {code}")
             time.sleep(0.05)

@@ -1,10 +1,14 @@
 """Encodes and decodes the client protocol as msgpack arrays `[tag, *fields]`.
 
 Decoding validates everything except the fields of operations (see kv/commands/validate.py).
+
+A request has exactly its fields. A response can grow: a client ignores additional fields at its
+end, and gives missing ones their defaults. The same holds for the records inside it.
 """
 
 from operator import attrgetter
-from typing import Any
+from types import EllipsisType
+from typing import Any, get_args
 
 import msgpack
 import msgspec
@@ -185,12 +189,33 @@ def _decode(frame: bytes, bytes_max: int, array_length_max: int, *, is_reply: bo
     tag, fields = array[0], array[1:]
     if (tag >= _FIRST_REPLY_TAG) is not is_reply:
         raise CodecError(f"expected a {'response' if is_reply else 'request'}, got tag {tag}")
-    if len(fields) != len(_TYPES[tag]._fields):
-        raise CodecError("the message has the wrong number of fields")
+    message_type = _TYPES[tag]
+    if not is_reply and len(fields) != len(message_type._fields):
+        raise CodecError("the request has the wrong number of fields")
     try:
-        return msgspec.convert(fields, _TYPES[tag], builtin_types=(bytes,))
+        try:
+            return msgspec.convert(fields, message_type, builtin_types=(bytes,))
+        except msgspec.ValidationError:
+            if not is_reply:
+                raise
+        # Only a later version adds fields, so other responses are spared the search for them.
+        known = _without_unknown_fields(fields, message_type)
+        return msgspec.convert(known, message_type, builtin_types=(bytes,))
     except msgspec.ValidationError as error:
-        raise CodecError(f"malformed {_TYPES[tag].__name__}: {error}") from error
+        raise CodecError(f"malformed {message_type.__name__}: {error}") from error
+
+
+def _without_unknown_fields(value: object, annotation: object) -> object:
+    """Cut each record in `value` down to the fields that its named tuple declares."""
+    if not isinstance(value, tuple):
+        return value
+    if hasattr(annotation, "_fields"):
+        known = zip(value, annotation.__annotations__.values(), strict=False)
+        return tuple(_without_unknown_fields(field, kind) for field, kind in known)
+    match get_args(annotation):
+        case (kind, EllipsisType()):
+            return tuple(_without_unknown_fields(item, kind) for item in value)
+    return value
 
 
 def _reject(*_: object) -> object:

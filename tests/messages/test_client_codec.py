@@ -5,7 +5,14 @@ from random import Random
 import msgpack
 import pytest
 
-from kvorum.messages.client import VALUE_BYTES_LIMIT, WriteRequest, reported_protocol
+from kvorum.messages.client import (
+    VALUE_BYTES_LIMIT,
+    Counters,
+    ListedMember,
+    Welcome,
+    WriteRequest,
+    reported_protocol,
+)
 from kvorum.messages.client_codec import (
     OPERATIONS_MAX,
     REPLY_BYTES_MAX,
@@ -70,6 +77,48 @@ def test_a_message_in_the_wrong_direction_is_rejected(message):
         decode(encode(message))
 
 
+def grown(value):
+    """Append two fields to each record in a message, as a later version might."""
+    if not isinstance(value, tuple):
+        return value
+    items = [grown(item) for item in value]
+    return [*items, "later", [1, [b"x"]]] if hasattr(value, "_fields") else items
+
+
+@pytest.mark.parametrize("message", REPLIES, ids=type_name)
+def test_additional_fields_of_a_response_and_of_its_records_are_ignored(message):
+    frame = pack([TAGS[type(message)], *grown(message)])
+
+    assert repr(decode_reply(frame)) == repr(message)
+
+
+def test_missing_fields_of_a_response_get_their_defaults():
+    welcome = Welcome(1, 4, "kvorum", 2, "", 9, 9, 9, lineage=5, nodes=3, is_only_voter=1)
+
+    decoded = decode_reply(pack([65, *welcome[:-2]]))
+
+    assert decoded == welcome._replace(nodes=0, is_only_voter=0)
+
+
+def test_a_record_gets_its_defaults_although_the_response_has_grown():
+    member = [4, "voter", "node4", "a:1", "a:2"]
+
+    decoded = decode_reply(pack([72, 1, [member], "later"]))
+
+    assert decoded == (1, (ListedMember(4, "voter", "node4", "a:1", "a:2", zone=""),))
+
+
+@pytest.mark.parametrize("message", REQUESTS, ids=type_name)
+def test_a_request_has_exactly_its_fields(message):
+    for fields in message[:-1], (*message, 0):
+        with pytest.raises(CodecError, match="number of fields"):
+            decode_request(pack([TAGS[type(message)], *fields]))
+
+
+def test_counters_never_grow_because_incompatible_clients_read_them():
+    assert Counters._fields == ("request_id", "counters")
+
+
 def write_request(operations: object, first_sequence: int = 1) -> object:
     return [3, 1, first_sequence, 1, operations, 0]
 
@@ -124,6 +173,10 @@ def test_a_malformed_request_raises_codec_error(name):
 MALFORMED_RESPONSES = {
     "integer for a string": [65, 1, 1, 5, 2, "", 1, 1, 1],
     "oversized string": [65, 1, 1, "x" * 2_000, 2, "", 1, 1, 1],
+    "missing field without a default": [66, 1],
+    "wrong type before an additional field": [66, 1, "x", 0],
+    "map in an additional field": [66, 1, 1, {}],
+    "counter with a third element": [71, 1, [["frames", 1, 1]]],
     "values not an array": [68, 1, 1, 0, 5],
     "value is an empty array": [68, 1, 1, 0, [b"v", []]],
     "value without an error code": [68, 1, 1, 0, [[b"v", 5]]],
