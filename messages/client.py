@@ -12,8 +12,10 @@ from typing import Annotated, Any, NamedTuple
 
 from msgspec import Meta
 
+from .domains import Domain
 from .history import Row
 from .peer import SYSTEM_REGION
+from .region_waits import ReportedWait
 
 VERSION = 4
 """The protocol version. A server refuses a Hello with any other."""
@@ -408,6 +410,29 @@ class Counters(NamedTuple):
     counters: CounterList
 
 
+class HealthRequest(NamedTuple):
+    """Ask a node for its metrics, and for the problems that numbers cannot describe."""
+
+    request_id: Natural
+
+
+class PlacementProblems(NamedTuple):
+    """What is wrong with the placement of the regions. Only the cluster's leader knows that."""
+
+    waits: tuple[ReportedWait, ...] = ()
+    fatal_domains: tuple[Domain, ...] = ()  # their loss would leave a region without a quorum
+    # (node ID, the number of regions that it has no disk space to split or merge)
+    copies_without_room: tuple[tuple[Natural, Natural], ...] = ()
+
+
+class HealthResponse(NamedTuple):
+    """The response to HealthRequest. Unlike `Counters`, it can grow."""
+
+    request_id: Natural
+    counters: CounterList
+    placement: PlacementProblems
+
+
 class RaftViewRequest(NamedTuple):
     """Ask a node for its detailed Raft state, and turn on message tracing for a few seconds."""
 
@@ -572,6 +597,7 @@ ClientRequest = (
     | CheckWatches
     | StatusRequest
     | CountersRequest
+    | HealthRequest
     | MembersRequest
     | RaftViewRequest
     | SamplesRequest
@@ -592,6 +618,7 @@ ClientReply = (
     | Status
     | ErrorResponse
     | Counters
+    | HealthResponse
     | MemberList
     | RaftView
     | Samples

@@ -2,16 +2,13 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
-from typing import Literal, NamedTuple
-
-FATAL_PREFIX = "regions_lost_with_"
-"""With a domain appended, names the leader's count of the regions that depend on that domain."""
+from typing import NamedTuple
 
 
 class Domain(NamedTuple):
     """A zone or a host. As a string, it reads "zone eu-1a" or "host db1"."""
 
-    kind: Literal["zone", "host"]
+    kind: str  # "zone" or "host"; a newer node may report others
     name: str
 
     def __str__(self) -> str:
@@ -48,16 +45,6 @@ def fatal_domains(
     quorum = len(voters) // 2 + 1
     votes = Counter(domain for node in up for domain in domains_of(node, hosts, zones))
     return zones_first(domain for domain, lost in votes.items() if len(up) - lost < quorum)
-
-
-def reported_domains(counters: Iterable[str]) -> list[Domain]:
-    """Return the domains that a region cannot lose, given the names of the leader's counters."""
-    domains = []
-    for counter in counters:
-        if counter.startswith(FATAL_PREFIX):
-            kind, _, name = counter.removeprefix(FATAL_PREFIX).partition(" ")
-            domains.append(Domain("zone" if kind == "zone" else "host", name))
-    return domains
 
 
 def zones_first(domains: Iterable[Domain]) -> list[Domain]:

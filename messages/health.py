@@ -7,13 +7,10 @@ In all these records, None means that the node did not report the value, for exa
 is still bootstrapping. docs/internals/wire.md describes each counter.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from .client import reported_release
-from .domains import Domain, reported_domains
-from .region_waits import ReportedWait, reported_waits
-from .regions import CRAMPED_PREFIX
+from .client import PlacementProblems, reported_release
 
 
 class DiskReport(NamedTuple):
@@ -77,10 +74,7 @@ class RegionsReport(NamedTuple):
     short_of_replicas: int | None
     exposed: int | None  # those that the loss of one zone or host would stop
     always_exposed: int | None  # those of them that no placement would protect
-    fatal_domains: Sequence[Domain]
     repairs_without_room: int | None
-    copies_without_room: Mapping[int, int]  # splits and merges, by node ID
-    waits: Mapping[int, Sequence[ReportedWait]]  # by region ID
 
 
 class NodeHealth(NamedTuple):
@@ -106,6 +100,7 @@ class NodeHealth(NamedTuple):
     listeners: Listeners
     gateway: GatewayReport
     regions: RegionsReport
+    placement: PlacementProblems  # empty unless the counters came in a `HealthResponse`
 
     @property
     def is_reported(self) -> bool:
@@ -113,7 +108,9 @@ class NodeHealth(NamedTuple):
         return self != NOT_REPORTED
 
 
-def health_of(counters: Mapping[str, int]) -> NodeHealth:
+def health_of(
+    counters: Mapping[str, int], placement: PlacementProblems | None = None
+) -> NodeHealth:
     """Convert a node's counters, ignoring those that this version does not know."""
     return NodeHealth(
         version=reported_release(counters),
@@ -133,6 +130,7 @@ def health_of(counters: Mapping[str, int]) -> NodeHealth:
         listeners=_listeners(counters),
         gateway=_gateway(counters),
         regions=_regions(counters),
+        placement=placement or PlacementProblems(),
     )
 
 
@@ -194,10 +192,7 @@ def _regions(counters: Mapping[str, int]) -> RegionsReport:
         short_of_replicas=counters.get("regions_short_of_replicas"),
         exposed=counters.get("regions_exposed"),
         always_exposed=counters.get("regions_always_exposed"),
-        fatal_domains=reported_domains(counters),
         repairs_without_room=counters.get("repairs_without_room"),
-        copies_without_room=_numbered(counters, CRAMPED_PREFIX),
-        waits=reported_waits(counters),
     )
 
 

@@ -1,18 +1,12 @@
 """Why a region that is due to split, merge or be repaired has not begun.
 
 The reasons depend on the controller's timers, so only the leader of the system region knows them.
-It reports each as a counter, such as `region_waiting 7 split no_disk_space`.
+It reports them in a `HealthResponse`.
 """
 
-import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from enum import Enum
 from typing import Literal, NamedTuple
-
-from .client import CounterList
-
-WAITING_PREFIX = "region_waiting "
-_WAITING = re.compile(rf"{WAITING_PREFIX}(\d+) (\S+) (.+)")
 
 Change = Literal["split", "merge", "repair"]
 
@@ -57,6 +51,7 @@ Waits = Mapping[tuple[int, Change], Wait]
 class ReportedWait(NamedTuple):
     """A change that waits, as a client sees it. A newer node may report other words."""
 
+    region: int
     change: str
     reason: str  # the name of a `Wait`, in lowercase
 
@@ -65,21 +60,3 @@ class ReportedWait(NamedTuple):
         """The reason as a clause, such as "a restore is running"."""
         known = Wait.__members__.get(self.reason.upper())
         return known.value if known else self.reason.replace("_", " ")
-
-
-def wait_counters(waits: Waits) -> CounterList:
-    """Return the counters with which the leader reports these waits."""
-    return tuple(
-        (f"{WAITING_PREFIX}{region} {change} {reason.name.lower()}", 1)
-        for (region, change), reason in waits.items()
-    )
-
-
-def reported_waits(counters: Iterable[str]) -> dict[int, list[ReportedWait]]:
-    """Return the changes that wait, by region ID, given the names of the leader's counters."""
-    waits: dict[int, list[ReportedWait]] = {}
-    for name in counters:
-        if match := _WAITING.fullmatch(name):
-            region, change, reason = match.groups()
-            waits.setdefault(int(region), []).append(ReportedWait(change, reason))
-    return waits

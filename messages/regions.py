@@ -28,9 +28,6 @@ REPLICAS_MAX = 9
 STORE_PEERS_MAX = 256
 """The maximum number of peers per store. Each reserves address space for an LMDB environment."""
 
-CRAMPED_PREFIX = "regions_without_room_on "
-"""With a node's ID, names the counter of the regions that it has no room to split or merge."""
-
 REGION_DATABASE = 0
 """The number of the database that holds a region's keys."""
 

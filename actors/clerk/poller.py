@@ -18,8 +18,8 @@ from ...messages.client import (
     LINEARIZABLE,
     BootstrapRequest,
     ClientRequest,
-    Counters,
-    CountersRequest,
+    HealthRequest,
+    HealthResponse,
     ListedMember,
     Login,
     MemberList,
@@ -292,7 +292,7 @@ class StatusPoller:
         self._send(node, "members", MembersRequest)
         if self.with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
             node.counted_at = now
-            self._send(node, "counters", CountersRequest)
+            self._send(node, "counters", HealthRequest)
         self._send(node, "status", StatusRequest)  # last, so that its report includes the others
 
     def _send(self, node: "_PolledNode", kind: str, build: Callable[[int], ClientRequest]) -> None:
@@ -363,10 +363,10 @@ class _PolledNode:
             self.has_served_read = True
         elif isinstance(response, MemberList):
             self._members = response.members
-        elif isinstance(response, Counters):
+        elif isinstance(response, HealthResponse):
             before = self._counters
             self._counters = dict(response.counters)
-            self._health = health_of(self._counters)
+            self._health = health_of(self._counters, response.placement)
             self._rates = rates_between(before, self._counters, now - self._counters_at)
             self._counters_at = now
             if self.report:

@@ -220,8 +220,9 @@ def _room_for_copies(survey: Survey) -> Iterator[Finding]:
         " copy needs at least twice the size that `kvorum region list` shows. The regions keep"
         " serving meanwhile."
     )
+    copies_without_room = dict(survey.leader_health.placement.copies_without_room)
     for node in survey.nodes:
-        if count := survey.regions.copies_without_room.get(node.id):
+        if count := copies_without_room.get(node.id):
             detail = f"no room on its disk to split or merge {count:,} region{'s' * (count > 1)}"
             yield Finding("regions", node.name, WARNING, detail, fix)
 

@@ -61,9 +61,13 @@ class Survey:
     status: ClusterStatus | None = None
 
     @property
+    def leader_health(self) -> NodeHealth:
+        return self.leader.health if self.leader else NOT_REPORTED
+
+    @property
     def regions(self) -> RegionsReport:
         """What the leader reports about the regions."""
-        return self.leader.health.regions if self.leader else NOT_REPORTED.regions
+        return self.leader_health.regions
 
     @property
     def is_new(self) -> bool:

@@ -127,7 +127,8 @@ class RegionMap(NamedTuple):
 
     def waits(self, region: RegionInfo) -> list[ReportedWait]:
         """Return the changes of a region that are due but have not begun, if the leader says so."""
-        return list(self.members.health(self.members.leader).regions.waits.get(region.id, ()))
+        waits = self.members.health(self.members.leader).placement.waits
+        return [wait for wait in waits if wait.region == region.id]
 
     def is_lost(self, peer: PeerInfo) -> bool:
         """Return whether a region replica's data is known to be damaged or missing."""

@@ -39,9 +39,10 @@ def survival(view: ClusterStatus) -> Survival | None:
     if len(view.voters - down) < view.quorum:
         return _unknown("too few voters respond")
 
-    regions = view.health(view.leader).regions
+    health = view.health(view.leader)
+    regions = health.regions
     for_voters = fatal_domains(view.voters, hosts, view.zones, down)
-    fatal = zones_first({*for_voters, *regions.fatal_domains})
+    fatal = zones_first({*for_voters, *health.placement.fatal_domains})
     exposed = regions.exposed
     if fatal or exposed:
         groups = ["the system region" if view.has_regions else "it"] if for_voters else []

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ...messages.client import CounterList
-from ...messages.domains import FATAL_PREFIX, Domain, fatal_domains, machine_of
+from ...messages.domains import Domain, fatal_domains, machine_of, zones_first
 from ...messages.hello import node_of
 from .view import Cluster
 
@@ -22,17 +22,24 @@ class Voters(NamedTuple):
     replicas: int = 0  # how many a region should have
 
 
-def exposure_gauges(cluster: Cluster, system: Voters, regions: Iterable[Voters]) -> CounterList:
-    """Count the fatal domains and the exposed regions. docs/internals/wire.md has the names."""
+class Exposure(NamedTuple):
+    """What the loss of a zone or a host would stop."""
+
+    gauges: CounterList = ()  # docs/internals/wire.md has the names
+    fatal_domains: tuple[Domain, ...] = ()  # for the regions of sharded spaces
+
+
+def exposure_of(cluster: Cluster, system: Voters, regions: Iterable[Voters]) -> Exposure:
+    """Find the fatal domains, and count the exposed regions."""
     nodes = set(map(node_of, cluster.servers))
     machines = {machine_of(cluster.hosts.get(node, "")) for node in nodes} - {""}
     if len(machines) < 2:
-        return (("fatal_domains", 0),)
-    lost_with = Counter[Domain]()
+        return Exposure(gauges=(("fatal_domains", 0),))
+    lost_with = set[Domain]()
     exposed_by_replicas = Counter[int]()
     for voters, count in Counter(regions).items():
         fatal = _fatal(cluster, voters)
-        lost_with.update(dict.fromkeys(fatal, count))
+        lost_with.update(fatal)
         if fatal or voters.nodes == voters.down:
             exposed_by_replicas[voters.replicas] += count
     stores = nodes.difference(cluster.draining)
@@ -41,12 +48,12 @@ def exposure_gauges(cluster: Cluster, system: Voters, regions: Iterable[Voters])
         for replicas, count in exposed_by_replicas.items()
         if _fatal(cluster, _best_placement(cluster, stores, replicas))
     )
-    return (
+    gauges = (
         ("fatal_domains", len({*_fatal(cluster, system), *lost_with})),
         ("regions_exposed", exposed_by_replicas.total()),
         ("regions_always_exposed", always_exposed),
-        *((f"{FATAL_PREFIX}{domain}", count) for domain, count in lost_with.items()),
     )
+    return Exposure(gauges, tuple(zones_first(lost_with)))
 
 
 def _fatal(cluster: Cluster, voters: Voters) -> list[Domain]:

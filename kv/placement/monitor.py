@@ -8,9 +8,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from ...messages.client import CounterList
 from ...messages.hello import node_of
 from ...messages.payload import PeerFlags
-from ...messages.region_waits import wait_counters
+from ...messages.region_waits import ReportedWait
 from ...messages.regions import (
-    CRAMPED_PREFIX,
     DAMAGED,
     DIVIDES_LOAD,
     INDIVISIBLE,
@@ -108,7 +107,7 @@ class ClusterReports:
             yield Voters(frozenset(voting | down), frozenset(down), replicas)
 
     def gauges(self) -> CounterList:
-        """Count the regions that have no leader, too few replicas, or no room for a copy."""
+        """Count the regions that have no leader, or too few replicas."""
         catalog = self._cluster.catalog
         nodes = len(self._cluster.staying_nodes)
         leaderless = short = 0
@@ -118,15 +117,18 @@ class ClusterReports:
                 goal = replica_goal(catalog.spaces[record.space].replicas, nodes)
                 leaderless += health.leader is None
                 short += health.running_voters < goal
-        return (
-            ("regions_without_leader", leaderless),
-            ("regions_short_of_replicas", short),
-            *((f"{CRAMPED_PREFIX}{node}", len(each)) for node, each in self._plan.cramped.items()),
+        return ("regions_without_leader", leaderless), ("regions_short_of_replicas", short)
+
+    def waits(self) -> tuple[ReportedWait, ...]:
+        """Name the splits, merges and repairs that are due but have not begun, and the reasons."""
+        return tuple(
+            ReportedWait(region, change, reason.name.lower())
+            for (region, change), reason in self._plan.waits.items()
         )
 
-    def waits(self) -> CounterList:
-        """Name the splits, merges and repairs that are due but have not begun, and the reasons."""
-        return wait_counters(self._plan.waits)
+    def copies_without_room(self) -> tuple[tuple[int, int], ...]:
+        """Count, for each node, the regions that it has no disk space to split or merge."""
+        return tuple((node, len(regions)) for node, regions in self._plan.cramped.items())
 
     def repairs_without_room(self) -> int:
         """Count the regions that need another peer, which only a lack of disk space prevents."""

@@ -6,7 +6,7 @@ system region (the main Raft group) also runs the controller, which decides on s
 
 from zlib import crc32
 
-from ...messages.client import CounterList
+from ...messages.client import CounterList, PlacementProblems
 from ...messages.codec import CodecError
 from ...messages.errors import ErrorCode
 from ...messages.hello import node_of
@@ -29,7 +29,7 @@ from ..region.region import Region
 from ..region.shared import NodeServices
 from .controller import Controller
 from .courier import Courier
-from .exposure import Voters, exposure_gauges
+from .exposure import Exposure, Voters, exposure_of
 from .monitor import ChangeLog, ClusterReports, store_gauges
 from .peers import LocalPeers, StoreSetup
 from .view import DOWN_REPORTS, Cluster
@@ -140,20 +140,27 @@ class Placement:
         return (
             *counters,
             *reports.gauges(),
-            *reports.waits(),
             ("stores_reporting", reports.stores_reporting),
             ("repairs_without_room", reports.repairs_without_room()),
         )
 
-    def exposure_counters(self) -> CounterList:
+    def problems(self) -> PlacementProblems:
+        """On the leader, return the changes that wait, and what the regions depend on or lack."""
+        reports = self._cluster_reports()
+        if reports is None:
+            return PlacementProblems()
+        fatal_domains = self.exposure().fatal_domains
+        return PlacementProblems(reports.waits(), fatal_domains, reports.copies_without_room())
+
+    def exposure(self) -> Exposure:
         """On the leader, return which zones and hosts the cluster cannot lose, sharded or not."""
         if not self._system.replica.is_leader:
-            return ()
+            return Exposure()
         system = Voters(frozenset(map(node_of, self._system.machine.membership.voters)))
         if not self.catalog.regions:
-            return exposure_gauges(self._cluster(), system, ())
+            return exposure_of(self._cluster(), system, ())
         reports = self._cluster_reports()
-        return exposure_gauges(self._cluster(), system, reports.voters()) if reports else ()
+        return exposure_of(self._cluster(), system, reports.voters()) if reports else Exposure()
 
     def _cluster_reports(self) -> ClusterReports | None:
         if self._controller is None:

@@ -14,6 +14,8 @@ from ...messages.client import (
     CounterList,
     Counters,
     CountersRequest,
+    HealthRequest,
+    HealthResponse,
     Hello,
     ListedMember,
     MemberList,
@@ -72,8 +74,9 @@ LISTINGS_PER_TURN, RAFT_VIEW_INTERVAL_MS = 4, 10
 Both kinds of request need no login and take up to 2 ms each.
 """
 
+ReportRequest = StatusRequest | CountersRequest | HealthRequest
 ListingRequest = MembersRequest | SamplesRequest | ClientsRequest | WorkloadRequest | PeersRequest
-AdminRequest = Hello | StatusRequest | CountersRequest | RaftViewRequest | ListingRequest
+AdminRequest = Hello | ReportRequest | RaftViewRequest | ListingRequest
 
 
 class Move(NamedTuple):
@@ -143,7 +146,7 @@ class AdminService:
         self._placement = placement
         self._totals = OperationTotals()
         self._samples: deque[tuple[int, ...]] = deque(maxlen=SAMPLES_MAX)
-        self._status_requests: dict[int, list[tuple[bytes, StatusRequest | CountersRequest]]] = {}
+        self._status_requests: dict[int, list[tuple[bytes, ReportRequest]]] = {}
         self._listings: deque[tuple[bytes, ListingRequest]] = deque()
         self._raft_views: deque[tuple[bytes, RaftViewRequest]] = deque()
         self._raft_view_client = b""  # whose request Raft is working on
@@ -161,7 +164,7 @@ class AdminService:
         """
         if isinstance(request, Hello):
             self._welcome(client, request)
-        elif isinstance(request, StatusRequest | CountersRequest):
+        elif isinstance(request, ReportRequest):
             region = request.region if isinstance(request, StatusRequest) else SYSTEM_REGION
             if region not in self._status_requests:
                 self._outbox.to_raft.append(LogStatusRequest(region))
@@ -198,13 +201,18 @@ class AdminService:
             self._schedule_raft_view()
             return
         counters: CounterList = ()
+        problems = None
         for client, request in self._status_requests.pop(message.region, ()):
             with self._answering(client, request):
                 if isinstance(request, StatusRequest):
                     self._reply(client, self._status(request.request_id, message))
-                else:
-                    counters = counters or (*self._counters(message), *message.counters)
+                    continue
+                counters = counters or (*self._counters(message), *message.counters)
+                if isinstance(request, CountersRequest):
                     self._reply(client, Counters(request.request_id, counters))
+                else:
+                    problems = problems or self._placement.problems()
+                    self._reply(client, HealthResponse(request.request_id, counters, problems))
 
     @contextmanager
     def _answering(self, client: bytes, request: AdminRequest) -> Iterator[None]:
@@ -396,7 +404,7 @@ class AdminService:
             *((f"refused_{ErrorCode(code).name.lower()}", count) for code, count in refusals),
             *self._probe.counters(),
             *self._metrics.counters(),
-            *self._placement.exposure_counters(),
+            *self._placement.exposure().gauges,
             *(self._region_counters() if self._placement.is_needed else ()),
         )
 

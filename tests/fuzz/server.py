@@ -114,7 +114,7 @@ class Fuzzer:
         random.choice(actions)()
 
     def _ask_about_the_node(self) -> None:
-        requests = wire.StatusRequest, wire.CountersRequest, wire.MembersRequest
+        requests = wire.StatusRequest, wire.CountersRequest, wire.HealthRequest, wire.MembersRequest
         listings = wire.ClientsRequest, wire.WorkloadRequest, wire.PeersRequest
         for build in (*requests, *listings, wire.CheckWatches):
             self._node.send(build(1))

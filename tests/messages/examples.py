@@ -17,6 +17,8 @@ from kvorum.messages.client import (
     DefragmentResponse,
     ErrorResponse,
     Forward,
+    HealthRequest,
+    HealthResponse,
     Hello,
     Introduction,
     ListedMember,
@@ -28,6 +30,7 @@ from kvorum.messages.client import (
     OpenWatch,
     PeerList,
     PeersRequest,
+    PlacementProblems,
     RaftView,
     RaftViewRequest,
     ReadRequest,
@@ -50,6 +53,7 @@ from kvorum.messages.client import (
     WriteResponse,
 )
 from kvorum.messages.codec import GROUP_MAX, INTEGER_MAX, encode_membership
+from kvorum.messages.domains import Domain
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import MemberStage, PeerHello
 from kvorum.messages.payload import Payload, Quotas, SessionOpen, SessionWrite
@@ -89,6 +93,7 @@ from kvorum.messages.peer import (
     TransferLeader,
     ZoneReport,
 )
+from kvorum.messages.region_waits import ReportedWait
 
 JOINT = Membership((1, 2, 3), (1, 2, 4, 5), (6,), (5,), (4, 9))
 ENTRIES = (Entry(1, NOOP, b""), Entry(2, MEMBERSHIP, encode_membership(JOINT)), Entry(2, 0, b"xy"))
@@ -151,6 +156,7 @@ REQUESTS: list[ClientRequest] = [
     ReadRequest(5, 0, ((1, b"k"), (1, b"l"))),
     StatusRequest(6),
     CountersRequest(7),
+    HealthRequest(7),
     MembersRequest(8),
     RaftViewRequest(8, 5_000_000, 16),
     Login(8, "ann", "00ff"),
@@ -192,6 +198,13 @@ REPLIES: list[ClientReply] = [
     Counters(7, (("frames", 5), ("batches", 0))),
     MemberList(8, (ListedMember(4, "joining", "node4", "a:1", "a:2", "eu-1a"),)),
     RaftView(8, 9, (("role", 3),), ((2, 1), (3, 40)), (), ((7, 2, 0, 3, 1, 0, 4, 5),)),
+    HealthResponse(
+        7,
+        (("frames", 5),),
+        PlacementProblems(
+            (ReportedWait(7, "split", "node_down"),), (Domain("zone", "a"),), ((2, 1),)
+        ),
+    ),
     LoginResponse(8, "ann", ""),
     Samples(9, ((1_000, 3, 1),)),
     ClientList(9, (WatchedRange(b"", b"a", b"b", 2),)),

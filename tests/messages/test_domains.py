@@ -2,13 +2,7 @@
 
 import pytest
 
-from kvorum.messages.domains import (
-    FATAL_PREFIX,
-    Domain,
-    fatal_domains,
-    machine_of,
-    reported_domains,
-)
+from kvorum.messages.domains import fatal_domains, machine_of
 
 
 @pytest.mark.parametrize(
@@ -30,12 +24,6 @@ def test_a_domain_is_fatal_if_the_other_voters_are_no_majority(hosts, zones, dow
     fatal = fatal_domains(voters, dict(enumerate(hosts, 1)), dict(enumerate(zones, 1)), down)
 
     assert [str(domain) for domain in fatal] == expected
-
-
-def test_domains_are_read_back_from_the_names_of_counters():
-    domains = [Domain("zone", "eu-1a"), Domain("host", "fd00::1")]
-
-    assert reported_domains(["regions", *(f"{FATAL_PREFIX}{each}" for each in domains)]) == domains
 
 
 def test_only_the_names_of_localhost_are_one_machine():

@@ -20,7 +20,7 @@ def test_a_missing_counter_differs_from_zero():
 
 
 def test_the_counters_of_a_later_version_are_ignored():
-    names = ["later", "syncs_ns_max", "regions_without_room_on any", "region_waiting 7"]
+    names = ["later", "syncs_ns_max"]
 
     assert health_of(dict.fromkeys(names, 1)) == NOT_REPORTED
 

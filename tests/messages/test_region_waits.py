@@ -1,12 +1,8 @@
-"""The counters with which the leader reports why a region's change waits."""
+"""How a client explains why a region's change waits."""
 
-from kvorum.messages.region_waits import Wait, reported_waits, wait_counters
+from kvorum.messages.region_waits import ReportedWait, Wait
 
 
-def test_every_reason_reaches_the_client_with_its_explanation():
+def test_every_reason_has_its_explanation():
     for reason in Wait:
-        counters = dict(wait_counters({(7, "merge"): reason}))
-
-        (wait,) = reported_waits(counters)[7]
-
-        assert (wait.change, wait.explanation) == ("merge", reason.value)
+        assert ReportedWait(7, "merge", reason.name.lower()).explanation == reason.value

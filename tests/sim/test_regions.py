@@ -21,7 +21,7 @@ from kvorum.messages.client import LoginResponse
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DesiredPeers, FlushReason
 from kvorum.messages.peer import SYSTEM_REGION, AppendEntries
-from kvorum.messages.regions import CRAMPED_PREFIX, RegionCatalog, RegionState
+from kvorum.messages.regions import RegionCatalog, RegionState
 from kvorum.raftstore import peer as peer_module
 from kvorum.raftstore.store import Store
 from kvorum.sim.invariants.keys import SPACE, ShardCall
@@ -85,8 +85,8 @@ def test_a_follower_whose_copy_is_slow_limits_the_leaders_writers(monkeypatch):
 
 def test_a_split_without_room_copies_nothing_and_is_reported_until_there_is_room(monkeypatch):
     def cramped_nodes():
-        counters = scenario.leader(SYSTEM_REGION).server.placement.counters()
-        return sum(name.startswith(CRAMPED_PREFIX) for name, _ in counters)
+        problems = scenario.leader(SYSTEM_REGION).server.placement.problems()
+        return len(problems.copies_without_room)
 
     scenario = Scenario(monkeypatch)
     with monkeypatch.context() as patch:

@@ -18,8 +18,8 @@ from kvorum.host.logging import EventLog
 from kvorum.messages.client import (
     BatchResult,
     BootstrapRequest,
-    Counters,
-    CountersRequest,
+    HealthRequest,
+    HealthResponse,
     Hello,
     ListedMember,
     Login,
@@ -27,6 +27,7 @@ from kvorum.messages.client import (
     MemberList,
     MembersRequest,
     OpenSession,
+    PlacementProblems,
     ReadRequest,
     ReadResponse,
     Result,
@@ -78,8 +79,9 @@ def respond(config, name, data, request):
     if isinstance(request, MembersRequest):
         reported = json.loads(read(data / "listed.json") or "[]")
         return MemberList(request.request_id, tuple(ListedMember(*raw) for raw in reported))
-    if isinstance(request, CountersRequest):
-        return Counters(request.request_id, (("memory_bytes", 61_300_000), ("behind_3", 70)))
+    if isinstance(request, HealthRequest):
+        counters = ("memory_bytes", 61_300_000), ("behind_3", 70)
+        return HealthResponse(request.request_id, counters, PlacementProblems())
     assert isinstance(request, StatusRequest | BootstrapRequest)
     leader, term = map(int, (read(data / "leader") or "1 1").split())
     node = config.node(name).node_id

@@ -16,8 +16,9 @@ from kvorum.client.admin.region_info import PeerInfo, RegionInfo, describe_regio
 from kvorum.cluster.operations import safety
 from kvorum.cluster.recovery.region import describe_fencing, describe_loss
 from kvorum.cluster.status.regions import RegionMap, wait_for_regions
+from kvorum.messages.client import PlacementProblems
 from kvorum.messages.health import health_of
-from kvorum.messages.region_waits import Wait, wait_counters
+from kvorum.messages.region_waits import ReportedWait, Wait
 from kvorum.messages.regions import COPYING, PeerReport, RegionPeer, RegionRecord, RegionState
 from tests.cli.kvorum.statuses import SPACE, cluster_with, region, snapshot, with_statuses
 
@@ -239,9 +240,12 @@ def test_the_list_shows_the_progress_of_the_slowest_copy():
 
 
 def test_the_list_shows_why_a_change_waits_even_for_a_reason_of_a_later_version(monkeypatch):
-    counters = dict(wait_counters({(7, "split"): Wait.NODE_DOWN, (70, "merge"): Wait.NODE_DOWN}))
-    counters["region_waiting 7 repair later_reason"] = 1
-    monkeypatch.setattr(ClusterStatus, "health", lambda *_: health_of(counters))
+    waits = (
+        ReportedWait(7, "split", "node_down"),
+        ReportedWait(70, "merge", "node_down"),
+        ReportedWait(7, "repair", "later_reason"),
+    )
+    monkeypatch.setattr(ClusterStatus, "health", lambda *_: health_of({}, PlacementProblems(waits)))
     regions = cluster_with(LAST)
 
     notes = f"split waits: {Wait.NODE_DOWN.value}; repair waits: later reason"

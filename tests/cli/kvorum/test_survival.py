@@ -11,24 +11,26 @@ from kvorum.cluster.doctor.checks import diagnose
 from kvorum.cluster.doctor.survey import Survey
 from kvorum.cluster.status.regions import RegionMap
 from kvorum.config import NodeAddress
-from kvorum.messages.client import ListedMember, Status
+from kvorum.messages.client import ListedMember, PlacementProblems, Status
+from kvorum.messages.domains import Domain
 from kvorum.messages.health import health_of
 
 SPREAD = {"regions": 4, "stores_reporting": 5, "regions_exposed": 0, "region_balance": 1}
-EXPOSED = SPREAD | {"regions_exposed": 2, "regions_lost_with_host q": 2}
+EXPOSED = SPREAD | {"regions_exposed": 2}
 
 
 def cluster(hosts, zones="", *, down=(), learners=(), counters=None):
     """Return a cluster that node1 leads. Each letter is the host or the zone of one node."""
+    counters = counters or {}
+    fatal = (Domain("host", "q"),) if counters.get("regions_exposed") else ()
+    health = health_of(counters, PlacementProblems(fatal_domains=fatal))
     nodes = []
     listed = {}
     for node, host in enumerate(hosts, 1):
         name = f"node{node}"
         role = "leader" if node == 1 else "follower"
         status = Status(0, "kvorum", node, name, role, 1, 1, 9, 9, 9, 0, 0, 1)
-        report = NodeReport(
-            status._replace(regions=4 if counters else 0), 0.0, health=health_of(counters or {})
-        )
+        report = NodeReport(status._replace(regions=4 if counters else 0), 0.0, health=health)
         address = NodeAddress(name, node, f"alias{node}", 7100 + node, 0)
         nodes.append(NodeStatus(address, None if node in down else report))
         kind = "learner" if node in learners else "voter"

@@ -15,6 +15,7 @@ from kvorum.cluster.doctor import checks, probes
 from kvorum.cluster.doctor.survey import NodeFacts, Survey
 from kvorum.config import local_nodes
 from kvorum.kv.clerk.op.admin import record_backup
+from kvorum.messages.client import PlacementProblems
 from kvorum.messages.health import health_of
 from tests.cluster.harness.cluster import SLOW_ELECTIONS
 from tests.support.needs import needs_prlimit
@@ -156,7 +157,6 @@ def test_a_running_node_reports_its_limit_version_and_backup(make_cluster, docto
     [
         ({}, []),
         ({"regions": 3}, ["skipped"]),
-        ({"regions": 3, "regions_without_room_on 1": 2}, ["skipped", "warning"]),
         ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 0}, ["ok"]),
         ({"regions": 3, "regions_without_leader": 0, "regions_short_of_replicas": 1}, ["warning"]),
         ({"regions": 3, "regions_without_leader": 1, "regions_short_of_replicas": 1}, ["failed"]),
@@ -166,6 +166,13 @@ def test_regions_are_checked_if_there_are_any(counters, expected):
     leader = NodeFacts(local_nodes(7100, 1)[0], health=health_of(counters))
     findings = checks.diagnose(Survey([leader], leader=leader), 60)
     assert [each.result for each in findings if each.check == "regions"] == expected
+
+
+def test_a_node_without_room_for_a_split_gets_a_warning():
+    health = health_of({"regions": 3}, PlacementProblems(copies_without_room=((1, 2),)))
+    leader = NodeFacts(local_nodes(7100, 1)[0], health=health)
+    findings = checks.diagnose(Survey([leader], leader=leader), 60)
+    assert [each.result for each in findings if each.check == "regions"] == ["skipped", "warning"]
 
 
 def test_open_access_fails_on_the_network(make_cluster, doctor, monkeypatch):

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.kv.placement.controller import Controller
-from kvorum.kv.placement.exposure import Voters, exposure_gauges
+from kvorum.kv.placement.exposure import Voters, exposure_of
 from kvorum.kv.placement.monitor import ChangeLog, ClusterReports, store_gauges
 from kvorum.kv.placement.settings import PlacementSettings
 from kvorum.kv.placement.view import DOWN_REPORTS, Cluster
@@ -155,9 +155,10 @@ def test_the_leader_counts_the_regions_that_depend_on_a_zone(zones, reports, los
         zones=dict(enumerate(zones, 1)), hosts=dict(enumerate("pqrs", 1))
     )
 
-    gauges = dict(exposure_gauges(cluster, Voters(frozenset(NODES)), regions))
+    exposure = exposure_of(cluster, Voters(frozenset(NODES)), regions)
 
-    assert {zone for zone in zones if f"regions_lost_with_zone {zone}" in gauges} == set(lost_with)
+    gauges = dict(exposure.gauges)
+    assert [name for kind, name in exposure.fatal_domains if kind == "zone"] == list(lost_with)
     assert (gauges["regions_exposed"], gauges["regions_always_exposed"]) == counts
 
 
@@ -165,7 +166,7 @@ def test_the_leader_counts_the_regions_that_depend_on_a_zone(zones, reports, los
 def test_a_host_with_half_of_the_voters_is_fatal_unless_it_is_the_only_one(hosts, count):
     cluster = Observed().cluster._replace(hosts=dict(enumerate(hosts, 1)))
 
-    assert ("fatal_domains", count) in exposure_gauges(cluster, Voters(frozenset(NODES)), ())
+    assert ("fatal_domains", count) in exposure_of(cluster, Voters(frozenset(NODES)), ()).gauges
 
 
 def test_the_target_of_a_move_does_not_count_as_a_voter_that_is_down():

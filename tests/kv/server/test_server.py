@@ -25,9 +25,12 @@ from kvorum.messages.client import (
     BatchResult,
     CountersRequest,
     ErrorResponse,
+    HealthRequest,
+    HealthResponse,
     Hello,
     MembersRequest,
     OpenSession,
+    PlacementProblems,
     RaftView,
     RaftViewRequest,
     ReadResponse,
@@ -334,6 +337,16 @@ def test_counters_include_those_of_raft(node):
     assert (response.request_id, counted["reads"], counted["writes"]) == (1, 3, 5)
     assert (counted["sessions"], counted["revision"], counted["refused_bad_request"]) == (0, 1, 1)
     assert status.commit_index == 9
+
+
+def test_a_health_response_has_the_same_counters(node):
+    node.server.on_frame(b"a", encode(CountersRequest(1)))
+    node.send(b"b", HealthRequest(2))
+    node.server.on_raft(LogStatus(SYSTEM_REGION, 9, 10, 4, (("writes", 5),)))
+
+    (_, counters), (_, health) = node.turn()
+
+    assert health == HealthResponse(2, counters.counters, PlacementProblems())
 
 
 MALFORMED = {
