@@ -59,6 +59,9 @@ Operation = tuple[Any, ...]
 CounterList = tuple[tuple[str, Natural], ...]
 """Named integers, in no particular order."""
 
+NodeTimes = tuple[tuple[Natural, Natural], ...]
+"""Pairs of a node ID and a time on the clock of a `RaftView`."""
+
 TraceRow = Annotated[tuple[Natural, ...], Meta(min_length=1)]
 """One row of a diagnostic table, such as a Raft trace. docs/internals/wire.md lists the columns."""
 
@@ -451,6 +454,8 @@ class RaftView(NamedTuple):
     terms: tuple[TraceRow, ...]  # (term, first index) for the latest terms in the log
     snapshots: tuple[TraceRow, ...]  # (server, acknowledged bytes, total bytes or 0) in transfer
     trace: tuple[TraceRow, ...]
+    changed_at: NodeTimes = ()  # when each node's role in the membership last changed
+    lost_at: NodeTimes = ()  # when each node stopped responding
 
 
 class SamplesRequest(NamedTuple):

@@ -69,14 +69,18 @@ class MemberTimes:
 
     Args:
         clock: Returns monotonic microseconds.
+
+    Attributes:
+        changed_at: By node ID, when its membership last changed.
+        lost_at: By node ID, when it stopped responding.
     """
 
     def __init__(self, clock: Callable[[], int]) -> None:
         self._clock = clock
         self._membership: Membership | None = None
         self._leader = NOBODY  # the last other server that was known to lead
-        self._changed: dict[int, int] = {}  # by node: when its membership last changed
-        self._lost: dict[int, int] = {}  # by node: when it stopped responding
+        self.changed_at: dict[int, int] = {}
+        self.lost_at: dict[int, int] = {}
 
     def on_tick(self, raft: Raft, silent_ticks: Callable[[int], int]) -> None:
         """Record the time of any membership change, and of any node that has stopped responding.
@@ -90,38 +94,27 @@ class MemberTimes:
                 if silent_ticks(server) < timeouts.for_messages(
                     raft, raft.config.election_ticks_min
                 ):
-                    if self._lost and progress.recent_active:
-                        self._lost.pop(node_of(server), None)
+                    if self.lost_at and progress.recent_active:
+                        self.lost_at.pop(node_of(server), None)
                 elif progress.match_index and server != raft.server_id:  # it failed in this term
                     self._on_lost(server)
         elif raft.leader_id != NOBODY:
             self._leader = raft.leader_id
-            self._lost.clear()  # only the leader sees whether they return
+            self.lost_at.clear()  # only the leader sees whether they return
         elif raft.role is Role.PRE_CANDIDATE and self._leader != NOBODY:
             self._on_lost(self._leader)
             self._leader = NOBODY
 
-    def rows(self) -> CounterList:
-        """Return when each node's membership last changed, and when it stopped responding.
-
-        The results are `("member_<node ID>", time)` and `("lost_<node ID>", time)` pairs, with
-        times in monotonic microseconds.
-        """
-        return (
-            *((f"member_{node}", at) for node, at in self._changed.items()),
-            *((f"lost_{node}", at) for node, at in self._lost.items()),
-        )
-
     def _on_lost(self, server: int) -> None:
-        if node_of(server) not in self._lost:
-            self._lost[node_of(server)] = self._clock()
+        if node_of(server) not in self.lost_at:
+            self.lost_at[node_of(server)] = self._clock()
 
     def _on_membership(self, membership: Membership) -> None:
         before, self._membership = self._membership, membership
         if before is not None and before.voters:  # otherwise this node is only now learning it
             changed = {*before.voters} ^ {*membership.voters}
             changed |= before.servers() ^ membership.servers()
-            self._changed |= dict.fromkeys(map(node_of, sorted(changed)), self._clock())
+            self.changed_at |= dict.fromkeys(map(node_of, sorted(changed)), self._clock())
 
 
 class MessageTrace:
@@ -207,7 +200,6 @@ class MessageTrace:
             ("commit", raft.commit_index),
             ("applied", raft.last_applied),
             ("rounds", raft.round_number),
-            *self.members.rows(),
         )
         snapshots = tuple(
             (peer, sending.acked_offset, sending.total_bytes or sending.expected_bytes)
@@ -216,7 +208,14 @@ class MessageTrace:
         )
         trace = tuple(sorted(rows)[:ROWS_MAX])
         return RaftView(
-            request.request_id, self._clock(), state, _terms(raft.log), snapshots, trace
+            request.request_id,
+            self._clock(),
+            state,
+            _terms(raft.log),
+            snapshots,
+            trace,
+            changed_at=tuple(self.members.changed_at.items()),
+            lost_at=tuple(self.members.lost_at.items()),
         )
 
     def _row(self, direction: int, message: Any) -> TraceRow:  # noqa: ANN401 - any Raft message

@@ -591,7 +591,7 @@ def test_the_dashboard_does_not_report_the_followers_of_an_idle_leader_as_lost(i
     store.on_local([RaftViewRequest(2, 0, 1, REGION)])
 
     *_, view = store.turn().to_server
-    assert not [name for name, _ in view.state if name.startswith("lost_")]
+    assert not view.lost_at
 
 
 def test_followers_elect_a_leader_when_theirs_is_stopped_on_a_running_store(idle):

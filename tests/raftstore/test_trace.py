@@ -202,10 +202,10 @@ def test_a_leader_records_when_a_member_changed_and_when_it_first_fell_silent(ne
     for _ in range(2):
         times.on_tick(raft, silent.__getitem__)
 
-    assert times.rows() == (("member_4", 1), ("lost_3", 2))
+    assert (times.changed_at, times.lost_at) == ({4: 1}, {3: 2})
     silent.clear()
     times.on_tick(raft, silent.__getitem__)
-    assert times.rows() == (("member_4", 1),)
+    assert (times.changed_at, times.lost_at) == ({4: 1}, {})
 
 
 def test_a_follower_records_when_it_lost_its_leader(network):
@@ -216,4 +216,4 @@ def test_a_follower_records_when_it_lost_its_leader(network):
     for _ in range(2):
         times.on_tick(raft, int)
 
-    assert times.rows() == (("lost_1", 1),)
+    assert (times.changed_at, times.lost_at) == ({}, {1: 1})

@@ -73,18 +73,14 @@ class _NodeState:
     viewed_at: int = 0  # when `raft` arrived
     terms: tuple[TraceRow, ...] = ()
     snapshots: tuple[TraceRow, ...] = ()
+    # By node ID, when this node saw it change or fail, on the gateway's clock.
+    changed_at: Mapping[int, int] = field(default_factory=dict)
+    lost_at: Mapping[int, int] = field(default_factory=dict)
     trace_cursor: int = 0  # time of the last trace row, on the node's clock
     clock_offset: int | None = None  # converts the node's clock to the gateway's
     clock_error: int = 0
     # Maps a term to the IDs of the nodes that voted for this node.
     votes: dict[int, set[int]] = field(default_factory=dict)
-
-    def time_of(self, name: str) -> int | None:
-        """Return the timestamp field `name` of the node's Raft status, or None if it is absent.
-
-        The timestamp is converted from the node's clock to the gateway's.
-        """
-        return self.raft[name] + (self.clock_offset or 0) if name in self.raft else None
 
     def estimate_offset(self, node_clock: int, requested_at: int, now: int) -> int:
         """Estimate the offset between this node's clock and the gateway's, as NTP does.
@@ -170,6 +166,8 @@ class ClusterModel:
         state = self._states[node]
         offset = state.estimate_offset(view.clock_us, requested_at, now)
         state.raft = dict(view.state)
+        state.changed_at = {other: at + offset for other, at in view.changed_at}
+        state.lost_at = {other: at + offset for other, at in view.lost_at}
         state.viewed_at = now
         state.terms, state.snapshots = view.terms, view.snapshots
         self._check_snapshot(node, self.unix_ms(now))
@@ -295,7 +293,8 @@ class ClusterModel:
         self._announced_kinds = kinds
         for node, kind in kinds.items():
             if previous and node in self.names and previous.get(node) != kind:
-                when = self._event_time(now, self._reported_times(f"member_{node}"))
+                changes = [self._states[observer].changed_at for observer in self.status.up]
+                when = self._event_time(now, self._times_of(node, changes))
                 self.events.on_member(when, self.names[node], kind)
 
     def _announce_states(self, nodes: list[NodeStatus], now: int) -> None:
@@ -305,21 +304,17 @@ class ClusterModel:
         for node in nodes:
             state = self._shown_state(node, now)
             if state == "unreachable":
-                times = self._reported_times(f"lost_{node.id}")
+                losses = [self._states[observer].lost_at for observer in self.status.up]
+                times = self._times_of(node.id, losses)
             else:
                 started_s = self._states[node.id].health.started_s or 0
                 times = [node.since_ms or started_s * 1000]
             behind = committed - statuses[node.id].applied_index if node.id in statuses else 0
             self.events.on_state(self._event_time(now, times), node.name, state, max(0, behind))
 
-    def _reported_times(self, name: str) -> list[float]:
-        """Return when each responding node observed an event, in Unix milliseconds.
-
-        `name` is the event's field in a node's Raft status, such as `lost_2`. Nodes that do not
-        report the field are skipped.
-        """
-        times = (self._states[node].time_of(name) for node in self.status.up)
-        return [self.unix_ms(at) for at in times if at is not None]
+    def _times_of(self, node: int, observations: list[Mapping[int, int]]) -> list[float]:
+        """Return when the other nodes observed an event of `node`, in Unix milliseconds."""
+        return [self.unix_ms(times[node]) for times in observations if node in times]
 
     def _event_time(self, now: int, reported: Collection[float] = ()) -> EventTime:
         """Return the time of a newly noticed change, preferring the times that nodes reported."""

@@ -6,7 +6,15 @@ from kvorum.actors.clerk.poller import NO_RATES, NodeReport, Rates
 from kvorum.client.admin.monitor import ClusterStatus, NodeStatus
 from kvorum.config import load, local_nodes
 from kvorum.gateways.web.model.cluster import FIRST_RESPONSE_US, ClusterModel
-from kvorum.messages.client import RECEIVED, ROLE_CHANGED, SENT, ListedMember, RaftView, Status
+from kvorum.messages.client import (
+    RECEIVED,
+    ROLE_CHANGED,
+    SENT,
+    ListedMember,
+    NodeTimes,
+    RaftView,
+    Status,
+)
 from kvorum.messages.codec import TAGS
 from kvorum.messages.health import health_of
 from kvorum.messages.peer import RequestVote, RequestVoteReply
@@ -260,7 +268,7 @@ def test_the_sampling_rate_is_a_power_of_two_under_load(model):
     assert model.sample_every == 1024
 
 
-def reopen_during_outage(model, *times: tuple[str, int]) -> None:
+def reopen_during_outage(model, changed_at: NodeTimes, lost_at: NodeTimes) -> None:
     """Close the page at 1 s. At 100 s, node5 has replaced node2, and only node1 is running."""
     model.resume(0)
     show(model, up(1), up(2), up(3), **VOTERS)
@@ -270,14 +278,14 @@ def reopen_during_outage(model, *times: tuple[str, int]) -> None:
     kinds = VOTERS | {"node2": "removed", "node5": "voter"}
     show(model, up(1), down(2), down(3), down(5), **kinds)
     for now in 100 * SECOND, 102 * SECOND:
-        latest = view(clock=CLOCK + now)
-        model.on_raft_view(1, latest._replace(state=(*latest.state, *times)), now, now)
+        latest = view(clock=CLOCK + now)._replace(changed_at=changed_at, lost_at=lost_at)
+        model.on_raft_view(1, latest, now, now)
         model.next_frame(now)
 
 
 def test_events_while_the_page_was_closed_keep_their_time_or_are_marked_as_undated(model):
-    times = ("member_5", CLOCK + 40 * SECOND), ("lost_5", CLOCK + 60 * SECOND)
-    reopen_during_outage(model, *times)
+    changed_at, lost_at = ((5, CLOCK + 40 * SECOND),), ((5, CLOCK + 60 * SECOND),)
+    reopen_during_outage(model, changed_at, lost_at)
     assert {event.text: event.is_dated and event.at for event in model.events.after(0)} == {
         "node5 became a voter": 40_000,
         "node2 was removed": False,
