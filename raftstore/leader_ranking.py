@@ -15,7 +15,7 @@ from ..messages.peer import Ping
 from ..raft.state.quorum import VoteResult, joint_vote_result
 from ..raft.state.record import LEADER, Raft
 
-PATIENCE_PERIODS = 6
+OUTRANKED_PERIODS = 6
 """For how many periods another voter must rank higher. It outlasts the interval between pings."""
 
 REASONS = {
@@ -116,7 +116,7 @@ class LeaderRanking:
             if successor:
                 periods = earlier.get(raft.group, 0) + 1
                 self._periods[raft.group] = periods
-                if periods % PATIENCE_PERIODS == 0:
+                if periods % OUTRANKED_PERIODS == 0:
                     reason = _reason(self._own_rank(raft), successor.rank)
                     due.append(TransferLeadership(raft.group, successor.node, reason))
         return due
@@ -126,7 +126,7 @@ class LeaderRanking:
 
         That voter may lack entries which this node cannot send, because its disk has stalled.
         """
-        if self._periods.get(raft.group, 0) < 2 * PATIENCE_PERIODS:
+        if self._periods.get(raft.group, 0) < 2 * OUTRANKED_PERIODS:
             return False
         successor = self._successor(raft)
         assert successor is not None, "`transfers` has found one in this period"

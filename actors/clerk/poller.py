@@ -38,7 +38,7 @@ from .connections import Connections, Target
 STALE_S = 1.5
 """How long a node's status stays valid, and how soon an unanswered poll is repeated."""
 
-PATIENCE_S_MIN = 0.5
+SILENCE_S_MIN = 0.5
 """With adaptive timeouts, a node that is not known to be slow counts as down after this long."""
 
 SLOW_FACTOR = 3
@@ -101,7 +101,7 @@ class _Silence(NamedTuple):
     length_s: float
 
 
-class Patience:
+class FailureDetector:
     """Tells a slow node from one that is down, by how long it has recently been silent."""
 
     def __init__(self) -> None:
@@ -116,15 +116,15 @@ class Patience:
         """End the silence."""
         silence = now - self._silent_since
         self._silent_since = NEVER
-        if PATIENCE_S_MIN / SLOW_FACTOR < silence <= SLOW_S_MAX:
+        if SILENCE_S_MIN / SLOW_FACTOR < silence <= SLOW_S_MAX:
             self._silences.append(_Silence(ended_at=now, length_s=silence))
         while self._silences and self._silences[0].ended_at < now - SLOW_MEMORY_S:
             self._silences.popleft()
 
-    def has_run_out(self, now: float) -> bool:
+    def is_down(self, now: float) -> bool:
         """Return whether the node has been silent for much longer than is usual for it."""
         allowed = (SLOW_FACTOR * silence.length_s for silence in self._silences)
-        return now - self._silent_since >= max(allowed, default=PATIENCE_S_MIN)
+        return now - self._silent_since >= max(allowed, default=SILENCE_S_MIN)
 
 
 class StatusPoller:
@@ -142,8 +142,8 @@ class StatusPoller:
             status stays valid meanwhile. With 0, it is treated like an unreachable node.
 
     Attributes:
-        is_adaptive: Whether `Patience` decides when a node is down, instead of `STALE_S`. That
-            suits a live display, but not a decision, because a dead node may count as up for long.
+        is_adaptive: Whether a `FailureDetector` replaces `STALE_S`. That suits a live display, but
+            not a decision, because a dead node may count as up for long.
 
     Raises:
         NoPublicKey: An endpoint requires encryption, and the public key is unknown.
@@ -213,7 +213,7 @@ class StatusPoller:
         node = self._nodes[name]
         now = monotonic()
         if self.is_adaptive:
-            return None if node.patience.has_run_out(now) else node.report
+            return None if node.detector.is_down(now) else node.report
         valid_s = max(STALE_S, self.timeout_s) if node.is_reachable else STALE_S
         return node.report if node.report and now - node.report.received_at < valid_s else None
 
@@ -288,7 +288,7 @@ class StatusPoller:
         node.asked_at = min(node.asked_at, now)
         # The silence counts from one interval ago. If the last poll was earlier than that, the
         # poller itself was late, and the node is not to blame.
-        node.patience.on_request(now - self.interval_s)
+        node.detector.on_request(now - self.interval_s)
         self._send(node, "members", MembersRequest)
         if self.with_counters and now - node.counted_at >= COUNTERS_INTERVAL_S:
             node.counted_at = now
@@ -324,7 +324,7 @@ class _PolledNode:
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
         self.report: NodeReport | None = None
-        self.patience = Patience()
+        self.detector = FailureDetector()
         self.in_flight: set[str] = set()
         self.failing: set[str] = set()  # the kinds of request that last met an internal error
         self.polled_at = self.counted_at = self.permitted_at = -NEVER
@@ -375,7 +375,7 @@ class _PolledNode:
                 )
         elif isinstance(response, Status):
             self.asked_at = NEVER
-            self.patience.on_response(now)
+            self.detector.on_response(now)
             self.report = NodeReport(
                 response, now, self._members, self._counters, self._rates, self._health
             )

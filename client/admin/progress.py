@@ -26,8 +26,8 @@ class ProgressWait:
             self._reached |= new
             self._advanced_at = monotonic()
 
-    def is_over(self, patience_s: float) -> bool:
-        """Return whether the timeout has passed or, without one, `patience_s` without progress."""
+    def is_over(self, stall_s: float) -> bool:
+        """Return whether the timeout has passed or, without one, `stall_s` without progress."""
         if self._timeout is not None:
             return monotonic() - self._started_at >= self._timeout
-        return monotonic() - self._advanced_at >= patience_s
+        return monotonic() - self._advanced_at >= stall_s

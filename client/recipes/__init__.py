@@ -4,5 +4,5 @@ Read lock.py first. It acquires and releases locks and semaphores, and election.
 lock_state.py has their state. cache.py keeps a local copy of a prefix, in cache_contents.py.
 
 The recipes share base.py (helpers that wait for the cluster), common.py (those that never wait) and
-patience.py (deadlines). The package jobs/ uses those three as well.
+deadline.py (timeouts). The package jobs/ uses those three as well.
 """

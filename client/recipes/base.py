@@ -18,7 +18,7 @@ from ..lease import BaseLease, state_of
 from ..link import AsyncLink
 from ..watch import AsyncWatch
 from .common import deadline_after
-from .patience import Patience
+from .deadline import Deadline
 
 T = TypeVar("T")
 
@@ -79,7 +79,7 @@ async def wait_for_change(
 
 
 async def renew_if_overdue(
-    clerk: AsyncClerkLike[Any], lease: BaseLease, patience: Patience
+    clerk: AsyncClerkLike[Any], lease: BaseLease, deadline: Deadline
 ) -> None:
     """Renew a lease that an outage has left overdue, so that its new holder does not find it lost.
 
@@ -90,7 +90,7 @@ async def renew_if_overdue(
     if state.is_valid:
         return
     requested_at = continuous_time()
-    (is_alive,) = await clerk.call(patience.limit(op.keep_alive(lease)))
+    (is_alive,) = await clerk.call(deadline.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")
     state.on_renewed(requested_at)

@@ -30,8 +30,8 @@ from ..errors import (
 from ..lease import RENEWALS_PER_TTL, AsyncLease, Terms, state_of
 from .base import AsyncClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
 from .common import check_count, key_prefix, random_lease_id, together
+from .deadline import LEAVE_S, RETRY_S, Deadline
 from .lock_state import BaseLock, Place, Stage
-from .patience import LEAVE_S, RETRY_S, Patience
 
 _TEMPORARY = OutcomeUnknown, Overloaded, Unavailable
 
@@ -86,7 +86,7 @@ class AsyncLock(BaseLock[AsyncLease]):
         if not blocking and timeout is not None:
             raise ValueError("pass either blocking=False or a timeout, not both")
         if not blocking:
-            return await self._try_acquire(Patience(0), is_in_block=False)
+            return await self._try_acquire(Deadline(0), is_in_block=False)
         return await self._acquire(self._timeout if timeout is None else timeout, is_in_block=False)
 
     async def release(self) -> None:
@@ -134,70 +134,70 @@ class AsyncLock(BaseLock[AsyncLease]):
             raise
 
     async def _acquire(self, timeout: op.Duration | None, *, is_in_block: bool) -> int:
-        token = await self._try_acquire(Patience(timeout), is_in_block=is_in_block)
+        token = await self._try_acquire(Deadline(timeout), is_in_block=is_in_block)
         if not token:
             raise LockTimeout(f"could not acquire {self._name!r} before the timeout")
         return token
 
-    async def _try_acquire(self, patience: Patience, *, is_in_block: bool) -> int:
+    async def _try_acquire(self, deadline: Deadline, *, is_in_block: bool) -> int:
         """Return the fencing token once this client holds the lock, or 0 at the deadline."""
         # Unlike with a threading.Lock, no signal can come between this claim and its `finally`.
         try:
-            if self._calls.setdefault("acquire", patience) is not patience or self._is_held:
+            if self._calls.setdefault("acquire", deadline) is not deadline or self._is_held:
                 raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-            return await self._queue(patience, is_in_block=is_in_block)
+            return await self._queue(deadline, is_in_block=is_in_block)
         finally:
-            if self._calls and self._calls["acquire"] is patience:
+            if self._calls and self._calls["acquire"] is deadline:
                 del self._calls["acquire"]
 
-    async def _queue(self, patience: Patience, *, is_in_block: bool) -> int:
+    async def _queue(self, deadline: Deadline, *, is_in_block: bool) -> int:
         while True:
             try:
-                return await self._queue_once(patience, is_in_block=is_in_block)
+                return await self._queue_once(deadline, is_in_block=is_in_block)
             except LeaseExpired:
-                if not patience.seconds_left:
+                if not deadline.seconds_left:
                     return 0
             except _TEMPORARY:
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
             await asyncio.sleep(RETRY_S)
 
-    async def _queue_once(self, patience: Patience, *, is_in_block: bool) -> int:
+    async def _queue_once(self, deadline: Deadline, *, is_in_block: bool) -> int:
         """Like `_try_acquire`, but raise `LeaseExpired` if this client loses its place."""
         place: _Place = Place(self._prefix)
         try:
-            revision, queue = await self._join(place, patience)
-            token = await self._wait_for_turn(place, revision, queue, patience)
+            revision, queue = await self._join(place, deadline)
+            token = await self._wait_for_turn(place, revision, queue, deadline)
             if token:
                 if self._time_limit < math.inf:
                     self._start_time_limit(place)
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
-                await self._give_up(place, patience, patience.leave_s)
+                await self._give_up(place, deadline, deadline.leave_s)
         # async-only: begin
         except GeneratorExit:  # an abandoned coroutine can no longer wait, so its lease expires
             raise
         # async-only: end
         except BaseException as error:
-            await self._give_up(place, patience, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
+            await self._give_up(place, deadline, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
             raise
         return token
 
-    async def _join(self, place: _Place, patience: Patience) -> tuple[int, list[Item]]:
+    async def _join(self, place: _Place, deadline: Deadline) -> tuple[int, list[Item]]:
         """Join the queue of waiters with a new lease, and return the result of `_enqueue`."""
         link = self._clerk._link  # noqa: SLF001 - not for applications
         space = self._clerk.target.space
         core = link.transport.core
         if space and not (core and core.shards.tables.has_used(space)):
             # This reveals whether the space is sharded.
-            await self._clerk.call(patience.limit(op.contains(place.key)))
+            await self._clerk.call(deadline.limit(op.contains(place.key)))
         terms = Terms.starting_now(self._ttl, None)
         if not is_sharded(self._clerk):
             lease_id = random_lease_id()
             grant = op.grant(terms.ttl, lease=lease_id)
             may_exist = True
             try:
-                return await self._enqueue(place.key, lease_id, patience, grant)
+                return await self._enqueue(place.key, lease_id, deadline, grant)
             except NotApplied:
                 may_exist = False
                 if not is_sharded(self._clerk):  # it may have been recreated as a sharded space
@@ -206,39 +206,39 @@ class AsyncLock(BaseLock[AsyncLease]):
                 if may_exist:
                     place.attach(link.lease_keeper.hold(lease_id, terms))
         # Leases are in another region, so the grant needs a write of its own.
-        lease_id = await self._clerk.call(patience.limit(op.grant(terms.ttl)))
+        lease_id = await self._clerk.call(deadline.limit(op.grant(terms.ttl)))
         place.attach(link.lease_keeper.hold(lease_id, terms))
-        return await self._enqueue(place.key, lease_id, patience)
+        return await self._enqueue(place.key, lease_id, deadline)
 
     async def _enqueue(
-        self, key: bytes, lease_id: int, patience: Patience, *first: Request[Any]
+        self, key: bytes, lease_id: int, deadline: Deadline, *first: Request[Any]
     ) -> tuple[int, list[Item]]:
         """Run the requests `first` and create this client's key, in one transaction.
 
         Return the revision, and the newest keys in the queue of waiters, starting with this one.
         """
         steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
-        transaction = await self._clerk.call(patience.limit(op.txn(then=steps)))
+        transaction = await self._clerk.call(deadline.limit(op.txn(then=steps)))
         *_, revision, queue = transaction.results
         return revision, queue
 
     async def _wait_for_turn(
-        self, place: _Place, revision: int, queue: list[Item], patience: Patience
+        self, place: _Place, revision: int, queue: list[Item], deadline: Deadline
     ) -> int:
         """Return the fencing token once no other key is in the way, or 0 at the deadline."""
         lease = place.lease
         assert lease is not None
         has_waited = False
         while len(queue) > self._holders_max:
-            if not patience.seconds_left:
+            if not deadline.seconds_left:
                 return 0
             own, *older = queue
-            await self._wait_for_deletion(older, revision, lease, patience)
+            await self._wait_for_deletion(older, revision, lease, deadline)
             has_waited = True
             # Read even at the deadline, because a watch is also silent during an outage.
             with suppress(Compacted):  # a slow read has outlasted the history
                 read = together(self._newest(own.create_revision))
-                response = await self._clerk.call(patience.limit(read))
+                response = await self._clerk.call(deadline.limit(read))
                 revision = response.revision
                 (queue,) = response.result.results
             # The key may have been deleted, or a restore may have attached it to another lease.
@@ -248,20 +248,20 @@ class AsyncLock(BaseLock[AsyncLease]):
         # does not prove that the lease still exists.
         if has_waited and is_sharded(self._clerk):
             look_up = op.time_to_live(lease, keys=False)
-            if not await self._clerk.call(patience.limit(look_up)):
+            if not await self._clerk.call(deadline.limit(look_up)):
                 raise LeaseExpired(_PLACE_LOST)
-        await renew_if_overdue(self._clerk, lease, patience)
+        await renew_if_overdue(self._clerk, lease, deadline)
         return int(queue[0].create_revision)
 
     async def _wait_for_deletion(
-        self, older: list[Item], after: int, lease: AsyncLease, patience: Patience
+        self, older: list[Item], after: int, lease: AsyncLease, deadline: Deadline
     ) -> None:
         """Wait until one of these keys may have been deleted, or until the deadline."""
-        patience.on_waiting()
+        deadline.on_waiting()
         keys = [item.key for item in older]
         end = max(keys) + b"\0"
         async with self._clerk.watch(start=min(keys), end=end, after=after, puts=False) as watch:
-            while seconds := min(patience.seconds_left, lease.ttl / RENEWALS_PER_TTL):
+            while seconds := min(deadline.seconds_left, lease.ttl / RENEWALS_PER_TTL):
                 try:
                     if await watch.poll(seconds) is not None:
                         return
@@ -278,13 +278,13 @@ class AsyncLock(BaseLock[AsyncLease]):
         unlimited.forget()
 
     async def _give_up(
-        self, place: _Place, patience: Patience, wait_s: float, *, was_lost: bool = False
+        self, place: _Place, deadline: Deadline, wait_s: float, *, was_lost: bool = False
     ) -> None:
         """Leave the queue in the background, and wait a limited time for that."""
 
         async def leave(lease: AsyncLease) -> None:
             with suppress(KvorumError):  # the lease then expires
-                await self._revoke_patiently(lease, patience)
+                await self._revoke_patiently(lease, deadline)
                 if was_lost or is_sharded(self._clerk):  # the key may outlive this lease
                     await self._clerk.call(op.delete(place.key))
 
@@ -292,13 +292,13 @@ class AsyncLock(BaseLock[AsyncLease]):
         if place.lease is not None:
             await clean_up(partial(leave, place.lease), wait_s)
 
-    async def _revoke_patiently(self, lease: AsyncLease, patience: Patience) -> None:
+    async def _revoke_patiently(self, lease: AsyncLease, deadline: Deadline) -> None:
         """Keep trying until the deadline, because the grant may be applied as late as that."""
         while True:
             try:
                 await lease.revoke()
             except _TEMPORARY:
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
                 await asyncio.sleep(RETRY_S)
             else:

@@ -382,7 +382,7 @@ class MemberChanges:
                     clerk.call(request)
                 except MembershipRejected as error:
                     template = self._explanation(error, node_id, risk)
-                    if time.monotonic() - started >= self._patience_s(error, template):
+                    if time.monotonic() - started >= self._retry_for_s(error, template):
                         voters = self._snapshot.voters
                         message = template.format(
                             name=name,
@@ -414,7 +414,7 @@ class MemberChanges:
         voters = (node for node in snapshot.nodes if node.id in snapshot.voters - {excluding})
         return [node.name for node in voters if snapshot.health(node.id).disk.is_full]
 
-    def _patience_s(self, rejection: MembershipRejected, template: str) -> float:
+    def _retry_for_s(self, rejection: MembershipRejected, template: str) -> float:
         """Return for how long to repeat a change that the cluster has rejected."""
         if rejection.code not in _TRANSIENT:
             return 0

@@ -352,8 +352,8 @@ def wait_for_regions(
         # One percent of a large region may take long, and so may the copies that are ahead in line.
         if any(each.progress is not None for each in regions.regions):
             copying_at = now
-        patience_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
-        if wait.is_over(GRACE_S if is_stuck else patience_s):
+        stall_s = REGION_TIMEOUT_S if now - copying_at < STALL_TIMEOUT_S else STALL_TIMEOUT_S
+        if wait.is_over(GRACE_S if is_stuck else stall_s):
             return regions.error or _explain_stall(regions, pending, stuck)
     return ""
 

@@ -11,7 +11,7 @@ from ...client.errors import Compacted, DiskFull, KvorumError, NotApplied, TooLa
 from ...client.lease import Terms
 from ...client.recipes.base import is_sharded
 from ...client.recipes.common import random_lease_id, together
-from ...client.recipes.patience import Patience
+from ...client.recipes.deadline import Deadline
 from ...client.watch import AsyncWatch
 from ...kv.clerk import op
 from ...kv.clerk.op import Request
@@ -37,7 +37,7 @@ class AsyncClaimer(BaseClaimer):
     """Sends a worker's requests, through a clerk with the bytes codec.
 
     Any task may call `finish` and `interrupt`. The other methods are for one task at a time.
-    Until the caller has received a job, `patience` decides when the requests time out.
+    Until the caller has received a job, `deadline` decides when the requests time out.
     """
 
     def __init__(
@@ -45,12 +45,12 @@ class AsyncClaimer(BaseClaimer):
         clerk: AsyncClerk[bytes],
         tickets: Tickets,
         ttl: float,
-        patience: Patience | None = None,
+        deadline: Deadline | None = None,
     ) -> None:
         keeper = clerk._link.lease_keeper  # noqa: SLF001 - not for applications
         super().__init__(keeper, clerk.target.space, tickets, ttl)
         self._clerk = clerk
-        self._patience = patience
+        self._deadline = deadline
         self._watch: AsyncWatch | None = None
         self._is_interrupted = False
 
@@ -100,7 +100,7 @@ class AsyncClaimer(BaseClaimer):
         return claims
 
     def on_jobs_received(self) -> None:
-        self._patience = None
+        self._deadline = None
         self._unconfirmed = []
 
     async def finish(self, endings: Sequence[Ending]) -> None:
@@ -118,10 +118,10 @@ class AsyncClaimer(BaseClaimer):
         """Stop being idle, and return the jobs that a failed `claim` may have taken."""
         if cleanup := self._cleanup():
             request = op.txn(then=cleanup)
-            if self._patience and self._patience.may_retry:
+            if self._deadline and self._deadline.may_retry:
                 # It must outlast the claim that it undoes, which may wait until the deadline.
                 timeout_s = self._clerk._link.transport.timeout  # noqa: SLF001 - not for applications
-                request = request._replace(timeout=self._patience.seconds_left + timeout_s)
+                request = request._replace(timeout=self._deadline.seconds_left + timeout_s)
             with suppress(KvorumError):  # the lease and the idle key expire instead
                 await self._clerk.call(request)
                 self._idleness.on_key_gone()
@@ -281,7 +281,7 @@ class AsyncClaimer(BaseClaimer):
         return revision, transaction.results
 
     async def _call(self, request: Request[T]) -> T:
-        return await self._clerk.call(self._patience.limit(request) if self._patience else request)
+        return await self._clerk.call(self._deadline.limit(request) if self._deadline else request)
 
     async def _write(self, build: Callable[..., list[Request[Any]]]) -> _Written:
         """Send the requests that `build(is_full=False)` returns, as one transaction.

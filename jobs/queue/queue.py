@@ -13,7 +13,7 @@ from ...client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overload
 from ...client.functions import check_not_generator
 from ...client.recipes.base import check_clerk, clean_up, renew_if_overdue
 from ...client.recipes.common import check_count, key_prefix
-from ...client.recipes.patience import LEAVE_S, RETRY_S, Patience
+from ...client.recipes.deadline import LEAVE_S, RETRY_S, Deadline
 from ...client.txn import AsyncTransaction
 from ...kv.clerk import op
 from ...kv.clerk.op import Item, Request, Text
@@ -162,13 +162,13 @@ class AsyncQueue(Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        patience = Patience(timeout)
+        deadline = Deadline(timeout)
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
         ttl = min(self._ttl, self._time_limit)
-        claimer = AsyncClaimer(self._raw_clerk, self._tickets, ttl, patience)
+        claimer = AsyncClaimer(self._raw_clerk, self._tickets, ttl, deadline)
         try:
             claimer.reuse_lease()
-            job = await self._wait_for_job(claimer, patience)
+            job = await self._wait_for_job(claimer, deadline)
         # async-only: begin
         except GeneratorExit:  # an abandoned coroutine can no longer wait, so its lease expires
             raise
@@ -177,9 +177,9 @@ class AsyncQueue(Generic[V]):
             await self._give_up(claimer, LEAVE_S)
             raise
         if job is None:
-            await self._give_up(claimer, patience.leave_s)
+            await self._give_up(claimer, deadline.leave_s)
             raise TimeoutError(
-                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+                f"could not claim a job from {self._name!r} within {deadline.seconds:g} s"
             )
         return job
 
@@ -382,20 +382,20 @@ class AsyncQueue(Generic[V]):
         else:
             raise TypeError(f"txn must be of type AsyncTransaction, not {type(txn).__name__}")
 
-    async def _wait_for_job(self, claimer: AsyncClaimer, patience: Patience) -> AsyncJob[V] | None:
-        while patience.seconds_left:
+    async def _wait_for_job(self, claimer: AsyncClaimer, deadline: Deadline) -> AsyncJob[V] | None:
+        while deadline.seconds_left:
             try:
-                if job := await self._claim(claimer, patience, is_waiting=True):
+                if job := await self._claim(claimer, deadline, is_waiting=True):
                     return job
                 if claimer.may_sleep:
-                    patience.on_waiting()
-                    await claimer.sleep(patience.deadline)
+                    deadline.on_waiting()
+                    await claimer.sleep(deadline.at)
             except (OutcomeUnknown, Overloaded, Unavailable):
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
                 await asyncio.sleep(RETRY_S)
         await claimer.survey()
-        return await self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+        return await self._claim(claimer, deadline, is_waiting=False) if claimer.look.next else None
 
     async def _give_up(self, claimer: AsyncClaimer, wait_s: float) -> None:
         try:
@@ -404,7 +404,7 @@ class AsyncQueue(Generic[V]):
             claimer.close(is_reusable=True)
 
     async def _claim(
-        self, claimer: AsyncClaimer, patience: Patience, *, is_waiting: bool
+        self, claimer: AsyncClaimer, deadline: Deadline, *, is_waiting: bool
     ) -> AsyncJob[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
@@ -412,7 +412,7 @@ class AsyncQueue(Generic[V]):
             claims = await claimer.claim(Demand(limit=1, free=int(is_waiting)))
             if not claims:
                 return None
-            await renew_if_overdue(self._clerk, claims[0].lease, patience)
+            await renew_if_overdue(self._clerk, claims[0].lease, deadline)
         except LeaseExpired:
             return None
         claim = claimer.limit(claims[0], self._time_limit)

@@ -25,10 +25,10 @@ ROUNDS_PER_REPORT = 50
 REPEAT_ROUNDS = 12
 """After how many rounds an unanswered notice is repeated."""
 
-PATIENCE_REPORTS = 2
+GRACE_REPORTS = 2
 """For how many report intervals a transaction is left to its clerk, before notices are sent."""
 
-PATIENCE_COMMITS = 20
+GRACE_COMMITS = 20
 """In a slow cluster, the clerk also gets the time for this many commits."""
 
 OVERDUE_ROUNDS = 10
@@ -64,7 +64,7 @@ class Courier:
         self._outbox = outbox
         self._timers = timers
         self._system = regions[SYSTEM_REGION].replica
-        self._patience_ms = PATIENCE_REPORTS * report_ms
+        self._grace_ms = GRACE_REPORTS * report_ms
         self._stuck_ms = STUCK_REPORTS * report_ms
         self._round_ms = max(1, report_ms // ROUNDS_PER_REPORT)
         self._run_at_ms = 0
@@ -163,7 +163,7 @@ class Courier:
         for notice in _unanswered(region):
             now_ms = self._timers.now_ms
             since_ms[notice] = earlier.get(notice, now_ms)
-            waited_ms = now_ms - since_ms[notice] - PATIENCE_COMMITS * self.commit_ms
+            waited_ms = now_ms - since_ms[notice] - GRACE_COMMITS * self.commit_ms
             has_replied = (region.id, notice.region) in self._replied_ms
             if self._has_timed_out(waited_ms) and not has_replied:
                 is_stuck = True
@@ -183,13 +183,13 @@ class Courier:
             self.stuck.add(region.id)
 
     def _has_timed_out(self, waited_ms: int) -> bool:
-        return waited_ms >= self._patience_ms + self._stuck_ms
+        return waited_ms >= self._grace_ms + self._stuck_ms
 
     def _follow_up(self, region: Region, notice: Notice, waited_ms: int) -> None:
         """Send a notice if it is due, or abort its lock if that needs no other region's consent."""
         transactions = region.machine.transactions
         is_leader = region.replica.is_leader
-        is_due = waited_ms >= self._patience_ms or (is_leader and self._is_urgent(region))
+        is_due = waited_ms >= self._grace_ms or (is_leader and self._is_urgent(region))
         is_revocable = notice.kind is NoticeKind.RESOLVE and notice.epoch == REVOCABLE
         is_barrier = transactions.is_barrier(notice.transaction)
         if is_revocable:

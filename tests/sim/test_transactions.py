@@ -51,7 +51,7 @@ def test_a_slow_clerk_starts_again_after_an_abort(scenario, monkeypatch, aborts_
 @pytest.mark.parametrize("step", [Prepare, Decide, Finish])
 @pytest.mark.parametrize("key", [b"a0", b"c/"], ids=["decider", "participant"])
 def test_a_transaction_gets_its_results_after_a_split(scenario, monkeypatch, step, key):
-    monkeypatch.setattr("kvorum.kv.placement.courier.PATIENCE_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.courier.GRACE_REPORTS", 1_000)
     monkeypatch.setattr("kvorum.kv.placement.courier.STUCK_REPORTS", 1_000)
     call = scenario.stop_before(step)
     scenario.split(key)
@@ -133,7 +133,7 @@ def test_a_backup_waits_for_a_transaction_that_is_partly_applied(scenario):
 
 
 def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch):
-    monkeypatch.setattr("kvorum.kv.placement.courier.PATIENCE_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.courier.GRACE_REPORTS", 1_000)
     cut = scenario.stop_before(Finish, start=scenario.user.cut)
     scenario.succeed(scenario.other.write(op.put_many({"b/n": "1", "c/n": "1"})))
     transfer = scenario.other.write(TRANSFER)
@@ -211,7 +211,7 @@ def test_a_transaction_ends_although_the_two_leaders_cannot_reach_each_other(sce
     scenario.healing.wait("the end", scenario.healing._is_drained)
 
 
-def test_contended_transactions_commit_although_each_step_outlasts_the_usual_patience(monkeypatch):
+def test_contended_transactions_commit_although_each_phase_outlasts_the_grace_period(monkeypatch):
     scenario = Scenario(monkeypatch, timeouts_s=(60.0,), slice_steps=5_000)
     for key in b"b/", b"c/":
         scenario.split(key)

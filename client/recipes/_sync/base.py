@@ -19,7 +19,7 @@ from ...errors import Compacted, LeaseExpired
 from ...lease import BaseLease, state_of
 from ...watch import Watch
 from ..common import deadline_after
-from ..patience import Patience
+from ..deadline import Deadline
 
 T = TypeVar("T")
 
@@ -77,7 +77,7 @@ def wait_for_change(clerk: ClerkLike[Any], key_range: tuple[bytes, bytes], after
             return
 
 
-def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience) -> None:
+def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, deadline: Deadline) -> None:
     """Renew a lease that an outage has left overdue, so that its new holder does not find it lost.
 
     Raises:
@@ -87,7 +87,7 @@ def renew_if_overdue(clerk: ClerkLike[Any], lease: BaseLease, patience: Patience
     if state.is_valid:
         return
     requested_at = continuous_time()
-    (is_alive,) = clerk.call(patience.limit(op.keep_alive(lease)))
+    (is_alive,) = clerk.call(deadline.limit(op.keep_alive(lease)))
     if not is_alive:
         raise LeaseExpired(f"lease {lease.id} has expired")
     state.on_renewed(requested_at)

@@ -30,8 +30,8 @@ from ...errors import (
 )
 from ...lease import RENEWALS_PER_TTL, Lease, Terms, state_of
 from ..common import check_count, key_prefix, random_lease_id, together
+from ..deadline import LEAVE_S, RETRY_S, Deadline
 from ..lock_state import BaseLock, Place, Stage
-from ..patience import LEAVE_S, RETRY_S, Patience
 from .base import ClerkLike, check_clerk, clean_up, is_sharded, renew_if_overdue
 
 _TEMPORARY = OutcomeUnknown, Overloaded, Unavailable
@@ -87,7 +87,7 @@ class Lock(BaseLock[Lease]):
         if not blocking and timeout is not None:
             raise ValueError("pass either blocking=False or a timeout, not both")
         if not blocking:
-            return self._try_acquire(Patience(0), is_in_block=False)
+            return self._try_acquire(Deadline(0), is_in_block=False)
         return self._acquire(self._timeout if timeout is None else timeout, is_in_block=False)
 
     def release(self) -> None:
@@ -135,66 +135,66 @@ class Lock(BaseLock[Lease]):
             raise
 
     def _acquire(self, timeout: op.Duration | None, *, is_in_block: bool) -> int:
-        token = self._try_acquire(Patience(timeout), is_in_block=is_in_block)
+        token = self._try_acquire(Deadline(timeout), is_in_block=is_in_block)
         if not token:
             raise LockTimeout(f"could not acquire {self._name!r} before the timeout")
         return token
 
-    def _try_acquire(self, patience: Patience, *, is_in_block: bool) -> int:
+    def _try_acquire(self, deadline: Deadline, *, is_in_block: bool) -> int:
         """Return the fencing token once this client holds the lock, or 0 at the deadline."""
         # Unlike with a threading.Lock, no signal can come between this claim and its `finally`.
         try:
-            if self._calls.setdefault("acquire", patience) is not patience or self._is_held:
+            if self._calls.setdefault("acquire", deadline) is not deadline or self._is_held:
                 raise UsageError(f"{self!r} is already in use; create one lock for each holder")
-            return self._queue(patience, is_in_block=is_in_block)
+            return self._queue(deadline, is_in_block=is_in_block)
         finally:
-            if self._calls and self._calls["acquire"] is patience:
+            if self._calls and self._calls["acquire"] is deadline:
                 del self._calls["acquire"]
 
-    def _queue(self, patience: Patience, *, is_in_block: bool) -> int:
+    def _queue(self, deadline: Deadline, *, is_in_block: bool) -> int:
         while True:
             try:
-                return self._queue_once(patience, is_in_block=is_in_block)
+                return self._queue_once(deadline, is_in_block=is_in_block)
             except LeaseExpired:
-                if not patience.seconds_left:
+                if not deadline.seconds_left:
                     return 0
             except _TEMPORARY:
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
             time.sleep(RETRY_S)
 
-    def _queue_once(self, patience: Patience, *, is_in_block: bool) -> int:
+    def _queue_once(self, deadline: Deadline, *, is_in_block: bool) -> int:
         """Like `_try_acquire`, but raise `LeaseExpired` if this client loses its place."""
         place: _Place = Place(self._prefix)
         try:
-            revision, queue = self._join(place, patience)
-            token = self._wait_for_turn(place, revision, queue, patience)
+            revision, queue = self._join(place, deadline)
+            token = self._wait_for_turn(place, revision, queue, deadline)
             if token:
                 if self._time_limit < math.inf:
                     self._start_time_limit(place)
                 self._on_acquired(place, token, is_in_block=is_in_block)
             else:
-                self._give_up(place, patience, patience.leave_s)
+                self._give_up(place, deadline, deadline.leave_s)
         except BaseException as error:
-            self._give_up(place, patience, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
+            self._give_up(place, deadline, LEAVE_S, was_lost=isinstance(error, LeaseExpired))
             raise
         return token
 
-    def _join(self, place: _Place, patience: Patience) -> tuple[int, list[Item]]:
+    def _join(self, place: _Place, deadline: Deadline) -> tuple[int, list[Item]]:
         """Join the queue of waiters with a new lease, and return the result of `_enqueue`."""
         link = self._clerk._link  # noqa: SLF001 - not for applications
         space = self._clerk.target.space
         core = link.transport.core
         if space and not (core and core.shards.tables.has_used(space)):
             # This reveals whether the space is sharded.
-            self._clerk.call(patience.limit(op.contains(place.key)))
+            self._clerk.call(deadline.limit(op.contains(place.key)))
         terms = Terms.starting_now(self._ttl, None)
         if not is_sharded(self._clerk):
             lease_id = random_lease_id()
             grant = op.grant(terms.ttl, lease=lease_id)
             may_exist = True
             try:
-                return self._enqueue(place.key, lease_id, patience, grant)
+                return self._enqueue(place.key, lease_id, deadline, grant)
             except NotApplied:
                 may_exist = False
                 if not is_sharded(self._clerk):  # it may have been recreated as a sharded space
@@ -203,39 +203,39 @@ class Lock(BaseLock[Lease]):
                 if may_exist:
                     place.attach(link.lease_keeper.hold(lease_id, terms))
         # Leases are in another region, so the grant needs a write of its own.
-        lease_id = self._clerk.call(patience.limit(op.grant(terms.ttl)))
+        lease_id = self._clerk.call(deadline.limit(op.grant(terms.ttl)))
         place.attach(link.lease_keeper.hold(lease_id, terms))
-        return self._enqueue(place.key, lease_id, patience)
+        return self._enqueue(place.key, lease_id, deadline)
 
     def _enqueue(
-        self, key: bytes, lease_id: int, patience: Patience, *first: Request[Any]
+        self, key: bytes, lease_id: int, deadline: Deadline, *first: Request[Any]
     ) -> tuple[int, list[Item]]:
         """Run the requests `first` and create this client's key, in one transaction.
 
         Return the revision, and the newest keys in the queue of waiters, starting with this one.
         """
         steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
-        transaction = self._clerk.call(patience.limit(op.txn(then=steps)))
+        transaction = self._clerk.call(deadline.limit(op.txn(then=steps)))
         *_, revision, queue = transaction.results
         return revision, queue
 
     def _wait_for_turn(
-        self, place: _Place, revision: int, queue: list[Item], patience: Patience
+        self, place: _Place, revision: int, queue: list[Item], deadline: Deadline
     ) -> int:
         """Return the fencing token once no other key is in the way, or 0 at the deadline."""
         lease = place.lease
         assert lease is not None
         has_waited = False
         while len(queue) > self._holders_max:
-            if not patience.seconds_left:
+            if not deadline.seconds_left:
                 return 0
             own, *older = queue
-            self._wait_for_deletion(older, revision, lease, patience)
+            self._wait_for_deletion(older, revision, lease, deadline)
             has_waited = True
             # Read even at the deadline, because a watch is also silent during an outage.
             with suppress(Compacted):  # a slow read has outlasted the history
                 read = together(self._newest(own.create_revision))
-                response = self._clerk.call(patience.limit(read))
+                response = self._clerk.call(deadline.limit(read))
                 revision = response.revision
                 (queue,) = response.result.results
             # The key may have been deleted, or a restore may have attached it to another lease.
@@ -245,20 +245,20 @@ class Lock(BaseLock[Lease]):
         # does not prove that the lease still exists.
         if has_waited and is_sharded(self._clerk):
             look_up = op.time_to_live(lease, keys=False)
-            if not self._clerk.call(patience.limit(look_up)):
+            if not self._clerk.call(deadline.limit(look_up)):
                 raise LeaseExpired(_PLACE_LOST)
-        renew_if_overdue(self._clerk, lease, patience)
+        renew_if_overdue(self._clerk, lease, deadline)
         return int(queue[0].create_revision)
 
     def _wait_for_deletion(
-        self, older: list[Item], after: int, lease: Lease, patience: Patience
+        self, older: list[Item], after: int, lease: Lease, deadline: Deadline
     ) -> None:
         """Wait until one of these keys may have been deleted, or until the deadline."""
-        patience.on_waiting()
+        deadline.on_waiting()
         keys = [item.key for item in older]
         end = max(keys) + b"\0"
         with self._clerk.watch(start=min(keys), end=end, after=after, puts=False) as watch:
-            while seconds := min(patience.seconds_left, lease.ttl / RENEWALS_PER_TTL):
+            while seconds := min(deadline.seconds_left, lease.ttl / RENEWALS_PER_TTL):
                 try:
                     if watch.poll(seconds) is not None:
                         return
@@ -275,13 +275,13 @@ class Lock(BaseLock[Lease]):
         unlimited.forget()
 
     def _give_up(
-        self, place: _Place, patience: Patience, wait_s: float, *, was_lost: bool = False
+        self, place: _Place, deadline: Deadline, wait_s: float, *, was_lost: bool = False
     ) -> None:
         """Leave the queue in the background, and wait a limited time for that."""
 
         def leave(lease: Lease) -> None:
             with suppress(KvorumError):  # the lease then expires
-                self._revoke_patiently(lease, patience)
+                self._revoke_patiently(lease, deadline)
                 if was_lost or is_sharded(self._clerk):  # the key may outlive this lease
                     self._clerk.call(op.delete(place.key))
 
@@ -289,13 +289,13 @@ class Lock(BaseLock[Lease]):
         if place.lease is not None:
             clean_up(partial(leave, place.lease), wait_s)
 
-    def _revoke_patiently(self, lease: Lease, patience: Patience) -> None:
+    def _revoke_patiently(self, lease: Lease, deadline: Deadline) -> None:
         """Keep trying until the deadline, because the grant may be applied as late as that."""
         while True:
             try:
                 lease.revoke()
             except _TEMPORARY:
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
                 time.sleep(RETRY_S)
             else:

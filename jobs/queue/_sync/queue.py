@@ -15,7 +15,7 @@ from ....client.errors import DecodeError, LeaseExpired, OutcomeUnknown, Overloa
 from ....client.functions import check_not_generator
 from ....client.recipes._sync.base import check_clerk, clean_up, renew_if_overdue
 from ....client.recipes.common import check_count, key_prefix
-from ....client.recipes.patience import LEAVE_S, RETRY_S, Patience
+from ....client.recipes.deadline import LEAVE_S, RETRY_S, Deadline
 from ....kv.clerk import op
 from ....kv.clerk.op import Item, Request, Text
 from ....kv.clerk.op.values import V, decode_value, key_range, to_milliseconds, to_seconds
@@ -162,20 +162,20 @@ class Queue(Generic[V]):
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
-        patience = Patience(timeout)
+        deadline = Deadline(timeout)
         # Nothing supervises the caller, so the expiry of its lease enforces the time limit.
         ttl = min(self._ttl, self._time_limit)
-        claimer = Claimer(self._raw_clerk, self._tickets, ttl, patience)
+        claimer = Claimer(self._raw_clerk, self._tickets, ttl, deadline)
         try:
             claimer.reuse_lease()
-            job = self._wait_for_job(claimer, patience)
+            job = self._wait_for_job(claimer, deadline)
         except BaseException:
             self._give_up(claimer, LEAVE_S)
             raise
         if job is None:
-            self._give_up(claimer, patience.leave_s)
+            self._give_up(claimer, deadline.leave_s)
             raise TimeoutError(
-                f"could not claim a job from {self._name!r} within {patience.seconds:g} s"
+                f"could not claim a job from {self._name!r} within {deadline.seconds:g} s"
             )
         return job
 
@@ -360,20 +360,20 @@ class Queue(Generic[V]):
         else:
             raise TypeError(f"txn must be of type Transaction, not {type(txn).__name__}")
 
-    def _wait_for_job(self, claimer: Claimer, patience: Patience) -> Job[V] | None:
-        while patience.seconds_left:
+    def _wait_for_job(self, claimer: Claimer, deadline: Deadline) -> Job[V] | None:
+        while deadline.seconds_left:
             try:
-                if job := self._claim(claimer, patience, is_waiting=True):
+                if job := self._claim(claimer, deadline, is_waiting=True):
                     return job
                 if claimer.may_sleep:
-                    patience.on_waiting()
-                    claimer.sleep(patience.deadline)
+                    deadline.on_waiting()
+                    claimer.sleep(deadline.at)
             except (OutcomeUnknown, Overloaded, Unavailable):
-                if not patience.may_retry:
+                if not deadline.may_retry:
                     raise
                 time.sleep(RETRY_S)
         claimer.survey()
-        return self._claim(claimer, patience, is_waiting=False) if claimer.look.next else None
+        return self._claim(claimer, deadline, is_waiting=False) if claimer.look.next else None
 
     def _give_up(self, claimer: Claimer, wait_s: float) -> None:
         try:
@@ -381,14 +381,14 @@ class Queue(Generic[V]):
         finally:
             claimer.close(is_reusable=True)
 
-    def _claim(self, claimer: Claimer, patience: Patience, *, is_waiting: bool) -> Job[V] | None:
+    def _claim(self, claimer: Claimer, deadline: Deadline, *, is_waiting: bool) -> Job[V] | None:
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
         try:
             claims = claimer.claim(Demand(limit=1, free=int(is_waiting)))
             if not claims:
                 return None
-            renew_if_overdue(self._clerk, claims[0].lease, patience)
+            renew_if_overdue(self._clerk, claims[0].lease, deadline)
         except LeaseExpired:
             return None
         claim = claimer.limit(claims[0], self._time_limit)

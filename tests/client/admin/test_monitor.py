@@ -2,10 +2,10 @@
 
 from kvorum.actors.clerk.poller import (
     NO_RATES,
-    PATIENCE_S_MIN,
+    SILENCE_S_MIN,
     SLOW_MEMORY_S,
+    FailureDetector,
     NodeReport,
-    Patience,
     rates_between,
 )
 from kvorum.client.admin.monitor import ClusterMonitor
@@ -15,21 +15,21 @@ from kvorum.net.curve import WITHOUT_KEY
 
 
 def test_a_slow_node_stays_up_until_it_is_silent_for_much_longer():
-    patience, now = Patience(), 0.0
+    detector, now = FailureDetector(), 0.0
     for silence_s in (0.1, 0.3, 0.8, 0.1, 2.0, 0.1, 1.5):
-        patience.on_request(now)
+        detector.on_request(now)
         now += silence_s
-        assert not patience.has_run_out(now)
-        patience.on_response(now)
-    patience.on_request(now)
-    patience.on_request(now + 5)
-    assert patience.has_run_out(now + 6.1)
+        assert not detector.is_down(now)
+        detector.on_response(now)
+    detector.on_request(now)
+    detector.on_request(now + 5)
+    assert detector.is_down(now + 6.1)
 
     now += 2 * SLOW_MEMORY_S  # an outage, which does not make the node slow
-    patience.on_response(now)
-    assert not patience.has_run_out(now + 60)  # nobody has asked
-    patience.on_request(now)
-    assert patience.has_run_out(now + 1.1 * PATIENCE_S_MIN)
+    detector.on_response(now)
+    assert not detector.is_down(now + 60)  # nobody has asked
+    detector.on_request(now)
+    assert detector.is_down(now + 1.1 * SILENCE_S_MIN)
 
 
 def test_rates_come_from_counter_deltas_and_reset_on_restart():

@@ -20,7 +20,7 @@ RETRY_S = 0.1
 T = TypeVar("T")
 
 
-class Patience:
+class Deadline:
     """How long one call, such as `acquire`, waits for other clients and for the cluster.
 
     With a positive timeout, a request may take until the deadline, and at least `REQUEST_S_MIN`.
@@ -31,11 +31,11 @@ class Patience:
         self.seconds = math.inf if timeout is None else to_seconds(timeout, "timeout")
         self._tries_once = not self.seconds > 0
         self._outlasts_outages = timeout is not None and not self._tries_once
-        self.deadline = monotonic() + self.seconds
+        self.at = monotonic() + self.seconds
 
     @property
     def seconds_left(self) -> float:
-        return max(0.0, self.deadline - monotonic())
+        return max(0.0, self.at - monotonic())
 
     @property
     def leave_s(self) -> float:
