@@ -306,7 +306,7 @@ class Shard(NamedTuple):
 
 LEADS, VOTES, SEALED, PREPARED, DAMAGED, HOT, INDIVISIBLE, SCANNED = (1 << bit for bit in range(8))
 WAITING, DRAINED, DIVIDES_LOAD = 1 << 8, 1 << 9, 1 << 10
-GAINING, CRAMPED, WATCHED, COPYING = 1 << 11, 1 << 12, 1 << 13, 1 << 14
+GAINING, NO_ROOM, WATCHED, COPYING = 1 << 11, 1 << 12, 1 << 13, 1 << 14
 """The flags of a `PeerReport`.
 
 PREPARED means that the peer has copied its keys to the children. HOT means that its load has been
@@ -316,7 +316,7 @@ that a transaction has long been waiting for another region. DRAINED means that 
 transactions, and will accept none until its record changes. DIVIDES_LOAD means that `split_key`
 divides the requests of a hot region, and not its keys.
 
-GAINING means that its copy for the children is making progress. CRAMPED means that its disk has no
+GAINING means that its copy for the children is making progress. NO_ROOM means that its disk has no
 room for such a copy, or for the rest of it. WATCHED means that it is sealed, and a watch has yet to
 read the rest of its history. COPYING means that `progress` describes a copy or a snapshot.
 """

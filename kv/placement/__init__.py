@@ -9,7 +9,7 @@ placement.py       connects the other parts to the node's replica of the system 
 peers.py           makes the node's replicas match the catalog
 reports.py         measures them for the controller
 copy_rounds.py     makes the copy for a split or a merge catch up with the writes
-courier.py         carries the notices with which regions finish transactions
+notice_relay.py    carries the notices with which regions finish transactions
 zones.py           gets the node's zone into the catalog
 settings.py        has the thresholds, which the controller also uses
 

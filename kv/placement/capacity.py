@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 
 from ...messages.hello import node_of
 from ...messages.region_waits import Change, Wait
-from ...messages.regions import CRAMPED, STORE_PEERS_MAX, VOTES, RegionState
+from ...messages.regions import NO_ROOM, STORE_PEERS_MAX, VOTES, RegionState
 from .view import ObservedRegion, View
 
 SPLIT_PEERS_MAX = STORE_PEERS_MAX * 3 // 4
@@ -20,13 +20,13 @@ class Capacity:
 
     Attributes:
         stores: Like `View.stores`.
-        cramped: By node, the regions that it should split or merge, but lacks the disk space for.
+        without_room: By node, the regions that it lacks the disk space to split or merge.
         waits: Why each change that is due does not begin, by region and kind of change.
     """
 
     def __init__(self, view: View) -> None:
         self.stores = dict(view.stores)
-        self.cramped: defaultdict[int, set[int]] = defaultdict(set)
+        self.without_room: defaultdict[int, set[int]] = defaultdict(set)
         self.waits: dict[tuple[int, Change], Wait] = {}
         self._settings = view.settings
         self._copies = Counter[int]()  # by node
@@ -38,7 +38,7 @@ class Capacity:
                 self._count_copies(view, region)
         for parent, copy in view.copies.items():
             if not view.is_dropping(view.regions[parent]):
-                self.note_cramped(view.partners(view.regions[parent]), copy.cramped_nodes)
+                self.note_without_room(view.partners(view.regions[parent]), copy.nodes_without_room)
 
     def _count_copies(self, view: View, region: ObservedRegion) -> None:
         peers = [peer for peer in region.desired_peers if not peer.is_gone]
@@ -95,10 +95,10 @@ class Capacity:
         stores = filter(None, map(self.stores.get, nodes))
         return any(store.peers + 2 > SPLIT_PEERS_MAX for store in stores)
 
-    def find_cramped(self, parents: Sequence[ObservedRegion], nodes: set[int]) -> set[int]:
+    def find_without_room(self, parents: Sequence[ObservedRegion], nodes: set[int]) -> set[int]:
         """Return those of `nodes` that lack the disk space to copy the parents."""
         needed_bytes = sum(parent.disk_bytes for parent in parents)
-        reported = {peer.node for parent in parents for peer in parent.peers if peer.has(CRAMPED)}
+        reported = {peer.node for parent in parents for peer in parent.peers if peer.has(NO_ROOM)}
         return {
             node
             for node in nodes
@@ -110,7 +110,7 @@ class Capacity:
         for region in regions:
             self.waits[region.id, change] = reason
 
-    def note_cramped(self, parents: Sequence[ObservedRegion], nodes: Iterable[int]) -> None:
+    def note_without_room(self, parents: Sequence[ObservedRegion], nodes: Iterable[int]) -> None:
         """Record for `kvorum doctor` that a copy waits for disk space on these nodes."""
         for node in nodes:
-            self.cramped[node].update(parent.id for parent in parents)
+            self.without_room[node].update(parent.id for parent in parents)

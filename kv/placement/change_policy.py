@@ -49,7 +49,7 @@ def _advance_copy(view: View, region: ObservedRegion, copy: Copy) -> list[Comman
     match copy.phase:
         case CopyPhase.BROKEN:
             return [abandon]
-        case CopyPhase.CRAMPED if is_overdue:
+        case CopyPhase.NO_ROOM if is_overdue:
             return [abandon]
         case CopyPhase.STRAGGLING if is_overdue and view.can_drain(region):
             return [close]

@@ -29,7 +29,7 @@ class Plan(NamedTuple):
 
     commands: list[Command]
     merging: set[int]  # the regions that should merge
-    cramped: dict[int, set[int]]  # by node, the regions that it has no room to copy
+    without_room: dict[int, set[int]]  # by node, the regions that it has no room to copy
     waits: Waits
 
 
@@ -61,7 +61,9 @@ def make_plan(view: View) -> Plan:
         optional = balance_policy.rebalance(view, merging, capacity, copies_max=1)
 
     quotas = size_policy.check_quotas(view)
-    return Plan([*required, *quotas, *optional], merging, dict(capacity.cramped), capacity.waits)
+    return Plan(
+        [*required, *quotas, *optional], merging, dict(capacity.without_room), capacity.waits
+    )
 
 
 class Controller:
@@ -71,7 +73,7 @@ class Controller:
         self.settings = settings
         self.statuses: dict[int, tuple[StoreStatus, int]] = {}  # by store, with the arrival time
         self._observer = Observer()
-        self.plan = Plan(commands=[], merging=set(), cramped={}, waits={})  # the latest one
+        self.plan = Plan(commands=[], merging=set(), without_room={}, waits={})  # the latest one
 
     def on_report(self, store: int, status: StoreStatus, now_ms: int) -> bool:
         """Record a store's report, and return whether it changed enough to run `decide` now."""

@@ -128,7 +128,7 @@ class ClusterReports:
 
     def copies_without_room(self) -> tuple[tuple[int, int], ...]:
         """Count, for each node, the regions that it has no disk space to split or merge."""
-        return tuple((node, len(regions)) for node, regions in self._plan.cramped.items())
+        return tuple((node, len(regions)) for node, regions in self._plan.without_room.items())
 
     def repairs_without_room(self) -> int:
         """Count the regions that need another peer, which only a lack of disk space prevents."""

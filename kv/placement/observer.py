@@ -9,8 +9,8 @@ from typing import Generic, TypeVar
 
 from ...messages.hello import node_of
 from ...messages.regions import (
-    CRAMPED,
     GAINING,
+    NO_ROOM,
     PREPARED,
     SERVING,
     Boundary,
@@ -294,9 +294,9 @@ def _copy_of(view: View, region: ObservedRegion) -> Copy:
     has_majority = 2 * len({peer.node for peer in awaited}) < len(region.peers)
     if has_majority:
         awaited = [peer for peer in awaited if peer.is_up and not peer.is_disk_full]
-    cramped = tuple(peer.node for peer in awaited if peer.has(CRAMPED) or peer.is_disk_full)
-    if cramped:
-        return Copy(CopyPhase.CRAMPED, cramped_nodes=cramped)
+    without_room = tuple(peer.node for peer in awaited if peer.has(NO_ROOM) or peer.is_disk_full)
+    if without_room:
+        return Copy(CopyPhase.NO_ROOM, nodes_without_room=without_room)
     if not has_majority or any(peer.has(GAINING) for peer in awaited):
         return Copy(CopyPhase.COPYING)
     return Copy(CopyPhase.STRAGGLING if awaited else CopyPhase.PREPARED)

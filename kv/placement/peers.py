@@ -38,10 +38,10 @@ from ...messages.local import (
 from ...messages.peer import SYSTEM_REGION, StoreRemoved
 from ...messages.regions import (
     COPYING,
-    CRAMPED,
     DAMAGED,
     DRAINED,
     GAINING,
+    NO_ROOM,
     PREPARED,
     PeerReport,
     RegionCatalog,
@@ -117,7 +117,7 @@ class _LocalPeer:
     copy: tuple[ChildCopy, ...] = ()  # as last sent to the StateWriter
     split: Split = Split.NONE
     copy_rounds: CopyRounds | None = None  # while it is COPYING
-    is_cramped: bool = False  # at the last report, the rest of a copy did not fit on the disk
+    lacks_room: bool = False  # at the last report, the rest of a copy did not fit on the disk
     was_drained: bool = False
 
 
@@ -230,9 +230,9 @@ class LocalPeers:
         percent = copy_rounds.percent if copy_rounds else 0
         # Only a store knows the size on disk, which for small keys is many times the reported one.
         disk_bytes = sum(each.state.data_bytes for each in self._parents_to_copy(catalog, record))
-        local.is_cramped = free_bytes < disk_bytes * (100 - percent) // 100
+        local.lacks_room = free_bytes < disk_bytes * (100 - percent) // 100
         is_second = record in catalog.partners(record)[1:]
-        flags = report.flags | CRAMPED * local.is_cramped | PREPARED * is_second
+        flags = report.flags | NO_ROOM * local.lacks_room | PREPARED * is_second
         if copy_rounds:
             flags |= PREPARED * copy_rounds.is_prepared | GAINING * copy_rounds.is_gaining
         # A deposed leader's entry may close a region after its split was abandoned.
@@ -341,7 +341,7 @@ class LocalPeers:
         # An older record may list the children of a split that was abandoned before the seal.
         is_decided = record.state >= RegionState.SEALING
         parents = self._parents_to_copy(catalog, record)
-        if local.is_cramped and not is_decided:
+        if local.lacks_room and not is_decided:
             parents = []  # the copy would fill the disk, and so stop the writes
         is_final = is_decided and all(map(_is_seal_flushed, [region, *parents]))
         # A recovery gives a sealed region a new child, which needs another copy.

@@ -28,9 +28,9 @@ from ..commands.regions import PlaceRegion
 from ..region.region import Region
 from ..region.shared import NodeServices
 from .controller import Controller
-from .courier import Courier
 from .exposure import Exposure, Voters, exposure_of
 from .monitor import ChangeLog, ClusterReports, store_gauges
+from .notice_relay import NoticeRelay
 from .peers import LocalPeers, StoreSetup
 from .view import DOWN_REPORTS, Cluster
 from .zones import ZoneRecorder
@@ -88,7 +88,7 @@ class Placement:
         self._setup = setup
         self.zones = ZoneRecorder(zone, self._system, services.outbox, services.timers)
         self._interval_ms = setup.settings.report_ms
-        self._courier = Courier(regions, services.outbox, services.timers, self._interval_ms)
+        self._relay = NoticeRelay(regions, services.outbox, services.timers, self._interval_ms)
         self._controller: Controller | None = None
         self._controller_since_ms = 0
         self._changes = ChangeLog(setup.log_event)
@@ -200,19 +200,19 @@ class Placement:
             self._confirm_at_ms = self._now_ms + delay_ms + jitter_ms
 
     def on_report(self, message: StoreReport | ZoneReport | RegionNotices | Slowness) -> None:
-        """Pass a message to the controller, the zone recorder or the courier."""
+        """Pass a message to the controller, the zone recorder or the notice relay."""
         if isinstance(message, ZoneReport):
             self.zones.on_report(message)
             return
         if isinstance(message, Slowness):
-            self._courier.commit_ms = message.commit_ms
+            self._relay.commit_ms = message.commit_ms
             return
         try:
             if isinstance(message, StoreReport):
                 self._on_status(message.source, decode_status(message.status))
             else:
                 for target, notice in decode_notices(message.notices):
-                    self._courier.receive(target, notice)
+                    self._relay.receive(target, notice)
         except CodecError as error:
             self._setup.log_event(
                 "bad_report", "warning", node=node_of(message.source), reason=error
@@ -241,7 +241,7 @@ class Placement:
         """
         self._now_ms = now_ms
         self._confirm(now_ms)
-        self._courier.turn()
+        self._relay.turn()
         if ended := self._system.machine.leases.take_ended():
             for region in self._regions.values():
                 if region.machine.pinned.on_ended(ended):
@@ -299,7 +299,7 @@ class Placement:
 
     def _report(self) -> None:
         catalog, system = self.catalog, self._system
-        stuck = self._courier.stuck
+        stuck = self._relay.stuck
         self._reports = [
             each._replace(flags=each.flags | WAITING) if each.region in stuck else each
             for each in self.peers.reports(catalog)

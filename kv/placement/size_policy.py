@@ -37,7 +37,7 @@ def why_not_split(
         return Wait.REPAIR_RUNNING
     if not capacity.can_copy(region.nodes, copies_max):
         return Wait.OTHER_COPIES
-    if capacity.find_cramped([region], region.nodes):
+    if capacity.find_without_room([region], region.nodes):
         return Wait.NO_DISK_SPACE
     if capacity.has_too_many_peers(region.nodes):
         return Wait.TOO_MANY_PEERS
@@ -90,7 +90,7 @@ def split(
         if reason and _needs_split(view, region, shapes[space]):
             capacity.note_wait([region], "split", reason)
         if reason is Wait.NO_DISK_SPACE:
-            capacity.note_cramped([region], capacity.find_cramped([region], region.nodes))
+            capacity.note_without_room([region], capacity.find_without_room([region], region.nodes))
         elif reason is None:
             assert region.leader is not None
             capacity.add_copy(region.nodes)
@@ -200,8 +200,8 @@ def _merge_step(view: View, pair: Pair, capacity: Capacity, copies_max: int) -> 
         return Wait.UNHEALTHY_OR_CHANGING
     if not all(map(view.can_drain, pair)):
         return Wait.TRANSACTION_STUCK
-    if cramped := capacity.find_cramped(pair, targets):
-        capacity.note_cramped(pair, cramped)
+    if without_room := capacity.find_without_room(pair, targets):
+        capacity.note_without_room(pair, without_room)
         return Wait.NO_DISK_SPACE
     if capacity.is_repairing(sources | targets):
         return Wait.REPAIR_RUNNING

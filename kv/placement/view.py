@@ -116,7 +116,7 @@ class CopyPhase(Enum):
     """What a split or a merge that has begun is waiting for."""
 
     COPYING = auto()  # a majority has not caught up yet, or another store is still advancing
-    CRAMPED = auto()  # a store that is needed has no room for the copy
+    NO_ROOM = auto()  # a store that is needed has no room for the copy
     STRAGGLING = auto()  # a majority has caught up, and the other stores are not advancing
     PREPARED = auto()  # every store that is worth waiting for has caught up
     CLOSING = auto()  # the parents are finishing their transactions
@@ -128,7 +128,7 @@ class Copy(NamedTuple):
 
     phase: CopyPhase
     phase_ms: int = 0  # how long it has been in that phase
-    cramped_nodes: tuple[int, ...] = ()
+    nodes_without_room: tuple[int, ...] = ()
 
 
 class View(NamedTuple):

@@ -84,7 +84,7 @@ def test_a_follower_whose_copy_is_slow_limits_the_leaders_writers(monkeypatch):
 
 
 def test_a_split_without_room_copies_nothing_and_is_reported_until_there_is_room(monkeypatch):
-    def cramped_nodes():
+    def nodes_without_room():
         problems = scenario.leader(SYSTEM_REGION).server.placement.problems()
         return len(problems.copies_without_room)
 
@@ -93,14 +93,14 @@ def test_a_split_without_room_copies_nothing_and_is_reported_until_there_is_room
         patch.setattr("kvorum.sim.nodes.node.FREE_BYTES", 1)
         scenario.timeline.run(20 * TICK)
         scenario.start_split(b"b/")
-        scenario.healing.wait("the warning", lambda: cramped_nodes() == 3)
+        scenario.healing.wait("the warning", lambda: nodes_without_room() == 3)
         scenario.succeed(scenario.user.write(op.put("a/log", "new")))
         assert not scenario.timeline.stats["reports on copies"]
 
     scenario.healing.settle()
 
     assert scenario.invariants.records[FIRST_REGION].state is RegionState.SEALED
-    assert not cramped_nodes()
+    assert not nodes_without_room()
 
 
 def test_a_clerk_with_outdated_routes_does_not_read_from_the_sealed_parent(monkeypatch):

@@ -51,8 +51,8 @@ def test_a_slow_clerk_starts_again_after_an_abort(scenario, monkeypatch, aborts_
 @pytest.mark.parametrize("step", [Prepare, Decide, Finish])
 @pytest.mark.parametrize("key", [b"a0", b"c/"], ids=["decider", "participant"])
 def test_a_transaction_gets_its_results_after_a_split(scenario, monkeypatch, step, key):
-    monkeypatch.setattr("kvorum.kv.placement.courier.GRACE_REPORTS", 1_000)
-    monkeypatch.setattr("kvorum.kv.placement.courier.STUCK_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.notice_relay.GRACE_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.notice_relay.STUCK_REPORTS", 1_000)
     call = scenario.stop_before(step)
     scenario.split(key)
     scenario.proceed()
@@ -133,7 +133,7 @@ def test_a_backup_waits_for_a_transaction_that_is_partly_applied(scenario):
 
 
 def test_a_backup_delays_only_transactions_across_regions(scenario, monkeypatch):
-    monkeypatch.setattr("kvorum.kv.placement.courier.GRACE_REPORTS", 1_000)
+    monkeypatch.setattr("kvorum.kv.placement.notice_relay.GRACE_REPORTS", 1_000)
     cut = scenario.stop_before(Finish, start=scenario.user.cut)
     scenario.succeed(scenario.other.write(op.put_many({"b/n": "1", "c/n": "1"})))
     transfer = scenario.other.write(TRANSFER)

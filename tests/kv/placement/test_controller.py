@@ -25,9 +25,9 @@ from kvorum.kv.state.sharded.region_catalog import RECOVERY_REVISIONS
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.hello import NODE_IDS, node_of
 from kvorum.messages.regions import (
-    CRAMPED,
     DAMAGED,
     GAINING,
+    NO_ROOM,
     SCANNED,
     SEALED,
     VOTES,
@@ -334,7 +334,7 @@ def test_a_region_does_not_split_onto_a_full_disk():
     stores.sizes[1] = 500 * MIB
 
     assert not any(isinstance(command, SplitRegion) for command in stores.run())
-    assert stores.controller.plan.cramped == {2: {1}}
+    assert stores.controller.plan.without_room == {2: {1}}
 
 
 def split_with_one_unprepared_follower(flag):
@@ -353,10 +353,10 @@ def test_a_split_waits_for_a_slow_copy_only_while_that_makes_progress(flag, serv
 
 
 def test_a_split_that_would_fill_one_disk_is_abandoned_and_not_repeated():
-    stores = split_with_one_unprepared_follower(CRAMPED)
+    stores = split_with_one_unprepared_follower(NO_ROOM)
 
     assert list(stores.catalog.regions) == [1] and stores.catalog.last_region == 3
-    assert stores.controller.plan.cramped == {3: {1}}
+    assert stores.controller.plan.without_room == {3: {1}}
 
 
 @pytest.mark.parametrize(("flag", "kept"), [(0, [3]), (SCANNED, [1, 3]), (WATCHED, [1, 3])])

@@ -180,8 +180,8 @@ def test_a_repair_waits_only_for_other_repairs(others, starts):
     [
         (Copy(CopyPhase.COPYING, 3_600_000), 0, None),
         (Copy(CopyPhase.BROKEN), 0, (RegionState.ACTIVE, 0)),
-        (Copy(CopyPhase.CRAMPED, 59_999), 0, None),
-        (Copy(CopyPhase.CRAMPED, 60_000), 0, (RegionState.ACTIVE, 0)),
+        (Copy(CopyPhase.NO_ROOM, 59_999), 0, None),
+        (Copy(CopyPhase.NO_ROOM, 60_000), 0, (RegionState.ACTIVE, 0)),
         (Copy(CopyPhase.STRAGGLING, 59_999), 0, None),
         (Copy(CopyPhase.STRAGGLING, 60_000), 0, (RegionState.SPLITTING, 1)),
         (Copy(CopyPhase.PREPARED), 0, (RegionState.SPLITTING, 1)),

@@ -15,7 +15,7 @@ from kvorum.kv.commands.backups import Cut
 from kvorum.kv.commands.command import Bound
 from kvorum.kv.commands.transaction import Transaction
 from kvorum.kv.commands.two_phase import Decide, Finish, Prepare, RegionIds
-from kvorum.kv.placement import courier
+from kvorum.kv.placement import notice_relay
 from kvorum.kv.region import renewals, watches
 from kvorum.kv.server import admin
 from kvorum.kv.server import server as server_module
@@ -70,7 +70,7 @@ def test_decisions_are_shared_and_their_notices_are_sent_a_few_at_a_time(monkeyp
     assert Counter(node.decide(b"reader", OTHERS) for _ in range(30)) == {OK: 20, REFUSED: 10}
     assert node.decide(b"writer", OTHERS) == OK
     node.run(2_700)
-    assert max(node.notices) <= courier.ROUND_NOTICES_MAX < 2_100 <= sum(node.notices)
+    assert max(node.notices) <= notice_relay.ROUND_NOTICES_MAX < 2_100 <= sum(node.notices)
 
 
 @pytest.mark.parametrize("has_auth", [True, False])

@@ -20,7 +20,7 @@ from ..region.shared import Outbox
 from ..timers import Timers
 
 ROUNDS_PER_REPORT = 50
-"""The courier works in rounds, of which this many make up one interval between region reports."""
+"""The relay works in rounds, of which this many make up one interval between region reports."""
 
 REPEAT_ROUNDS = 12
 """After how many rounds an unanswered notice is repeated."""
@@ -47,7 +47,7 @@ _DEFAULT_REPLIES = {NoticeKind.RESOLVE: NoticeKind.ABORT, NoticeKind.COMMIT: Not
 """How a sealed region would reply, because it has neither locks nor decisions."""
 
 
-class Courier:
+class NoticeRelay:
     """Sends and receives the notices of one node's regions.
 
     Attributes:
