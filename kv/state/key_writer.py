@@ -30,7 +30,7 @@ from ..commands.noop import Noop
 from ..commands.when_full import deletes_keys, may_run_when_full
 from ..commands.work import WorkBound, history_steps
 from . import index
-from .headroom import BRIEF_TTL_MS, LeasedRows, Loan
+from .headroom import BRIEF_TTL_MS, Allocation, LeasedRows
 from .interface import Machine
 from .keyspace import Keyspace
 from .system import Catalog, Revisions
@@ -75,7 +75,7 @@ class BaseTxn(ReadView, ABC):
     dropped_databases: tuple[int, ...] = ()
     _rewritten_bytes = _largest_rewrite = 0
     _deferred: tuple[Callable[[], None], ...] = ()
-    _loans: Mapping[bytes, Loan] = {}
+    _allocations: Mapping[bytes, Allocation] = {}
     _work: WorkBound | None = None
     _may_run_when_full: bool | None = None
 
@@ -123,7 +123,7 @@ class BaseTxn(ReadView, ABC):
         self.written[keyspace] = Revisions.INDEX
         if value is None:
             keyspace.delete(revision, key)
-            if key in self.leased or key in self.machine.headroom.loans:
+            if key in self.leased or key in self.machine.headroom.allocations:
                 self.leased[key] = None
         else:
             keyspace.put(revision, key, value)
@@ -148,8 +148,8 @@ class BaseTxn(ReadView, ABC):
     def commit(self) -> None:
         """Make the transaction's changes visible, and run the callbacks registered with `defer`."""
         self.machine.publish(self.written.values(), self.catalog)
-        if self._loans or (self.leased and self.machine.headroom.loans):
-            self.machine.headroom.update(self.leased, self._loans)
+        if self._allocations or (self.leased and self.machine.headroom.allocations):
+            self.machine.headroom.update(self.leased, self._allocations)
         for effect in self._deferred:
             effect()
 
@@ -190,21 +190,21 @@ class BaseTxn(ReadView, ABC):
     def check_quota(self) -> None:
         """Before adding data, reject the operation if the store is full and it may not run then."""
         code = self._full_code
-        if code and not self._may_borrow():
+        if code and not self._may_use_headroom():
             raise Rejected(code)
 
     def on_granted(self) -> None:
         """Note a lease of the kind that may use the headroom."""
-        if not self.machine.headroom.is_used and self._may_borrow():
+        if not self.machine.headroom.is_used and self._may_use_headroom():
             self.defer(self.machine.headroom.on_used)
 
     def check_growth(self) -> None:
-        """After the last change, borrow for what has grown where there is no space, or reject."""
+        """After the last change, use headroom for what has grown without space, or reject."""
         if self.has_limits and not any(spec.adds_data for spec in specs_in(self.operation)):
             return
         quota = self.machine.settings.quotas.bytes_per_space
         total_growth = 0
-        self._loans = {}
+        self._allocations = {}
         for space in self.catalog.spaces.values():
             keyspace = self.machine.keyspaces[space.database]
             if self.written.get(keyspace) is not _KEYS:
@@ -212,10 +212,10 @@ class BaseTxn(ReadView, ABC):
             growth = keyspace.growth_in(self.revision + 1)
             total_growth += growth
             is_over_quota = 0 < quota < keyspace.live_bytes
-            if is_over_quota and not self._borrow(growth, self._leased_keys_in(space)):
+            if is_over_quota and not self._allocate(growth, self._leased_keys_in(space)):
                 raise Rejected(ErrorCode.SPACE_QUOTA_EXCEEDED, quota)
         if code := self._full_code:
-            if not self._borrow(total_growth, self.leased):
+            if not self._allocate(total_growth, self.leased):
                 raise Rejected(code)
             if self._may_run_when_full and self.catalog.is_out_of_space:
                 self.defer(self.machine.headroom.on_used)
@@ -227,7 +227,7 @@ class BaseTxn(ReadView, ABC):
         code = self.machine.settings.full
         return ErrorCode(code) if code else None
 
-    def _may_borrow(self) -> bool:
+    def _may_use_headroom(self) -> bool:
         if self._may_run_when_full is None:
             self._may_run_when_full = may_run_when_full(self.operation)
         return self._may_run_when_full
@@ -235,24 +235,26 @@ class BaseTxn(ReadView, ABC):
     def _leased_keys_in(self, space: Space) -> LeasedRows:
         return {row: size for row, size in self.leased.items() if index.space_in(row) == space.id}
 
-    def _borrow(self, growth: int, rows: LeasedRows) -> bool:
-        """Take loans for `rows` to cover `growth` bytes. Return whether the write may commit."""
+    def _allocate(self, growth: int, rows: LeasedRows) -> bool:
+        """Allocate headroom for `rows` to cover `growth`. Return whether the write may commit."""
         headroom = self.machine.headroom
         need = headroom.need_of(growth, rows, self.session, self.user)
-        self._loans = {**self._loans, **need.loans}
+        self._allocations = {**self._allocations, **need.allocations}
         if not self.has_limits:
             return True
         if not need.covers_growth:
             return False
-        if not self._loans:
+        if not self._allocations:
             return True
-        fits = headroom.allows(self.leased, self._loans, is_brief=self._are_loans_brief())
-        return fits and self._may_borrow()
+        fits = headroom.allows(
+            self.leased, self._allocations, is_brief=self._are_allocations_brief()
+        )
+        return fits and self._may_use_headroom()
 
-    def _are_loans_brief(self) -> bool:
+    def _are_allocations_brief(self) -> bool:
         if deletes_keys(self.operation):
             return True
-        leases = [self.lease(loan.lease) for loan in self._loans.values()]
+        leases = [self.lease(allocation.lease) for allocation in self._allocations.values()]
         return all(lease and lease.ttl_ms <= BRIEF_TTL_MS for lease in leases)
 
     def _index_position(self) -> Position:

@@ -79,7 +79,7 @@ class Model:
         self.value_bytes_max = VALUE_BYTES_LIMIT
         self.quotas = NO_QUOTAS
         self.full = 0  # as in the current log entry
-        self._may_borrow = False
+        self._may_use_headroom = False
         self.membership = Membership()
         self.voters: Voters = ()
         self.peer_flags: PeerFlags = ()
@@ -116,7 +116,7 @@ class Model:
         The model keeps no record of the headroom. If a write needs some, the store's `actual`
         result says whether it got any.
         """
-        self._may_borrow = may_run_when_full(operation)
+        self._may_use_headroom = may_run_when_full(operation)
         before, self.contents = self.contents, self.contents.copy()
         self.steps = 0
         self.write = write = _Write()
@@ -191,14 +191,14 @@ class Model:
             for space in sorted(changed)
             if 0 < quota < _size(contents.states[space])
         ]
-        if self._full_code and (changed or self._may_borrow):
+        if self._full_code and (changed or self._may_use_headroom):
             groups.append((changed, self._full_code, 0))
         for spaces, code, limit in groups:
             new = [contents.states[space] for space in spaces]
             old = [before.states.get(space, {}) for space in spaces]
             growth = sum(map(_size, new)) - sum(map(_size, old))
             leased = sum(_size({k: r for k, r in state.items() if r.lease}) for state in new)
-            growth_max = leased if self._may_borrow else 0
+            growth_max = leased if self._may_use_headroom else 0
             if growth > growth_max and actual in (code, ErrorCode.OK):
                 raise Rejected(code, limit)
             if actual == code and (contents.leases or before.leases or self.pins):
@@ -296,7 +296,7 @@ class Model:
     def check_quota(self) -> None:
         """Reject the current write if the store is full, and the write may not run then."""
         code = self._full_code
-        if code and not self._may_borrow:
+        if code and not self._may_use_headroom:
             raise Rejected(code)
 
     # Leases

@@ -19,7 +19,7 @@ from kvorum.jobs.celery import _EntryState
 from kvorum.jobs.queue.keys import Ticket
 from kvorum.jobs.scheduler.firings import Attempt, Firing, JobState, OpenAttempt
 from kvorum.kv.commands import FEATURE_LEVEL
-from kvorum.kv.state.headroom import Loan
+from kvorum.kv.state.headroom import Allocation
 from kvorum.kv.state.leases import LeaseState
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages import envelope
@@ -103,7 +103,7 @@ def simulated_states() -> Iterator[Any]:
         zones={4: "eu-1a"},
         alarms=(QUOTA_ALARM,),
         transactions=(*meta.transactions[:-1], bans),
-        headroom=(True, ((b"row", Loan(1, 2, 3, b"ann")),)),
+        headroom=(True, ((b"row", Allocation(1, 2, 3, b"ann")),)),
     )
     yield CODECS["state"].decode(encode_meta(meta))
 

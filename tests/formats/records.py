@@ -35,7 +35,7 @@ class State(NamedTuple):
     meta: Meta
     locks: Any
     decisions: Any
-    loans: Any
+    allocations: Any
 
 
 def _decode_state(data: bytes) -> State:
@@ -45,7 +45,7 @@ def _decode_state(data: bytes) -> State:
     meta = meta._replace(
         transactions=transactions.dump(), headroom=headroom.dump(), sessions=sessions
     )
-    return State(meta, transactions.locks, transactions.decisions, headroom.loans)
+    return State(meta, transactions.locks, transactions.decisions, headroom.allocations)
 
 
 def _decode_command(data: bytes) -> object:

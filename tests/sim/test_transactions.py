@@ -225,7 +225,7 @@ def test_contended_transactions_commit_although_each_phase_outlasts_the_grace_pe
 def test_a_participant_with_a_full_disk_rejects_the_whole_transaction(scenario):
     """The deletions get each part into the log, where its growth is rejected.
 
-    With a leased key in the region, the model needs the vote to know that nothing was borrowed.
+    With a leased key in the region, the model needs the vote to know that nothing was allocated.
     """
     scenario.succeed(scenario.other.write(op.grant(600, lease=7)))
     scenario.succeed(scenario.other.write(op.put("c/log", "value", lease=7)))

@@ -8,7 +8,7 @@ import pytest
 from kvorum import op
 from kvorum.kv.clerk.op.admin import set_alarm
 from kvorum.kv.commands.backups import ReissueLeases
-from kvorum.kv.state.headroom import HEADROOM_BYTES, LEASE_BYTES_MAX, Headroom, Loan
+from kvorum.kv.state.headroom import HEADROOM_BYTES, LEASE_BYTES_MAX, Allocation, Headroom
 from kvorum.kv.state.machine import StateMachine
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.local import DiskSpace
@@ -48,14 +48,14 @@ def test_a_write_may_add_as_much_as_it_deletes(store):
     assert is_accepted(store, op.delete("old"), op.put("new", bytes(500)))
 
 
-def test_borrowed_bytes_never_become_permanent(store):
+def test_allocated_bytes_never_become_permanent(store):
     lease = store.call(op.grant(10))
     assert is_accepted(store, op.put("a", bytes(500), lease=lease))
     for deletion in op.delete("a"), op.delete_prefix("a"), op.revoke(lease), op.delete("none"):
         assert not is_accepted(store, deletion, op.put("a", bytes(400)))
 
 
-def test_a_lease_borrows_little_and_repays_when_it_expires(store):
+def test_a_lease_allocates_little_and_frees_it_when_it_expires(store):
     lease, machine = store.call(op.grant(10)), store.node.machine
     numbers = count()
     while is_accepted(store, op.put(f"k{next(numbers)}", bytes(1_000), lease=lease)):
@@ -63,10 +63,10 @@ def test_a_lease_borrows_little_and_repays_when_it_expires(store):
     assert LEASE_BYTES_MAX // 2 < store.node.store.live_bytes < LEASE_BYTES_MAX
     assert is_accepted(store, op.put("lock", "", lease=store.call(op.grant(10))))
     restarted = StateMachine(machine.keyspaces, machine.applied, machine.meta())
-    assert restarted.headroom.loans == machine.headroom.loans
+    assert restarted.headroom.allocations == machine.headroom.allocations
 
     store.turn_ms = 100
-    store.run_until(lambda: not machine.headroom.loans)
+    store.run_until(lambda: not machine.headroom.allocations)
     assert store.node.store.live_bytes == 503
 
 
@@ -93,31 +93,31 @@ def test_a_recovery_reissues_any_number_of_leases_during_an_alarm():
 def test_hoarders_leave_headroom_for_others(sessions, user, is_brief):
     headroom, leases = Headroom(), count()
 
-    def borrows(size, session, user, *, is_brief):
-        new = {b"%d" % (lease := next(leases)): Loan(size, lease, session, user)}
+    def allocates(size, session, user, *, is_brief):
+        new = {b"%d" % (lease := next(leases)): Allocation(size, lease, session, user)}
         if is_allowed := headroom.allows((), new, is_brief=is_brief):
             headroom.update((), new)
         return is_allowed
 
     for session in range(sessions):
         for size in 10_000, 0:
-            while borrows(size, session, user, is_brief=is_brief):
+            while allocates(size, session, user, is_brief=is_brief):
                 pass
-    assert sum(loan.size for loan in headroom.loans.values()) < HEADROOM_BYTES
-    assert all(borrows(100, sessions, b"bob", is_brief=True) for _ in range(20))
+    assert sum(allocation.size for allocation in headroom.allocations.values()) < HEADROOM_BYTES
+    assert all(allocates(100, sessions, b"bob", is_brief=True) for _ in range(20))
 
 
 def test_a_producer_with_a_new_session_for_each_leased_put_leaves_headroom_for_claims():
     headroom = Headroom()
 
-    def borrows(number, row, size):
-        new = {b"%b %d" % (row, number): Loan(size, number, number, None)}
+    def allocates(number, row, size):
+        new = {b"%b %d" % (row, number): Allocation(size, number, number, None)}
         if is_allowed := headroom.allows((), new, is_brief=True):
             headroom.update((), new)
         return is_allowed
 
     for number in range(2_000):  # the lease remains if the put is refused
-        if borrows(number, b"lease", 20):
-            borrows(number, b"key", 2_000)
+        if allocates(number, b"lease", 20):
+            allocates(number, b"key", 2_000)
 
-    assert all(borrows(n, b"lease", 20) and borrows(n, b"key", 80) for n in range(2_000, 2_200))
+    assert all(allocates(n, b"lease", 20) and allocates(n, b"key", 80) for n in range(2_000, 2_200))
