@@ -25,7 +25,7 @@ from ...platforms.clocks import monotonic
 from ..runners.calls import Failure
 from .claimer import AsyncClaimer
 from .claims import ClaimedJob, Ending
-from .keys import Step
+from .keys import JobChange
 
 COMPLETION_FAILED = "its completion failed"
 
@@ -37,7 +37,7 @@ class AsyncJobAttempt:
     """Sends the requests of an `AsyncJob`, and remembers what they have achieved.
 
     Attributes:
-        failing_step: The step that counts this attempt as failed, once there is one.
+        failing_change: The change that counts this attempt as failed, once there is one.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class AsyncJobAttempt:
         claim: ClaimedJob,
         time_limit: float,
     ) -> None:
-        self.failing_step: Step | None = None
+        self.failing_change: JobChange | None = None
         self._clerk = clerk
         self._claimer = claimer
         self._tickets = claimer.tickets
@@ -59,8 +59,8 @@ class AsyncJobAttempt:
         self._is_aborted = False
         self._was_done_called = False
         self._unconfirmed_completions = 0
-        # The step that `fail` or `requeue` has sent, until the cluster confirms it.
-        self._unconfirmed_step: Step | None = None
+        # The change that `fail` or `requeue` has sent, until the cluster confirms it.
+        self._unconfirmed_change: JobChange | None = None
         self._owns_lease = False
 
     # For the job
@@ -134,8 +134,8 @@ class AsyncJobAttempt:
         """
         self._owns_lease = True
 
-    def conclude(self, error: str | None) -> Step | None:
-        """Return the step that ends the attempt after its handler has returned or failed.
+    def conclude(self, error: str | None) -> JobChange | None:
+        """Return the change that ends the attempt after its handler has returned or failed.
 
         The result is None if the handler has already ended the attempt itself.
         """
@@ -145,11 +145,11 @@ class AsyncJobAttempt:
             return self.abort(Failure.overdue(self._time_limit).details)
         self._is_finished = True
         if self._has_succeeded(error):
-            return Step(self._claim.key, None)
+            return JobChange(self._claim.key, None)
         return self._count_as_failed(error or COMPLETION_FAILED)
 
-    def abort(self, error: str | None) -> Step | None:
-        """Take the job from its handler. Return the step that ends the attempt, if it needs one.
+    def abort(self, error: str | None) -> JobChange | None:
+        """Take the job from its handler. Return the change that ends the attempt, if it needs one.
 
         With an error, the attempt fails. Without one, it does not count.
 
@@ -158,7 +158,7 @@ class AsyncJobAttempt:
         """
         self._is_aborted = True
         if self._is_finished:
-            return self._unconfirmed_step
+            return self._unconfirmed_change
         if error is not None:
             return self._count_as_failed(error)
         return self._tickets.requeue(self._claim.key)
@@ -168,7 +168,7 @@ class AsyncJobAttempt:
         """Whether this was the last attempt, and its failure still decides what happens next."""
         if self._unconfirmed_completions or not state_of(self._claim.lease).is_valid:
             return False
-        return self.failing_step is not None and self.failing_step.is_dead
+        return self.failing_change is not None and self.failing_change.is_dead
 
     @property
     def _id(self) -> str:
@@ -222,9 +222,9 @@ class AsyncJobAttempt:
         has_rival = self._is_aborted or self._is_finished or self._unconfirmed_completions > 1
         return lease_check.succeeded and not has_rival
 
-    def _count_as_failed(self, error: str) -> Step:
-        self.failing_step = self._tickets.fail(self._claim.key, error)
-        return self.failing_step
+    def _count_as_failed(self, error: str) -> JobChange:
+        self.failing_change = self._tickets.fail(self._claim.key, error)
+        return self.failing_change
 
     def _has_succeeded(self, error: str | None) -> bool:
         # After a failed `done`, completing the job would lose that call's writes.
@@ -234,23 +234,23 @@ class AsyncJobAttempt:
         if self._is_finished:
             raise UsageError(f"job {self._id!r} was already completed or requeued")
 
-    async def _release(self, step: Step) -> None:
+    async def _release(self, change: JobChange) -> None:
         self._check_unfinished()
         # The worker ends an aborted attempt. Without this check, a cancelled handler that leaves
         # the job's block would requeue an overdue job, whose attempt must count as failed.
         if self._is_aborted:
             return
-        if step.error is not None:
-            self.failing_step = step
-        self._unconfirmed_step = step
+        if change.error is not None:
+            self.failing_change = change
+        self._unconfirmed_change = change
         self._is_finished = True
         try:
-            await self._claimer.finish([Ending(self._claim.lease.id, step)])
-            self._unconfirmed_step = None
+            await self._claimer.finish([Ending(self._claim.lease.id, change)])
+            self._unconfirmed_change = None
         finally:
             self._free_lease()
 
     def _free_lease(self) -> None:
         if self._owns_lease:
-            holds_no_job = self._is_finished and self._unconfirmed_step is None
+            holds_no_job = self._is_finished and self._unconfirmed_change is None
             self._claimer.close(is_reusable=holds_no_job)

@@ -32,7 +32,7 @@ from ...kv.commands.transaction import COUNT, Compare
 from ...platforms.clocks import continuous_time, monotonic
 from ..common import CLOCK_CHECK_S, process_name
 from .idleness import Idleness, State
-from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, Step, Ticket, Tickets, together
+from .keys import CLAIM_NUMBERS, IDLE_S, TIMER_MS, JobChange, Ticket, Tickets, together
 from .surveys import IDLE_SURVEY_S, Listing, Surveys
 
 logger = logging.getLogger("kvorum")
@@ -85,10 +85,10 @@ class Ending(NamedTuple):
     """How an attempt ends, provided that the lease of its claim still exists."""
 
     lease: int
-    step: Step
+    change: JobChange
 
 
-class Demand(NamedTuple):
+class ClaimOptions(NamedTuple):
     """What a worker asks of its next claim."""
 
     limit: int  # the most jobs to claim
@@ -105,10 +105,10 @@ class ClaimLease(NamedTuple):
     needs_grant: bool  # the write also grants the lease
 
 
-class Offer(NamedTuple):
+class ClaimPlan(NamedTuple):
     """Everything that determines a claim's write, so that it can be rebuilt for a full store."""
 
-    demand: Demand
+    options: ClaimOptions
     lease: ClaimLease
     time: ClaimTime
     prefix: bytes  # of the claimed jobs' new keys
@@ -118,7 +118,7 @@ class Offer(NamedTuple):
     wants_turn: bool  # the write also tries to take the turn to survey the queue
 
 
-class Look(NamedTuple):
+class QueueHead(NamedTuple):
     """The head of a queue, as a request has reported it."""
 
     wall_ms: int = 0
@@ -154,10 +154,12 @@ class Look(NamedTuple):
         return next((each.due_ms for each in self.delayed if each.due_ms >= now_ms), unknown)
 
 
-class _Spare(NamedTuple):
+class _ReusableLease(NamedTuple):
+    """The lease of a closed claimer, and what that claimer knew about the queue."""
+
     lease: int
     terms: Terms
-    look: Look
+    head: QueueHead
     surveys: Surveys
     noted: ClaimTime | None
 
@@ -166,22 +168,22 @@ class _Spare(NamedTuple):
         return continuous_time() < self.terms.requested_at + self.terms.ttl / 2
 
 
-_spares = WeakKeyDictionary[object, dict[object, list[_Spare]]]()
+_reusable_leases = WeakKeyDictionary[object, dict[object, list[_ReusableLease]]]()
 """For each lease keeper, the leases that hold no claim and are left to expire unless reused."""
 
 
 class BaseClaimer:
-    """One worker's lease, its place among the idle workers, and its last look at the queue."""
+    """One worker's lease, its place among the idle workers, and the queue's last known head."""
 
     def __init__(
         self, keeper: LeaseKeeper | AsyncLeaseKeeper, space: bytes, tickets: Tickets, ttl: float
     ) -> None:
         self.tickets = tickets
-        self.look = Look()
+        self.head = QueueHead()
         self.space = space
         self._ttl = ttl
         self._keeper = keeper
-        self._spare_key = current_process(), space, tickets.root, ttl
+        self._reuse_key = current_process(), space, tickets.root, ttl
         self._lease: Lease | AsyncLease | None = None
         self._surveys = Surveys(tickets, interval_s=min(ttl / RENEWALS_PER_TTL, CLOCK_CHECK_S))
         self._held_keys: Callable[[], Collection[bytes]] = tuple
@@ -203,14 +205,14 @@ class BaseClaimer:
         self._held_keys = held_keys
 
     def reuse_lease(self) -> None:
-        """Continue with the lease and the look of an earlier claimer, if one is spare."""
+        """Continue with the state of an earlier claimer, if its lease is reusable."""
         with suppress(KeyError, IndexError):
-            spare = _spares[self._keeper][self._spare_key].pop()
-            if spare.is_usable:
-                self._lease = self._keeper.hold(spare.lease, spare.terms)
-                self.look = spare.look
-                self._surveys = spare.surveys
-                self._noted = spare.noted
+            reusable = _reusable_leases[self._keeper][self._reuse_key].pop()
+            if reusable.is_usable:
+                self._lease = self._keeper.hold(reusable.lease, reusable.terms)
+                self.head = reusable.head
+                self._surveys = reusable.surveys
+                self._noted = reusable.noted
 
     def guard(self, lease: int) -> Compare:
         """Return a compare that holds until a worker's lease ends."""
@@ -230,103 +232,105 @@ class BaseClaimer:
         if lease is None:
             return
         self._lease = None
-        is_spare = is_reusable and not lease.is_lost and not self._unconfirmed
+        may_reuse = is_reusable and not lease.is_lost and not self._unconfirmed
         lease.forget()
-        if is_spare:
-            self._keep_spare(lease)
+        if may_reuse:
+            self._keep_for_reuse(lease)
 
-    def _keep_spare(self, lease: Lease | AsyncLease) -> None:
-        by_queue = _spares.setdefault(self._keeper, {})
-        for queue, spares in list(by_queue.items()):
-            if not any(newest.is_usable for newest in spares[-1:]):
+    def _keep_for_reuse(self, lease: Lease | AsyncLease) -> None:
+        by_queue = _reusable_leases.setdefault(self._keeper, {})
+        for queue, leases in list(by_queue.items()):
+            if not any(newest.is_usable for newest in leases[-1:]):
                 by_queue.pop(queue, None)
-        spare = _Spare(lease.id, state_of(lease).terms(), self.look, self._surveys, self._noted)
-        by_queue.setdefault(self._spare_key, []).append(spare)
+        reusable = _ReusableLease(
+            lease.id, state_of(lease).terms(), self.head, self._surveys, self._noted
+        )
+        by_queue.setdefault(self._reuse_key, []).append(reusable)
 
     # Claiming
 
-    def _offer(self, demand: Demand, lease: ClaimLease) -> Offer:
-        head = self.look.next
+    def _plan(self, options: ClaimOptions, lease: ClaimLease) -> ClaimPlan:
+        first = self.head.next
         # If the next job has lost a worker, the jobs behind it probably have too. `_put_back`
         # returns such jobs unless they can start at once, so do not claim ahead.
-        if head and head.was_lost:
-            demand = demand._replace(limit=max(demand.free, 1))
+        if first and first.was_lost:
+            options = options._replace(limit=max(options.free, 1))
         number = next(_claim_numbers) % CLAIM_NUMBERS
-        now_ms = self.look.now_ms
+        now_ms = self.head.now_ms
         claim_time = ClaimTime(number, now_ms // 1000)
         if self._noted and self._noted.unix_s == claim_time.unix_s:
             claim_time = self._noted
         # The newest idle worker sorts first.
         idle_name = b"%016x%s" % (2**64 - time.time_ns(), secrets.token_hex(4).encode())
-        return Offer(
-            demand,
+        return ClaimPlan(
+            options,
             lease,
             claim_time,
             prefix=self.tickets.claim_prefix(lease.id, number),
             idle_key=self.tickets.idle + idle_name,
             now_ms=now_ms,
-            due_ms=self.look.next_due_ms(now_ms),
+            due_ms=self.head.next_due_ms(now_ms),
             wants_turn=self._surveys.wants_turn,
         )
 
-    def _claim(self, offer: Offer, ended_at_ms: int, *, is_full: bool) -> list[Request[Any]]:
+    def _claim(self, plan: ClaimPlan, ended_at_ms: int, *, is_full: bool) -> list[Request[Any]]:
         """Return the parts of a claim's write."""
         parts = [
-            self._take(offer, is_full=is_full),
+            self._take(plan, is_full=is_full),
             op.txn(then=self._cleanup()),
-            *self._end(offer.demand.endings, ended_at_ms, is_full=is_full),
-            op.txn(then=self._look_at(offer.idle_key)),
+            *self._end(plan.options.endings, ended_at_ms, is_full=is_full),
+            op.txn(then=self._head_reads(plan.idle_key)),
         ]
-        if offer.wants_turn:
+        if plan.wants_turn:
             parts += self._surveys.take_turn(is_full=is_full)
         return parts
 
-    def _take(self, offer: Offer, *, is_full: bool) -> Request[Any]:
+    def _take(self, plan: ClaimPlan, *, is_full: bool) -> Request[Any]:
         """Move jobs to the claim's prefix. The last result lists them."""
         tickets = self.tickets
-        requests = self._announce(offer, is_full=is_full)
+        requests = self._announce(plan, is_full=is_full)
         start = tickets.waiting
-        end = tickets.due_before(offer.now_ms)
-        ready = self.look.ready
-        if ready and self.look.next is not ready:
+        end = tickets.due_before(plan.now_ms)
+        ready = self.head.ready
+        if ready and self.head.next is not ready:
             # Delayed jobs sort last, so skip the ready ones that have not waited as long.
             start = tickets.due_before(1)
             end = min(end, tickets.due_before(ready.since_ms + 1))
         elif not is_full:
-            requests.append(self._if_drained(offer))
-        limit = offer.demand.limit
-        move = MoveFirst(Bound(start), Bound(end), Key(offer.prefix), limit, with_values=1)
-        when = [] if offer.lease.is_new else [self.guard(offer.lease.id)]
+            requests.append(self._if_drained(plan))
+        limit = plan.options.limit
+        move = MoveFirst(Bound(start), Bound(end), Key(plan.prefix), limit, with_values=1)
+        when = [] if plan.lease.is_new else [self.guard(plan.lease.id)]
         return op.txn(when, [*requests, Request(move)])
 
-    def _announce(self, offer: Offer, *, is_full: bool) -> list[Request[Any]]:
+    def _announce(self, plan: ClaimPlan, *, is_full: bool) -> list[Request[Any]]:
         """Create this worker's key, or bring its note up to date."""
-        lease = offer.lease
-        if not lease.is_new and offer.time == self._noted:
+        lease = plan.lease
+        if not lease.is_new and plan.time == self._noted:
             return []
         key = self.tickets.worker_key(lease.id)
-        times = sorted({*offer.demand.held, offer.time})
+        times = sorted({*plan.options.held, plan.time})
         note = b"" if is_full else json.encode(WorkerNote(process_name(), times))
         if not lease.is_new:
             return [op.put(key, note, keep_lease=True)]
         grant = [op.grant(self._ttl, lease=lease.id)] if lease.needs_grant else []
         return [*grant, op.put(key, note, lease=lease.id), self._surveys.join()]
 
-    def _if_drained(self, offer: Offer) -> Request[Any]:
+    def _if_drained(self, plan: ClaimPlan) -> Request[Any]:
         """If a claim leaves no job that is due, postpone the timer, and perhaps become idle."""
         tickets = self.tickets
         start = tickets.waiting
-        end = tickets.due_before(offer.now_ms)
+        end = tickets.due_before(plan.now_ms)
 
         def fewer_than(number: int) -> Compare:
             return (op.version(start=start, end=end) < number)._replace(target=COUNT)
 
-        ttl = min((offer.due_ms - offer.now_ms + TIMER_MS) / 1000, IDLE_S)
-        none_earlier = op.missing(start=end, end=tickets.due_before(offer.due_ms))
+        ttl = min((plan.due_ms - plan.now_ms + TIMER_MS) / 1000, IDLE_S)
+        none_earlier = op.missing(start=end, end=tickets.due_before(plan.due_ms))
         postpone = op.txn([none_earlier], [op.put(tickets.timer, b"", ttl=ttl)])
-        become_idle = op.put(offer.idle_key, b"", ttl=IDLE_S)
-        register = op.txn([fewer_than(offer.demand.free)], [become_idle])
-        return op.txn([fewer_than(offer.demand.limit + 1)], [postpone, register])
+        become_idle = op.put(plan.idle_key, b"", ttl=IDLE_S)
+        register = op.txn([fewer_than(plan.options.free)], [become_idle])
+        return op.txn([fewer_than(plan.options.limit + 1)], [postpone, register])
 
     def _cleanup(self) -> list[Request[Any]]:
         """Stop being idle, and return the jobs that failed claims may have taken."""
@@ -340,29 +344,29 @@ class BaseClaimer:
             requests += tickets.wake(tickets.batch_max, is_full=True)
         return list(together(requests))
 
-    def _on_uncertain(self, offer: Offer) -> None:
+    def _on_uncertain(self, plan: ClaimPlan) -> None:
         """Remember a claim that may have been applied, for `_cleanup`."""
-        self._idleness.on_claim_uncertain(offer.idle_key)
-        self._unconfirmed.append(offer.prefix)
+        self._idleness.on_claim_uncertain(plan.idle_key)
+        self._unconfirmed.append(plan.prefix)
 
-    def _put_back(self, key: bytes, ticket: Ticket, *, has_runner: bool) -> Step | None:
-        """Return the step that puts a claimed job back, or None if the worker may keep the job."""
-        now_ms = self.look.wall_ms
+    def _put_back(self, key: bytes, ticket: Ticket, *, has_runner: bool) -> JobChange | None:
+        """Return the change that puts a claimed job back, or None if the worker may keep it."""
+        now_ms = self.head.wall_ms
         if ticket.is_early(now_ms):
-            return Step(key, ticket.delayed(ticket.asked_ms - ticket.wait_ms, ticket.wait_ms))
+            return JobChange(key, ticket.delayed(ticket.asked_ms - ticket.wait_ms, ticket.wait_ms))
         if ticket.due_ms >= now_ms:  # a wrong clock has made it seem due
-            return Step(key, ticket)
+            return JobChange(key, ticket)
         # A job's second lost worker counts as a failure. If this worker crashed while the job was
         # waiting for a runner, the job would use up an attempt without having run.
         if ticket.was_lost and not has_runner:
-            return Step(key, ticket)
+            return JobChange(key, ticket)
         return None
 
-    def _is_timer_set(self, offer: Offer) -> bool:
+    def _is_timer_set(self, plan: ClaimPlan) -> bool:
         """Return whether the timer covers the next delayed job after a claim."""
-        due_ms = self.look.next_due_ms(offer.now_ms)
-        is_in_time = due_ms <= self.look.timer_ms <= due_ms + TIMER_MS + TIMER_ERROR_MS
-        return is_in_time or due_ms == offer.due_ms
+        due_ms = self.head.next_due_ms(plan.now_ms)
+        is_in_time = due_ms <= self.head.timer_ms <= due_ms + TIMER_MS + TIMER_ERROR_MS
+        return is_in_time or due_ms == plan.due_ms
 
     # Ending attempts
 
@@ -371,29 +375,29 @@ class BaseClaimer:
         groups: list[Request[Any]] = []
         for lease, group in groupby(endings, attrgetter("lease")):
             requests: list[Request[Any]] = []
-            for _, step in group:
+            for _, change in group:
                 # A removal need not check that the job is still there, because no other worker
                 # moves the job while the lease exists.
-                if step.new is None:
-                    requests += tickets.remove(step.key)
+                if change.new is None:
+                    requests += tickets.remove(change.key)
                 else:
-                    requests.append(tickets.apply(step, now_ms, is_full=is_full))
+                    requests.append(tickets.apply(change, now_ms, is_full=is_full))
             groups.append(op.txn([self.guard(lease)], together(requests)))
-        wake = tickets.wake_for([step for _, step in endings], is_full=is_full)
+        wake = tickets.wake_for([change for _, change in endings], is_full=is_full)
         return [op.txn(then=groups + wake)]
 
     def _on_ended(self, ended: op.TxnResult) -> None:
         if any(isinstance(each, op.TxnResult) and not each.succeeded for each in ended.results):
             logger.warning("a worker has lost its lease, so some of its jobs will run again")
 
-    def _apply(self, steps: Sequence[Step], *, is_full: bool) -> list[Request[Any]]:
-        now_ms = self.look.now_ms if any(step.wait_ms for step in steps) else 0
-        requests = [self.tickets.apply(step, now_ms, is_full=is_full) for step in steps]
-        return [*requests, *self.tickets.wake_for(steps, is_full=is_full)]
+    def _apply(self, changes: Sequence[JobChange], *, is_full: bool) -> list[Request[Any]]:
+        now_ms = self.head.now_ms if any(change.wait_ms for change in changes) else 0
+        requests = [self.tickets.apply(change, now_ms, is_full=is_full) for change in changes]
+        return [*requests, *self.tickets.wake_for(changes, is_full=is_full)]
 
-    # Looking and waiting
+    # Reading the head, and waiting
 
-    def _look_at(self, idle_key: bytes) -> list[Request[Any]]:
+    def _head_reads(self, idle_key: bytes) -> list[Request[Any]]:
         ready, end = key_range(self.tickets.waiting)
         delayed = self.tickets.due_before(1)
         return [
@@ -404,9 +408,9 @@ class BaseClaimer:
             op.sort(start=delayed, end=end, limit=2, keys_only=True),
         ]
 
-    def _on_look(self, idle_key: bytes, revision: int, results: list[Any]) -> None:
+    def _on_head(self, idle_key: bytes, revision: int, results: list[Any]) -> None:
         wall_ms, timer_s, is_idle, ready, delayed = results
-        self.look = Look(
+        self.head = QueueHead(
             wall_ms,
             seen_at=monotonic(),
             ready=self.tickets.ticket_of(ready[0].key) if ready else None,
@@ -422,8 +426,8 @@ class BaseClaimer:
     def _own_prefix(self) -> bytes:
         return self.tickets.taken_by(self._lease.id if self._lease else 0)
 
-    def _repairs(self, listing: Listing, held: Collection[bytes]) -> list[Step]:
-        """Return the steps that recover dead workers' jobs, or else release unknown claims."""
+    def _repairs(self, listing: Listing, held: Collection[bytes]) -> list[JobChange]:
+        """Return the changes that recover dead workers' jobs, or else release unknown claims."""
         if listing.orphans:
             return [self.tickets.recover(key) for key in listing.orphans]
         own_prefix = self._own_prefix
@@ -434,10 +438,10 @@ class BaseClaimer:
 
     def _alarm_at(self) -> float:
         """Return when an idle worker claims the next delayed job."""
-        look = self.look
-        if not (look.delayed and self._idleness.has_alarm):
+        head = self.head
+        if not (head.delayed and self._idleness.has_alarm):
             return math.inf
-        return look.seen_at + (look.delayed[0].due_ms + 1 - look.wall_ms) / 1000
+        return head.seen_at + (head.delayed[0].due_ms + 1 - head.wall_ms) / 1000
 
     def _survey_at(self) -> float:
         """Return when an idle worker next surveys the queue.
@@ -446,6 +450,6 @@ class BaseClaimer:
         watch, or a jump of the cluster's clock.
         """
         surveys = self._surveys
-        if surveys.surveyed_at < self.look.seen_at:
-            return min(self.look.seen_at + IDLE_SURVEY_S, surveys.periodic_at)
+        if surveys.surveyed_at < self.head.seen_at:
+            return min(self.head.seen_at + IDLE_SURVEY_S, surveys.periodic_at)
         return surveys.periodic_at

@@ -19,8 +19,8 @@ from enum import IntEnum, auto
 from itertools import islice
 from typing import Any, NamedTuple
 
-from .claims import ClaimedJob, Demand, Ending
-from .keys import Step
+from .claims import ClaimedJob, ClaimOptions, Ending
+from .keys import JobChange
 
 BATCH_S = 0.07
 """A worker claims ahead for this long, and a completion waits this long to share that write."""
@@ -62,7 +62,7 @@ class _Held:
     job: ClaimedJob
     state: ClaimState
     since: float  # when it was claimed, started or rejected, depending on its state
-    step: Step | None = None  # how it ends
+    change: JobChange | None = None  # how it ends
 
 
 class Dispatcher:
@@ -87,7 +87,7 @@ class Dispatcher:
     def stop(self, deadline: float) -> None:
         """Claim and start no more jobs, and abort those that still run at the deadline.
 
-        This is a single step, so any thread or signal handler may call it without a lock.
+        This is a single append, so any thread or signal handler may call it without a lock.
         """
         self._stop_deadlines.append(deadline)
 
@@ -123,14 +123,16 @@ class Dispatcher:
         busy = len(states[ClaimState.RUNNING]) + len(states[ClaimState.STOPPED])
         return max(0, self._runners - busy - self.waiting)
 
-    def next_demand(self) -> Demand | None:
+    def next_claim(self) -> ClaimOptions | None:
         """Return what to claim now, if anything, and mark the endings in it as SENDING."""
         if self.is_stopping or not self.free:
             return None
         jobs_per_runner = int(BATCH_S / max(self._job_s, BATCH_S / self._batch_max))
         limit = min(self.free + self._runners * jobs_per_runner, self._batch_max)
         times = {held.job.time for claims in self._in.values() for held in claims.values()}
-        return Demand(limit, free=min(self.free, limit), endings=self._take_ended(), held=times)
+        return ClaimOptions(
+            limit, free=min(self.free, limit), endings=self._take_ended(), held=times
+        )
 
     def on_claimed(self, jobs: Iterable[ClaimedJob], now: float) -> None:
         for job in jobs:
@@ -162,16 +164,16 @@ class Dispatcher:
         self._move(held, ClaimState.STOPPED)
         return True
 
-    def end(self, key: bytes, step: Step | None, now: float) -> None:
+    def end(self, key: bytes, change: JobChange | None, now: float) -> None:
         """Say how a stopped job ends. None means that its handler has already ended it."""
         held = self._in[ClaimState.STOPPED][key]
-        if step is None:
+        if change is None:
             del self._in[ClaimState.STOPPED][key]
             return
         # A job's second lost worker counts as a failure. The ending of a job that has already lost
         # one is therefore sent at once, before another job can crash this process.
         is_urgent = held.job.ticket.was_lost or self.is_stopping
-        self._end(held, step, send_at=now if is_urgent else now + BATCH_S)
+        self._end(held, change, send_at=now if is_urgent else now + BATCH_S)
 
     @property
     def tick_at(self) -> float:
@@ -186,7 +188,7 @@ class Dispatcher:
         if now >= self._return_at():
             self._job_s = max(self._job_s, HOARD_S)
             for held in list(self._in[ClaimState.WAITING].values()):
-                self._end(held, Step(held.job.key, held.job.ticket), send_at=now)
+                self._end(held, JobChange(held.job.key, held.job.ticket), send_at=now)
         overdue: list[ClaimedJob] = []
         while running := self._oldest(ClaimState.RUNNING):
             if now < self._abort_at():
@@ -225,23 +227,23 @@ class Dispatcher:
 
     def on_sent(self, endings: Sequence[Ending]) -> None:
         for ending in endings:
-            del self._in[ClaimState.SENDING][ending.step.key]
+            del self._in[ClaimState.SENDING][ending.change.key]
 
     def on_unavailable(self, endings: Sequence[Ending], now: float) -> None:
         """Repeat the endings of a write that the cluster has not confirmed."""
         for ending in endings:
-            held = self._in[ClaimState.SENDING][ending.step.key]
-            self._end(held, ending.step, send_at=now + RETRY_S)
+            held = self._in[ClaimState.SENDING][ending.change.key]
+            self._end(held, ending.change, send_at=now + RETRY_S)
 
     def on_rejected(self, endings: Sequence[Ending], now: float) -> None:
         """Repeat each ending of a rejected write alone, so that a bad one holds up no other."""
         for ending in endings:
-            held = self._in[ClaimState.SENDING][ending.step.key]
+            held = self._in[ClaimState.SENDING][ending.change.key]
             held.since = now
             self._move(held, ClaimState.REJECTED)
 
-    def _end(self, held: _Held, step: Step, send_at: float) -> None:
-        held.step = step
+    def _end(self, held: _Held, change: JobChange, send_at: float) -> None:
+        held.change = change
         self._move(held, ClaimState.ENDED)
         self._flush_at = min(self._flush_at, send_at)
 
@@ -253,9 +255,9 @@ class Dispatcher:
         return [self._send(held) for held in batch]
 
     def _send(self, held: _Held) -> Ending:
-        assert held.step is not None
+        assert held.change is not None
         self._move(held, ClaimState.SENDING)
-        return Ending(held.job.lease.id, held.step)
+        return Ending(held.job.lease.id, held.change)
 
     def _oldest(self, state: ClaimState) -> _Held | None:
         return next(iter(self._in[state].values()), None)

@@ -17,7 +17,7 @@ Other keys help to find jobs and workers:
     wake/census           how many workers a crowded queue had at its last survey (surveys.py)
     wake/census-turn      exists for a second after a worker has taken its turn to survey
 
-Each step reads only the head of a range, so its cost does not depend on the length of the queue.
+Each request reads only the head of a range, so its cost does not depend on the length of the queue.
 Times are Unix milliseconds on the cluster's wall clock.
 """
 
@@ -170,12 +170,12 @@ class Ticket(NamedTuple):
         return original_start_ms - CLOCK_ERROR_MS <= now_ms < self.asked_ms
 
 
-class Step(NamedTuple):
+class JobChange(NamedTuple):
     """What happens to the job under `key`."""
 
     key: bytes
     new: Ticket | None  # None removes the job
-    wait_ms: int = 0  # a delay that begins when the step is sent
+    wait_ms: int = 0  # a delay that begins when the change is sent
     error: str | None = None  # None keeps the last one
     is_dead: bool = False
 
@@ -260,11 +260,11 @@ class Tickets:
         _, end = key_range(self.starts)
         return self.starts + b"%012x" % (now_ms + CLOCK_ERROR_MS), end
 
-    def restart(self, start: Item, now_ms: int) -> Step:
+    def restart(self, start: Item, now_ms: int) -> JobChange:
         """Begin a delay again, given its key in `future_starts`."""
         ticket = Ticket.parse(start.key.removeprefix(self.starts))
         old = ticket.delayed(ticket.since_ms, int(start.value), ticket.asked_ms)
-        return Step(self.waiting + old.name, old.delayed(now_ms, old.wait_ms, old.due_ms))
+        return JobChange(self.waiting + old.name, old.delayed(now_ms, old.wait_ms, old.due_ms))
 
     def id_prefix(self, job_id: bytes) -> bytes:
         return self.root + b"id/%s\0" % job_id
@@ -287,8 +287,8 @@ class Tickets:
         alive = {self.taken + worker.key.removeprefix(self.workers) for worker in workers}
         return [job.key for job in taken if job.key[: len(self.taken) + _LEASE_BYTES] not in alive]
 
-    def recover(self, key: bytes) -> Step:
-        """Return the step that recovers a job whose worker was lost.
+    def recover(self, key: bytes) -> JobChange:
+        """Return the change that recovers a job whose worker was lost.
 
         The job's first loss does not count as a failure, but later ones do. Their backoff has a
         random part, so that a job that crashes its process is not retried together with the jobs
@@ -296,12 +296,12 @@ class Tickets:
         """
         ticket = self.ticket_of(key)
         if not ticket.was_lost:
-            return Step(key, ticket._replace(was_lost=True))
-        step = self.fail(key, WORKER_LOST)
-        if step.is_dead:
-            return step
-        jitter_ms = random.randrange(max(step.wait_ms // 2, JITTER_MS_MIN))
-        return step._replace(wait_ms=step.wait_ms + jitter_ms)
+            return JobChange(key, ticket._replace(was_lost=True))
+        change = self.fail(key, WORKER_LOST)
+        if change.is_dead:
+            return change
+        jitter_ms = random.randrange(max(change.wait_ms // 2, JITTER_MS_MIN))
+        return change._replace(wait_ms=change.wait_ms + jitter_ms)
 
     def add(
         self, jobs: Sequence[tuple[bytes, bytes]], wait_ms: int, *, is_unique: bool = False
@@ -339,35 +339,37 @@ class Tickets:
             requests.append(Request(timer))
         return requests
 
-    def wake_for(self, steps: Sequence[Step], *, is_full: bool) -> list[Request[Any]]:
-        """Wake a worker for each job that steps return to the queue."""
-        waits = [step.wait_ms for step in steps if step.new is not None and not step.is_dead]
+    def wake_for(self, changes: Sequence[JobChange], *, is_full: bool) -> list[Request[Any]]:
+        """Wake a worker for each job that these changes return to the queue."""
+        waits = [
+            change.wait_ms for change in changes if change.new is not None and not change.is_dead
+        ]
         return self.wake(len(waits), min(waits), is_full=is_full) if waits else []
 
-    def fail(self, key: bytes, error: str) -> Step:
+    def fail(self, key: bytes, error: str) -> JobChange:
         """Count a failed attempt, and schedule the next one or make the job a dead letter."""
         old = self.ticket_of(key)
         ticket = old._replace(failures=min(old.failures + 1, _FAILURES_MAX))
         if self._max_attempts is not None and ticket.failures >= self._max_attempts:
-            return Step(key, ticket._replace(due_ms=0, asked_ms=0), 0, error, is_dead=True)
-        return Step(key, ticket, self._backoff_ms(ticket.failures), error)
+            return JobChange(key, ticket._replace(due_ms=0, asked_ms=0), 0, error, is_dead=True)
+        return JobChange(key, ticket, self._backoff_ms(ticket.failures), error)
 
-    def requeue(self, key: bytes, wait_ms: int = 0) -> Step:
+    def requeue(self, key: bytes, wait_ms: int = 0) -> JobChange:
         """Make a job available again. Without a wait, it keeps its place in the queue."""
-        return Step(key, self.ticket_of(key), wait_ms)
+        return JobChange(key, self.ticket_of(key), wait_ms)
 
     def remove(self, key: bytes) -> list[Request[Any]]:
         """Delete a job. The caller must make sure that it is still under `key`."""
         name = key[len(self.waiting) :]
         return [op.delete(key), op.delete(self.id_key(name)), *self._unlist(name)]
 
-    def apply(self, step: Step, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
-        """Build a transaction that applies a step if the job is still under its key.
+    def apply(self, change: JobChange, now_ms: int = 0, *, is_full: bool = False) -> Request[Any]:
+        """Build a transaction that applies a change if the job is still under its key.
 
         On a full store, the job must not grow, so its error is shortened and its delay gets no
         `start/` key.
         """
-        key, new, wait_ms, error, is_dead = step
+        key, new, wait_ms, error, is_dead = change
         if new is None:
             return op.txn([op.exists(key)], self.remove(key))
         new = new.delayed(now_ms, wait_ms) if wait_ms else new

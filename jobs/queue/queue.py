@@ -26,11 +26,11 @@ from ._sync.job import Job
 from .attempt import AsyncJobAttempt
 from .backoff import Backoff, default_backoff
 from .claimer import AsyncClaimer
-from .claims import Demand
+from .claims import ClaimOptions
 from .dispatcher import GRACE_S, WorkOptions
 from .job import AsyncJob
 from .job_ids import new_job_id
-from .keys import DeadLetter, QueueCounts, Step, Ticket, Tickets, delay_ms, encode_id
+from .keys import DeadLetter, JobChange, QueueCounts, Ticket, Tickets, delay_ms, encode_id
 from .worker import AsyncWorker, AsyncWorkerLoops
 
 logger = logging.getLogger("kvorum")
@@ -395,7 +395,7 @@ class AsyncQueue(Generic[V]):
                     raise
                 await asyncio.sleep(RETRY_S)
         await claimer.survey()
-        return await self._claim(claimer, deadline, is_waiting=False) if claimer.look.next else None
+        return await self._claim(claimer, deadline, is_waiting=False) if claimer.head.next else None
 
     async def _give_up(self, claimer: AsyncClaimer, wait_s: float) -> None:
         try:
@@ -409,7 +409,7 @@ class AsyncQueue(Generic[V]):
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
         try:
-            claims = await claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            claims = await claimer.claim(ClaimOptions(limit=1, free=int(is_waiting)))
             if not claims:
                 return None
             await renew_if_overdue(self._clerk, claims[0].lease, deadline)
@@ -423,7 +423,7 @@ class AsyncQueue(Generic[V]):
         return job
 
     async def _change(
-        self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
+        self, job_id: str, prefix: bytes, update: Callable[[Ticket], Ticket | None]
     ) -> bool:
         """Change or remove the job with an ID, if it is under `prefix`."""
         encoded_id = encode_id(job_id)
@@ -431,14 +431,14 @@ class AsyncQueue(Generic[V]):
         tried_name = b""
         while found := await self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(id_prefix) + encoded_id
-            # A step fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # A change fails if the job has just got a new ticket, or is not under `prefix`. Only a
             # new ticket is a reason to try again.
             if name == tried_name:
                 break
             tried_name = name
-            new_ticket = change(Ticket.parse(name))
-            step = Step(prefix + name, new_ticket)
-            if all(await self._claimer().apply([step])):
+            new_ticket = update(Ticket.parse(name))
+            change = JobChange(prefix + name, new_ticket)
+            if all(await self._claimer().apply([change])):
                 return True
         return False
 
@@ -456,7 +456,7 @@ class AsyncQueue(Generic[V]):
         for prefix in prefixes:
             async for items in self._pages(prefix, keys_only=True):
                 old = [item.key for item in items if item.mod_revision <= revision]
-                removals = [Step(key, new=None) for key in old]
+                removals = [JobChange(key, new=None) for key in old]
                 were_removed = await self._claimer().apply(removals)
                 count += sum(were_removed)
         return count

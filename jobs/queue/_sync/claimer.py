@@ -20,9 +20,17 @@ from ....kv.clerk.op.values import key_range
 from ....kv.commands.sequences import MovedKey
 from ....platforms.clocks import monotonic
 from ..._sync.reads import read_clock
-from ..claims import FALSE_ALARM_S, BaseClaimer, ClaimedJob, ClaimLease, Demand, Ending, Offer
+from ..claims import (
+    FALSE_ALARM_S,
+    BaseClaimer,
+    ClaimedJob,
+    ClaimLease,
+    ClaimOptions,
+    ClaimPlan,
+    Ending,
+)
 from ..idleness import Cause, State, Wakeup
-from ..keys import TIMER_MS, Step, Tickets
+from ..keys import TIMER_MS, JobChange, Tickets
 from ..surveys import Listing
 
 T = TypeVar("T")
@@ -55,7 +63,7 @@ class Claimer(BaseClaimer):
         self._watch: Watch | None = None
         self._is_interrupted = False
 
-    def claim(self, demand: Demand) -> list[ClaimedJob]:
+    def claim(self, options: ClaimOptions) -> list[ClaimedJob]:
         """End attempts and claim jobs, in one write.
 
         Until the caller confirms the jobs with `on_jobs_received`, as after an error, the next call
@@ -64,39 +72,39 @@ class Claimer(BaseClaimer):
         if self._surveys.is_due:
             self.survey()
         terms = Terms.starting_now(self._ttl, None)
-        offer = self._offer(demand, self._find_lease())
+        plan = self._plan(options, self._find_lease())
         try:
-            written = self._send_offer(offer)
+            written = self._send_claim(plan)
         except TooLarge:
-            if not demand.endings:
+            if not options.endings:
                 raise
-            self.finish(demand.endings)
-            return self.claim(demand._replace(endings=()))
+            self.finish(options.endings)
+            return self.claim(options._replace(endings=()))
 
-        taken, _, ended, look, *turn = written.results
-        self._unconfirmed = [offer.prefix] if taken.succeeded else []
+        taken, _, ended, head, *turn = written.results
+        self._unconfirmed = [plan.prefix] if taken.succeeded else []
         self._on_ended(ended)
-        self._on_look(offer.idle_key, written.revision, look.results)
+        self._on_head(plan.idle_key, written.revision, head.results)
         if not taken.succeeded:  # the lease has ended, so begin a new one
             self.close(is_reusable=False)
-            return self.claim(demand._replace(endings=()))
-        if offer.lease.is_new:
-            self._lease = self._keeper.hold(offer.lease.id, terms)
-        self._noted = offer.time
+            return self.claim(options._replace(endings=()))
+        if plan.lease.is_new:
+            self._lease = self._keeper.hold(plan.lease.id, terms)
+        self._noted = plan.time
 
-        claims = self._accept(offer, moved=taken.results[-1])
+        claims = self._accept(plan, moved=taken.results[-1])
         if turn and turn[0].succeeded:
             self.survey()
         # If large values have cut the batch short, the claim has postponed the timer although
         # jobs are still due. Another worker must then be woken for them.
-        if self.look.is_timer_late and not written.is_full:
+        if self.head.is_timer_late and not written.is_full:
             self._write(partial(self.tickets.wake, 1))
         if claims:
             self._idleness.on_jobs_claimed()
         else:
             self._unconfirmed = []
-        if not self.look.next:
-            is_timer_set = self._is_timer_set(offer)
+        if not self.head.next:
+            is_timer_set = self._is_timer_set(plan)
             self._idleness.on_drained(is_timer_set=is_timer_set, is_full=written.is_full)
         return claims
 
@@ -110,9 +118,9 @@ class Claimer(BaseClaimer):
         for ended in self._write_all(build, endings):
             self._on_ended(ended)
 
-    def apply(self, steps: Sequence[Step]) -> list[bool]:
+    def apply(self, changes: Sequence[JobChange]) -> list[bool]:
         """Change jobs, whoever has claimed them. Return whether each was still under its key."""
-        results = self._write_all(self._apply, steps)
+        results = self._write_all(self._apply, changes)
         return [result.succeeded for result in results if isinstance(result, op.TxnResult)]
 
     def leave(self) -> None:
@@ -161,19 +169,19 @@ class Claimer(BaseClaimer):
             watch.close()
 
     def survey(self) -> None:
-        """Update `look`, free the stranded claims, and restart delays set by a wrong clock."""
+        """Update `head`, free the stranded claims, and restart delays set by a wrong clock."""
         tickets = self.tickets
         self._surveys.begin()
         while True:
             held = self._held_keys()  # first, or a job that ends during the read would look unknown
-            revision, (workers, latest_start, *look) = self._read(
+            revision, (workers, latest_start, *head) = self._read(
                 self._surveys.read(self._own_prefix),
                 op.sort(tickets.starts, limit=1, reverse=True),
-                *self._look_at(self._idleness.key or tickets.idle),
+                *self._head_reads(self._idleness.key or tickets.idle),
             )
-            self._on_look(self._idleness.key, revision, look)
+            self._on_head(self._idleness.key, revision, head)
             listing = self._surveys.on_read(workers)
-            future_start, _ = tickets.future_starts(self.look.wall_ms)
+            future_start, _ = tickets.future_starts(self.head.wall_ms)
             if listing is None:
                 continue
             if repairs := self._repairs(listing, held):
@@ -186,20 +194,20 @@ class Claimer(BaseClaimer):
 
     @property
     def _is_idle(self) -> bool:
-        return self._idleness.state is State.IDLE and not self.look.next
+        return self._idleness.state is State.IDLE and not self.head.next
 
-    def _apply_in_batches(self, steps: list[Step]) -> None:
+    def _apply_in_batches(self, changes: list[JobChange]) -> None:
         size = self.tickets.batch_max
-        for start in range(0, len(steps), size):
-            self.apply(steps[start : start + size])
+        for start in range(0, len(changes), size):
+            self.apply(changes[start : start + size])
 
     def _restart_delays(self) -> None:
         """Restart one batch of the delays that began while the clock was ahead."""
         tickets = self.tickets
-        start, end = tickets.future_starts(self.look.wall_ms)
+        start, end = tickets.future_starts(self.head.wall_ms)
         starts = self._call(op.sort(start=start, end=end, limit=tickets.batch_max))
-        self.apply([tickets.restart(item, self.look.wall_ms) for item in starts])
-        # The steps skip jobs that a worker has claimed, so their `start/` keys are deleted here.
+        self.apply([tickets.restart(item, self.head.wall_ms) for item in starts])
+        # The changes skip jobs that a worker has claimed, so their `start/` keys are deleted here.
         self._call(op.txn(then=[op.delete(item.key) for item in starts]))
 
     def _end_survey(self, listing: Listing, revision: int) -> None:
@@ -230,35 +238,35 @@ class Claimer(BaseClaimer):
         self._call(op.grant(self._ttl, lease=lease))  # leases are in another region
         return ClaimLease(lease, is_new=True, needs_grant=False)
 
-    def _send_offer(self, offer: Offer) -> _Written:
-        ended_at_ms = self._now_for(offer.demand.endings)
+    def _send_claim(self, plan: ClaimPlan) -> _Written:
+        ended_at_ms = self._now_for(plan.options.endings)
         self._idleness.on_claim_sent()
         try:
-            return self._write(partial(self._claim, offer, ended_at_ms))
+            return self._write(partial(self._claim, plan, ended_at_ms))
         except NotApplied:
             raise
         except BaseException:
-            self._on_uncertain(offer)
+            self._on_uncertain(plan)
             raise
 
-    def _accept(self, offer: Offer, moved: Sequence[MovedKey]) -> list[ClaimedJob]:
+    def _accept(self, plan: ClaimPlan, moved: Sequence[MovedKey]) -> list[ClaimedJob]:
         """Return the jobs that a claim has moved, after putting back those it must not keep."""
         # `take(timeout=0)` can run one job, but reports no free runner to avoid becoming idle.
-        runners = max(offer.demand.free, 1)
+        runners = max(plan.options.free, 1)
         claims: list[ClaimedJob] = []
-        unwanted: list[Step] = []
+        unwanted: list[JobChange] = []
         for job in moved:
             key = job.key
             ticket = self.tickets.ticket_of(key)
-            if step := self._put_back(key, ticket, has_runner=len(claims) < runners):
-                unwanted.append(step)
+            if change := self._put_back(key, ticket, has_runner=len(claims) < runners):
+                unwanted.append(change)
                 continue
             value = job.value
             if value is None:
                 value = self._call(op.get(key, None))
             # The value is missing if another worker recovered the job while this one was paused.
             if value is not None and self._lease:
-                claims.append(ClaimedJob(key, ticket, value, self._lease, offer.time))
+                claims.append(ClaimedJob(key, ticket, value, self._lease, plan.time))
         if unwanted:
             self.apply(unwanted)
             self.survey()
@@ -266,7 +274,7 @@ class Claimer(BaseClaimer):
 
     def _now_for(self, endings: Sequence[Ending]) -> int:
         """Return the time at which backoffs begin. An estimate could shorten them."""
-        if any(step.wait_ms for _, step in endings):
+        if any(change.wait_ms for _, change in endings):
             _revision, now_ms = read_clock(self._clerk, self.tickets.timer)
             return now_ms
         return 0

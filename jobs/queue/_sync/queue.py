@@ -24,10 +24,10 @@ from ....kv.commands.sequences import DeleteFirst
 from ..._sync.reads import read_clock, read_together
 from ...common import check_limits
 from ..backoff import Backoff, default_backoff
-from ..claims import Demand
+from ..claims import ClaimOptions
 from ..dispatcher import GRACE_S, WorkOptions
 from ..job_ids import new_job_id
-from ..keys import DeadLetter, QueueCounts, Step, Ticket, Tickets, delay_ms, encode_id
+from ..keys import DeadLetter, JobChange, QueueCounts, Ticket, Tickets, delay_ms, encode_id
 from .attempt import JobAttempt
 from .claimer import Claimer
 from .job import Job
@@ -373,7 +373,7 @@ class Queue(Generic[V]):
                     raise
                 time.sleep(RETRY_S)
         claimer.survey()
-        return self._claim(claimer, deadline, is_waiting=False) if claimer.look.next else None
+        return self._claim(claimer, deadline, is_waiting=False) if claimer.head.next else None
 
     def _give_up(self, claimer: Claimer, wait_s: float) -> None:
         try:
@@ -385,7 +385,7 @@ class Queue(Generic[V]):
         # In a sharded space, the lease is granted before the claim. It can expire in between if
         # this process is paused.
         try:
-            claims = claimer.claim(Demand(limit=1, free=int(is_waiting)))
+            claims = claimer.claim(ClaimOptions(limit=1, free=int(is_waiting)))
             if not claims:
                 return None
             renew_if_overdue(self._clerk, claims[0].lease, deadline)
@@ -399,7 +399,7 @@ class Queue(Generic[V]):
         return job
 
     def _change(
-        self, job_id: str, prefix: bytes, change: Callable[[Ticket], Ticket | None]
+        self, job_id: str, prefix: bytes, update: Callable[[Ticket], Ticket | None]
     ) -> bool:
         """Change or remove the job with an ID, if it is under `prefix`."""
         encoded_id = encode_id(job_id)
@@ -407,14 +407,14 @@ class Queue(Generic[V]):
         tried_name = b""
         while found := self._raw_clerk.call(op.sort(id_prefix, limit=1, keys_only=True)):
             name = found[0].key.removeprefix(id_prefix) + encoded_id
-            # A step fails if the job has just got a new ticket, or is not under `prefix`. Only a
+            # A change fails if the job has just got a new ticket, or is not under `prefix`. Only a
             # new ticket is a reason to try again.
             if name == tried_name:
                 break
             tried_name = name
-            new_ticket = change(Ticket.parse(name))
-            step = Step(prefix + name, new_ticket)
-            if all(self._claimer().apply([step])):
+            new_ticket = update(Ticket.parse(name))
+            change = JobChange(prefix + name, new_ticket)
+            if all(self._claimer().apply([change])):
                 return True
         return False
 
@@ -432,7 +432,7 @@ class Queue(Generic[V]):
         for prefix in prefixes:
             for items in self._pages(prefix, keys_only=True):
                 old = [item.key for item in items if item.mod_revision <= revision]
-                removals = [Step(key, new=None) for key in old]
+                removals = [JobChange(key, new=None) for key in old]
                 were_removed = self._claimer().apply(removals)
                 count += sum(were_removed)
         return count

@@ -35,9 +35,9 @@ from ...runners.calls import Call, Failure, JobArgument, UnusableFunction, check
 from ...runners.inline import InlineRunner
 from ...runners.signals import can_handle_signals, stopping_on_signals
 from ...wakeups import Wakeups
-from ..claims import ClaimedJob, Demand, Ending
+from ..claims import ClaimedJob, ClaimOptions, Ending
 from ..dispatcher import RETRY_S, Dispatcher, WorkOptions
-from ..keys import Step
+from ..keys import JobChange
 from ..mixed import MixedJob
 from .attempt import JobAttempt
 from .claimer import Claimer
@@ -182,12 +182,12 @@ class WorkerLoops:
     def _claim_loop(self) -> None:
         while self.is_running:
             with self._lock:
-                demand = self._dispatcher.next_demand()
+                options = self._dispatcher.next_claim()
             try:
-                if demand is None:
+                if options is None:
                     self._wait_for_runner()
                 else:
-                    self._claim(demand)
+                    self._claim(options)
             except Exception as error:  # noqa: BLE001 - a worker must outlast any outage
                 self._on_error("claim", error)
                 self._claimer.leave()
@@ -205,18 +205,18 @@ class WorkerLoops:
         with self._lock:
             return self._dispatcher.held_keys()
 
-    def _claim(self, demand: Demand) -> None:
+    def _claim(self, options: ClaimOptions) -> None:
         try:
-            jobs = self._claimer.claim(demand)
+            jobs = self._claimer.claim(options)
         except Exception as error:
-            self._on_written(demand.endings, error)
+            self._on_written(options.endings, error)
             raise
         self._claimer.on_jobs_received()
         with self._lock:
             self._dispatcher.on_claimed(jobs, monotonic())
             is_idle = self._claimer.may_sleep and self._dispatcher.free > 0
             self._for_runners.wake(min(self._dispatcher.waiting, self.options.concurrency))
-        self._on_written(demand.endings, None)
+        self._on_written(options.endings, None)
         if is_idle:
             self._claimer.sleep(math.inf)
 
@@ -287,14 +287,14 @@ class WorkerLoops:
         if not may_start:
             self._end(claim, attempt.abort(None))
             return True
-        step = attempt.conclude(failure.details if failure else None)
-        if failure is None and step and step.error:  # for example, it has returned too late
-            failure = Failure.of(step.error)
+        change = attempt.conclude(failure.details if failure else None)
+        if failure is None and change and change.error:  # for example, it has returned too late
+            failure = Failure.of(change.error)
         try:  # log first, because a stopping worker may exit as soon as the job has ended
             if failure:
                 self._log_failure(running, failure)
         finally:
-            self._end(claim, step)
+            self._end(claim, change)
         return True
 
     def _new_job(self, claim: ClaimedJob, attempt: JobAttempt) -> object:
@@ -306,7 +306,7 @@ class WorkerLoops:
         claim, attempt, _ = running
         if attempt.makes_dead_letter:
             event = "has failed, and the job is now a dead letter"
-        elif attempt.failing_step:
+        elif attempt.failing_change:
             event = "has failed"
         elif failure.is_clean_exit:
             return
@@ -315,12 +315,12 @@ class WorkerLoops:
         subject = f"attempt {claim.ticket.failures + 1} of job {claim.ticket.id.decode()!r}"
         failure.log(subject, f"in queue {self._claimer.tickets.queue_name!r} {event}")
 
-    def _end(self, claim: ClaimedJob, step: Step | None) -> None:
+    def _end(self, claim: ClaimedJob, change: JobChange | None) -> None:
         dispatcher = self._dispatcher
         with self._lock:
             del self._running[claim.key]
             send_at = dispatcher.send_at
-            dispatcher.end(claim.key, step, monotonic())
+            dispatcher.end(claim.key, change, monotonic())
             if dispatcher.free:
                 self._for_claims.wake()
             if dispatcher.send_at < send_at:
@@ -415,9 +415,9 @@ class WorkerLoops:
         job_id = claim.ticket.id.decode()
         queue = self._claimer.tickets.queue_name
         logger.warning("job %r is still running, and goes back to the queue %r", job_id, queue)
-        step = attempt.abort(None)
+        change = attempt.abort(None)
         runner.abort()
-        self._end(claim, step)
+        self._end(claim, change)
 
     def _enforce_time_limit(self, overdue: list[_Running]) -> None:
         failing = Group()  # each child process may take a moment to report its stack
@@ -436,9 +436,9 @@ class WorkerLoops:
             stack = runner.stack()
         finally:
             failure = Failure.overdue(self.options.time_limit, stack)
-            step = attempt.abort(failure.details)
+            change = attempt.abort(failure.details)
             runner.abort()
-            self._end(claim, step)
+            self._end(claim, change)
         self._log_failure(running, failure)
 
     def _end_request_loops(self) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.jobs.queue.claims import ClaimedJob, ClaimTime, Ending
 from kvorum.jobs.queue.dispatcher import BATCH_S, HOARD_S, RETRY_S, ClaimState, Dispatcher
-from kvorum.jobs.queue.keys import Step, Ticket
+from kvorum.jobs.queue.keys import JobChange, Ticket
 
 LEASE: Any = SimpleNamespace(id=7)
 
@@ -31,17 +31,17 @@ def holding(*jobs: ClaimedJob, runners: int = 1, time_limit: float = math.inf) -
 def complete_next(dispatcher: Dispatcher, now: float = 0) -> Ending:
     started = dispatcher.start_next(now)
     assert started and dispatcher.on_returned(started.key, now)
-    dispatcher.end(started.key, Step(started.key, None), now)
-    return Ending(LEASE.id, Step(started.key, None))
+    dispatcher.end(started.key, JobChange(started.key, None), now)
+    return Ending(LEASE.id, JobChange(started.key, None))
 
 
 def test_it_claims_ahead_only_once_jobs_have_been_short():
-    first = holding(runners=2).next_demand()
+    first = holding(runners=2).next_claim()
     assert first and (first.limit, first.free) == (2, 2)
     dispatcher = holding(*map(job, range(8)))
-    assert dispatcher.next_demand() is None
+    assert dispatcher.next_claim() is None
     endings = [complete_next(dispatcher) for _ in range(8)]
-    later = dispatcher.next_demand()
+    later = dispatcher.next_claim()
     assert later and later.limit > later.free == 1 and later.endings == endings
 
 
@@ -92,18 +92,18 @@ def test_in_any_order_of_events_each_job_ends_exactly_once(seed):
         if step == 1_000:
             dispatcher.stop(now + 0.1)
         event = rng.choice(["claim", "start", "return", "tick", "send", "confirm"])
-        if event == "claim" and (demand := dispatcher.next_demand()):
-            jobs = [job((step, number)) for number in range(demand.limit)]
+        if event == "claim" and (options := dispatcher.next_claim()):
+            jobs = [job((step, number)) for number in range(options.limit)]
             dispatcher.on_claimed(jobs, now)
             claimed += [each.key for each in jobs]
-            writes.append(demand.endings)
+            writes.append(options.endings)
         elif event == "start" and (started := dispatcher.start_next(now)):
             running.append(started.key)
         elif event == "return" and running and dispatcher.on_returned(key := running.pop(), now):
-            dispatcher.end(key, Step(key, None), now)
+            dispatcher.end(key, JobChange(key, None), now)
         elif event == "tick":
             for aborted in dispatcher.tick(now):
-                dispatcher.end(aborted.key, Step(aborted.key, aborted.ticket), now)
+                dispatcher.end(aborted.key, JobChange(aborted.key, aborted.ticket), now)
                 dispatcher.add_runner()
         elif event == "send" and (endings := dispatcher.next_endings(now)):
             writes.append(endings)
@@ -118,4 +118,4 @@ def settle(dispatcher: Dispatcher, endings: list[Ending], rng: Random, now: floa
         rng.choice([dispatcher.on_unavailable, dispatcher.on_rejected])(endings, now)
         return []
     dispatcher.on_sent(endings)
-    return [ending.step.key for ending in endings]
+    return [ending.change.key for ending in endings]

@@ -11,7 +11,7 @@ import pytest
 from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
 from kvorum.jobs import AsyncQueue, Queue
 from kvorum.jobs.monitoring.queues import QueueReader
-from kvorum.jobs.queue.claims import ClaimedJob, Demand, Ending
+from kvorum.jobs.queue.claims import ClaimedJob, ClaimOptions, Ending
 from kvorum.jobs.queue.keys import Ticket
 from tests.client.conftest import run_in_fork
 from tests.support.waiting import until
@@ -312,7 +312,7 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
         claims: list[ClaimedJob] = []
         claimer.set_holder(lambda: [each.key for each in claims])
         for _ in ids:
-            claims += claimer.claim(Demand(256, 0))
+            claims += claimer.claim(ClaimOptions(256, 0))
             claimer.on_jobs_received()
         return claims
 
@@ -324,7 +324,7 @@ def test_batches_of_the_largest_values_are_failed_recovered_and_purged(clerk):
     error = "boom " * 100 + "end"
     endings = [Ending(each.lease.id, tickets.fail(each.key, error)) for each in claim_all()]
     last = queue.put(value)
-    (claim,) = claimer.claim(Demand(256, 0, endings))
+    (claim,) = claimer.claim(ClaimOptions(256, 0, endings))
     assert claim.ticket.id.decode() == last
     assert [(each.id, each.error) for each in queue.dead_letters()] == [(i, error) for i in ids]
     assert queue.retry(ids[0])

@@ -12,7 +12,7 @@ import pytest
 
 from kvorum import Clerk, LeaseExpired, TooLarge, Unavailable, op
 from kvorum.jobs import AsyncQueue, Queue, Scheduler
-from kvorum.jobs.queue.claims import Demand
+from kvorum.jobs.queue.claims import ClaimOptions
 from kvorum.jobs.queue.surveys import Surveys
 from kvorum.jobs.wakeups import Wakeups
 from tests.jobs import handlers
@@ -42,7 +42,7 @@ def wait_for_idle(clerk: Clerk, name: str, workers: int) -> None:
 def lose(queue, jobs: int) -> None:
     """Claim the first jobs of a queue, and lose them as a killed worker would."""
     claimer = queue._claimer()
-    assert len(claimer.claim(Demand(limit=jobs, free=jobs))) == jobs
+    assert len(claimer.claim(ClaimOptions(limit=jobs, free=jobs))) == jobs
     claimer.revoke()
 
 
@@ -279,7 +279,7 @@ def test_a_lost_job_keeps_its_place_but_is_not_claimed_ahead(clerk):
     lose(queue, 2)
     first.requeue()
     claimer = queue._claimer()
-    claimed = claimer.claim(Demand(limit=4, free=2))
+    claimed = claimer.claim(ClaimOptions(limit=4, free=2))
     assert [job.value for job in claimed] == [b"first", b"lost 1", b"last"]
     assert queue.take(timeout=0).value == b"lost 2"
 
@@ -470,16 +470,16 @@ def test_a_retried_dead_letter_does_not_wait_for_a_dead_idle_worker(clerk):
 def test_a_worker_that_a_delayed_job_wakes_is_idle_again_after_one_write(clerk):
     queue = Queue(clerk, "alarm")
     claimer = queue._claimer()
-    claimer.claim(Demand(limit=1, free=1))
+    claimer.claim(ClaimOptions(limit=1, free=1))
     queue.put("job", delay=600)
-    assert not claimer.claim(Demand(limit=1, free=1)) and claimer.may_sleep
+    assert not claimer.claim(ClaimOptions(limit=1, free=1)) and claimer.may_sleep
     assert 500 < clerk.ttl("alarm//queue/wake/timer") < 601
 
 
 def test_a_large_job_that_a_batch_leaves_behind_does_not_wait_for_a_dead_idle_worker(clerk):
     queue = Queue(clerk, "behind")
     queue.put_many([bytes(100_000)] * 2)
-    assert len(queue._claimer().claim(Demand(limit=8, free=1))) == 1
+    assert len(queue._claimer().claim(ClaimOptions(limit=8, free=1))) == 1
     assert (clerk.ttl("behind//queue/wake/timer") or 0) < 1
 
 
@@ -492,7 +492,7 @@ def test_a_batch_with_long_keys_fits_into_a_request(clerk):
     held: list[bytes] = []
     lost.set_holder(held.copy)
     while len(queue):
-        held += [job.key for job in lost.claim(Demand(limit=256, free=0))]
+        held += [job.key for job in lost.claim(ClaimOptions(limit=256, free=0))]
         lost.on_jobs_received()
     lost.revoke()
     queue.take(timeout=0).done()
