@@ -1,4 +1,4 @@
-"""A clerk's link to its cluster, and the drivers of operations that take several steps."""
+"""A clerk's link to its cluster, and the drivers of procedures."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Generator
@@ -26,38 +26,38 @@ class AsyncLink(BaseLink[AsyncTransport]):
         self.lease_keeper = AsyncLeaseKeeper(self.transport)
 
 
-async def perform(client: Linked[AsyncTransport], steps: ClientSteps[T]) -> T:
-    """Perform an operation's steps with a clerk or its `admin`, and return the result."""
+async def perform(client: Linked[AsyncTransport], procedure: ClientSteps[T]) -> T:
+    """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
-    return await drive(steps, partial(_take_step, transport))
+    return await drive(procedure, partial(_take_action, transport))
 
 
-async def drive(steps: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:
-    """Run a generator, passing it the result or the error of `take` for each of its steps."""
+async def drive(procedure: Generator[S, Any, T], take: Callable[[S], Awaitable[object]]) -> T:
+    """Run a procedure, passing it the result or the error of `take` for each of its actions."""
     try:
-        step = next(steps)
+        action = next(procedure)
         while True:
             try:
-                outcome = await take(step)
+                outcome = await take(action)
             except KvorumError as error:
-                step = steps.throw(error)
+                action = procedure.throw(error)
             else:
-                step = steps.send(outcome)
+                action = procedure.send(outcome)
     except StopIteration as end:
         result: T = end.value
         return result
 
 
-async def _take_step(transport: AsyncTransport, step: Any) -> object:  # noqa: ANN401 - any step
-    if step is None:
+async def _take_action(transport: AsyncTransport, action: Any) -> object:  # noqa: ANN401 - any action
+    if action is None:
         return transport
-    if isinstance(step, Sleep):
-        await asyncio.sleep(step.seconds)
+    if isinstance(action, Sleep):
+        await asyncio.sleep(action.seconds)
         return None
-    if not isinstance(step, list):
-        return await transport.call(step)
+    if not isinstance(action, list):
+        return await transport.call(action)
     results = []
-    for call in [transport.start(request) for request in step]:
+    for call in [transport.start(request) for request in action]:
         try:
             results.append(await transport.wait(call))
         except NotApplied as error:

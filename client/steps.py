@@ -1,7 +1,7 @@
 """Operations that take several requests, written once for the blocking and the asyncio client.
 
-Such an operation is a generator that yields its steps. `perform`, in link.py and its twin,
-takes each step, and sends the result or throws the error into the generator.
+Such a *procedure* is a generator that yields actions, such as a request. `perform`, in link.py and
+its twin, takes each action, and sends the result or throws the error into the generator.
 """
 
 from collections.abc import Generator
@@ -22,7 +22,7 @@ POLL_S = 0.05
 
 
 class Sleep(NamedTuple):
-    """A step that waits."""
+    """An action that waits."""
 
     seconds: float
 
@@ -30,7 +30,7 @@ class Sleep(NamedTuple):
 ClientSteps = Generator[
     Request[Any] | NodeRequest[Any] | list[NodeRequest[Any]] | Sleep | None, Any, T
 ]
-"""An operation that returns a T."""
+"""A procedure that returns a T."""
 
 
 def call(request: Request[T] | NodeRequest[T]) -> ClientSteps[T]:

@@ -6,7 +6,7 @@ from ..actors.clerk.aio import AsyncTransport
 from ..kv.clerk.op import Text
 from ..kv.clerk.op.values import UNSET, V, decode_value, encode_key
 from ..kv.clerk.outcomes import rejected
-from ..kv.clerk.txn_buffer import RequestSteps
+from ..kv.clerk.txn_buffer import RequestProcedure
 from ..kv.commands.command import Rejected
 from ..kv.commands.validate import SizeLimits
 from ..kv.commands.work import WRITE_STEPS_MAX
@@ -119,12 +119,12 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
         except Compacted:
             return False
 
-    async def _run(self, steps: RequestSteps[T]) -> T:
+    async def _run(self, procedure: RequestProcedure[T]) -> T:
         self._check_open()
-        return await self._drive(steps)
+        return await self._drive(procedure)
 
-    async def _drive(self, steps: RequestSteps[T]) -> T:
+    async def _drive(self, procedure: RequestProcedure[T]) -> T:
         try:
-            return await drive(steps, self._transport.call)
+            return await drive(procedure, self._transport.call)
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None

@@ -1,5 +1,5 @@
 # Generated from client/link.py by `make generate`. Do not edit.
-"""A clerk's link to its cluster, and the drivers of operations that take several steps."""
+"""A clerk's link to its cluster, and the drivers of procedures."""
 
 import time
 from collections.abc import Callable, Generator
@@ -27,38 +27,38 @@ class Link(BaseLink[Transport]):
         self.lease_keeper = LeaseKeeper(self.transport)
 
 
-def perform(client: Linked[Transport], steps: ClientSteps[T]) -> T:
-    """Perform an operation's steps with a clerk or its `admin`, and return the result."""
+def perform(client: Linked[Transport], procedure: ClientSteps[T]) -> T:
+    """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
-    return drive(steps, partial(_take_step, transport))
+    return drive(procedure, partial(_take_action, transport))
 
 
-def drive(steps: Generator[S, Any, T], take: Callable[[S], object]) -> T:
-    """Run a generator, passing it the result or the error of `take` for each of its steps."""
+def drive(procedure: Generator[S, Any, T], take: Callable[[S], object]) -> T:
+    """Run a procedure, passing it the result or the error of `take` for each of its actions."""
     try:
-        step = next(steps)
+        action = next(procedure)
         while True:
             try:
-                outcome = take(step)
+                outcome = take(action)
             except KvorumError as error:
-                step = steps.throw(error)
+                action = procedure.throw(error)
             else:
-                step = steps.send(outcome)
+                action = procedure.send(outcome)
     except StopIteration as end:
         result: T = end.value
         return result
 
 
-def _take_step(transport: Transport, step: Any) -> object:  # noqa: ANN401 - any step
-    if step is None:
+def _take_action(transport: Transport, action: Any) -> object:  # noqa: ANN401 - any action
+    if action is None:
         return transport
-    if isinstance(step, Sleep):
-        time.sleep(step.seconds)
+    if isinstance(action, Sleep):
+        time.sleep(action.seconds)
         return None
-    if not isinstance(step, list):
-        return transport.call(step)
+    if not isinstance(action, list):
+        return transport.call(action)
     results = []
-    for call in [transport.start(request) for request in step]:
+    for call in [transport.start(request) for request in action]:
         try:
             results.append(transport.wait(call))
         except NotApplied as error:

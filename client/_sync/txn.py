@@ -7,7 +7,7 @@ from ...actors.clerk.threaded import Transport
 from ...kv.clerk.op import Text
 from ...kv.clerk.op.values import UNSET, V, decode_value, encode_key
 from ...kv.clerk.outcomes import rejected
-from ...kv.clerk.txn_buffer import RequestSteps
+from ...kv.clerk.txn_buffer import RequestProcedure
 from ...kv.commands.command import Rejected
 from ...kv.commands.validate import SizeLimits
 from ...kv.commands.work import WRITE_STEPS_MAX
@@ -120,12 +120,12 @@ class Transaction(BaseTransaction[Transport, V]):
         except Compacted:
             return False
 
-    def _run(self, steps: RequestSteps[T]) -> T:
+    def _run(self, procedure: RequestProcedure[T]) -> T:
         self._check_open()
-        return self._drive(steps)
+        return self._drive(procedure)
 
-    def _drive(self, steps: RequestSteps[T]) -> T:
+    def _drive(self, procedure: RequestProcedure[T]) -> T:
         try:
-            return drive(steps, self._transport.call)
+            return drive(procedure, self._transport.call)
         except Rejected as error:
             raise make_error(rejected(error.code, error.limit), None, SizeLimits()) from None

@@ -2,7 +2,7 @@
 
 Read admin.py first. It has the public methods.
 
-- nodes.py, auth.py and region_admin.py have the steps that concern nodes, users and regions.
+- nodes.py, auth.py and region_admin.py have the procedures for nodes, users and regions.
   region_info.py has the records that describe a region, and progress.py decides how long to wait.
 - monitor.py follows a whole cluster. status.py, problems.py and trace.py interpret what a node
   reports.

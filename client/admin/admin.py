@@ -190,10 +190,10 @@ class AsyncAdmin(Linked[AsyncTransport]):
             consistency: With "stale", any node can list the regions, even without a quorum.
             timeout: How long to wait for each page of the list, in seconds.
         """
-        steps = region_admin.list_all(
+        procedure = region_admin.list_all(
             space, include_sealed=include_sealed, consistency=consistency, timeout=timeout
         )
-        return await perform(self, steps)
+        return await perform(self, procedure)
 
     async def split_region(
         self,

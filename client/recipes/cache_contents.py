@@ -16,7 +16,7 @@ from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.op.requests import read_changes
 from ...kv.clerk.op.results import Event, ScopedWatchResponse
 from ...kv.clerk.op.values import Codec, V, decode_value, key_range, to_bytes
-from ...kv.clerk.txn_buffer import RequestSteps
+from ...kv.clerk.txn_buffer import RequestProcedure
 from ...kv.clerk.watch import Position
 from ...kv.commands.scan import PINNED, Scan
 from ...kv.commands.watch import NOW, Changes
@@ -97,7 +97,7 @@ class Contents:
         self._prefix = prefix
         self._publishing = threading.RLock()  # a signal handler may refresh during a refresh
 
-    def refresh(self) -> RequestSteps[None]:
+    def refresh(self) -> RequestProcedure[None]:
         behind = list(self.snapshot.positions)
         try:
             while behind:
@@ -105,7 +105,7 @@ class Contents:
         except Compacted:
             yield from self.load()
 
-    def _catch_up(self, start: bytes, end: bytes, after: int) -> RequestSteps[list[Position]]:
+    def _catch_up(self, start: bytes, end: bytes, after: int) -> RequestProcedure[list[Position]]:
         """Apply a range's changes so far. If it spans regions, return its parts instead."""
         latest = NOW
         while after < latest:
@@ -123,13 +123,13 @@ class Contents:
                 self.publish([(start, end, after)], response.events)
         return []
 
-    def load(self, timeout: float | None = None) -> RequestSteps[None]:
+    def load(self, timeout: float | None = None) -> RequestProcedure[None]:
         for _ in range(LOAD_ATTEMPTS - 1):
             with suppress(Compacted):
                 return (yield from self._load_once(timeout))
         return (yield from self._load_once(timeout))
 
-    def _load_once(self, timeout: float | None) -> RequestSteps[None]:
+    def _load_once(self, timeout: float | None) -> RequestProcedure[None]:
         paginator = Paginator(self._prefix, timeout=timeout)
         before = self.snapshot
         _, end = key_range(self._prefix)

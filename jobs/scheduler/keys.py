@@ -1,4 +1,4 @@
-"""The steps that read and write the keys of a scheduler, for both kinds of clerk.
+"""The procedures that read and write the keys of a scheduler, for both kinds of clerk.
 
 job/NAME//state          a `JobState`, as JSON
 job/NAME//success        the last `Success`, which the history may have forgotten
@@ -15,7 +15,7 @@ from msgspec import json
 from ...client.recipes.common import key_prefix, together
 from ...kv.clerk import op
 from ...kv.clerk.op import Request, Text
-from ...kv.clerk.txn_buffer import RequestSteps
+from ...kv.clerk.txn_buffer import RequestProcedure
 from ...kv.commands.transaction import Compare
 from .firings import Attempt, Definition, Draft, ScheduledJob, latest_success
 
@@ -24,7 +24,7 @@ HISTORY_MAX = 1_000
 
 
 class JobStore:
-    """The jobs of one named scheduler. Its steps need a clerk with the bytes codec."""
+    """The jobs of one named scheduler. Its procedures need a clerk with the bytes codec."""
 
     def __init__(self, name: Text) -> None:
         self.prefix = key_prefix(name, b"job")
@@ -36,7 +36,7 @@ class JobStore:
     def claim_key(self, job: str, claim: str) -> bytes:
         return self.prefix + key_prefix(job, b"claim") + claim.encode()
 
-    def load(self, job: str) -> RequestSteps[Draft]:
+    def load(self, job: str) -> RequestProcedure[Draft]:
         read = op.sort(self.prefix + _directory(job))
         revision, transaction = yield together(read, op.wall_clock())
         items, now_ms = transaction.results
@@ -44,7 +44,7 @@ class JobStore:
 
     def save(
         self, draft: Draft, when: Iterable[Compare] = (), then: Iterable[Request[Any]] = ()
-    ) -> RequestSteps[bool]:
+    ) -> RequestProcedure[bool]:
         """Write a changed state, and run `then`. Return False if the stored state has changed."""
         directory = _directory(draft.name)
         stored = draft.stored
@@ -63,7 +63,7 @@ class JobStore:
         result = yield op.txn([is_unchanged, *when], [op.put(key, value), *records, *then])
         return bool(result.succeeded)
 
-    def register(self, job: Definition) -> RequestSteps[int]:
+    def register(self, job: Definition) -> RequestProcedure[int]:
         """Store a job's schedule, and return the time from which it applies."""
         while True:
             draft = yield from self.load(job.name)
@@ -71,7 +71,7 @@ class JobStore:
             if (yield from self.save(draft)):
                 return draft.now_ms
 
-    def trigger(self, job: str) -> RequestSteps[bool]:
+    def trigger(self, job: str) -> RequestProcedure[bool]:
         """Add a manual firing, unless one is waiting. Return False if the job is unknown."""
         while True:
             draft = yield from self.load(job)
@@ -81,14 +81,14 @@ class JobStore:
             if (yield from self.save(draft)):
                 return True
 
-    def jobs(self) -> RequestSteps[list[ScheduledJob]]:
+    def jobs(self) -> RequestProcedure[list[ScheduledJob]]:
         _, transaction = yield together(op.sort(self.prefix), op.wall_clock())
         items, now_ms = transaction.results
         groups = groupby(items, lambda item: self.job_of(item.key))
         drafts = [Draft(job, list(group), now_ms) for job, group in groups]
         return [draft.state.status(draft.name) for draft in drafts if draft.stored]
 
-    def history(self, job: str) -> RequestSteps[list[Attempt]]:
+    def history(self, job: str) -> RequestProcedure[list[Attempt]]:
         state_prefix = self.prefix + _directory(job)
         history_prefix = self._history + _directory(job)
         _, transaction = yield together(op.sort(state_prefix), op.sort(history_prefix))
@@ -99,7 +99,7 @@ class JobStore:
         now_ms, _ = transaction.results
         return _merge([record.value for record in records], Draft(job, items, now_ms))
 
-    def recent(self, draft: Draft, count: int) -> RequestSteps[list[Attempt]]:
+    def recent(self, draft: Draft, count: int) -> RequestProcedure[list[Attempt]]:
         """Return a job's last `count` attempts, oldest first."""
         if draft.state.last is None:
             return []
@@ -109,7 +109,7 @@ class JobStore:
         records = [record for record in transaction.results if record]
         return _merge(records, draft)[-count:]
 
-    def remove(self, job: str) -> RequestSteps[bool]:
+    def remove(self, job: str) -> RequestProcedure[bool]:
         deletions = [
             op.delete_prefix(each + _directory(job)) for each in (self.prefix, self._history)
         ]

@@ -205,8 +205,8 @@ class AsyncJobRunner:
         )
         is_started = False
         try:
-            steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
-            if await drive(steps, self._clerk.call):
+            procedure = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
+            if await drive(procedure, self._clerk.call):
                 argument = RunArgument(
                     name=job.name,
                     scheduled_at=attempt.scheduled_at.astimezone(job.schedule.timezone),

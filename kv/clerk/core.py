@@ -269,15 +269,15 @@ class ClerkCore:
         if not session.writes.submit(token, operation, deadline, idle_timeout_s):
             self.complete(token, Failed(ErrorCode.QUEUE_FULL))
 
-    def send_step(self, token: Token, step: Send) -> None:
+    def send_to_region(self, token: Token, send: Send) -> None:
         """Submit a request of a transaction across regions."""
-        region, operation = step.region, encode(step.command)
+        region, operation = send.region, encode(send.command)
         if not is_write(operation):
-            self.send_read(LINEARIZABLE, ReadCall(token, operation, step.deadline), region)
+            self.send_read(LINEARIZABLE, ReadCall(token, operation, send.deadline), region)
         elif failure := _validate(self._write_validator, operation):
             self.complete(token, failure)
         else:
-            self.send_write(token, operation, step.deadline, region, 0)
+            self.send_write(token, operation, send.deadline, region, 0)
 
     def read(self, consistency: int, call: ReadCall, region: int = SYSTEM_REGION) -> None:
         """Submit a read. It may overtake writes that were submitted earlier."""
@@ -457,12 +457,12 @@ class ClerkCore:
         if type(token) is PartialCall:
             token = token.token
         elif type(token) is FollowedCall:
-            step = token.on_outcome(outcome, self._now)
-            if isinstance(step, ReadCall):
-                self._send_follow_up(token, step)
+            following = token.on_outcome(outcome, self._now)
+            if isinstance(following, ReadCall):
+                self._send_follow_up(token, following)
                 return None
             token = token.token
-            outcome = step
+            outcome = following
         if type(token) not in ROUTED_TOKENS:
             return token, outcome
         self.shards.on_completed(token, outcome, self._now)

@@ -25,7 +25,7 @@ from .op.values import Duration, key_range
 
 T = TypeVar("T")
 
-RequestSteps = Generator[Request[Any], Any, T]
+RequestProcedure = Generator[Request[Any], Any, T]
 """A generator that performs one transaction operation without I/O, and returns its result, a T.
 
 It yields requests. The caller runs each request and sends its result to the generator.
@@ -112,7 +112,7 @@ class TxnBuffer:
         """Add a request to the commit. Reads do not see its effect."""
         self._included.append(request)
 
-    def get(self, key: bytes, space: bytes = b"") -> RequestSteps[bytes | None]:
+    def get(self, key: bytes, space: bytes = b"") -> RequestProcedure[bytes | None]:
         """Read a key's value, including the effect of buffered writes.
 
         Raises:
@@ -126,7 +126,7 @@ class TxnBuffer:
 
     def scan(
         self, prefix: Text | None, start: Text, end: Text, space: bytes = b""
-    ) -> RequestSteps[list[tuple[bytes, bytes]]]:
+    ) -> RequestProcedure[list[tuple[bytes, bytes]]]:
         """Read the keys and values of a range, including the effect of buffered writes."""
         low, high = key_range(prefix, start, end)
         values: dict[bytes, bytes] = {}
@@ -151,7 +151,7 @@ class TxnBuffer:
         pairs = [(key, self._overlay(space, key, values.get(key))) for key in {*values, *written}]
         return sorted((key, value) for key, value in pairs if value is not None)
 
-    def commit(self) -> RequestSteps[bool]:
+    def commit(self) -> RequestProcedure[bool]:
         """Apply all buffered writes atomically.
 
         Return False, and write nothing, if data that the transaction read has changed since.
@@ -163,7 +163,7 @@ class TxnBuffer:
             self.committed = yield from self.check_reads()
         return bool(self.committed)
 
-    def commit_by_contents(self) -> RequestSteps[bool]:
+    def commit_by_contents(self) -> RequestProcedure[bool]:
         """Repeat a commit that was rejected because it had to check too much of the history.
 
         That work grows with other clients' writes to any key. This commit checks the current keys
@@ -178,7 +178,7 @@ class TxnBuffer:
     def on_conflict(self) -> None:
         self.committed = False
 
-    def check_reads(self) -> RequestSteps[bool]:
+    def check_reads(self) -> RequestProcedure[bool]:
         """Return whether all reads saw the store as it was at one moment."""
         if len(self._revisions) <= 1 and not self._has_wide_scan:
             return True
@@ -213,7 +213,7 @@ class TxnBuffer:
         if contents := _has_same_keys(keys, first_page, sharding):
             self._contents[compare] = [_in_space(space, each) for each in contents]
 
-    def _read_page(self, space: bytes, start: bytes, end: bytes) -> RequestSteps[Page]:
+    def _read_page(self, space: bytes, start: bytes, end: bytes) -> RequestProcedure[Page]:
         """Read the first page of a range, at the revision of the earlier reads if it has one."""
         page: Page | None = None
         if space not in self._spaces:

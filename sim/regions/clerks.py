@@ -9,7 +9,7 @@ from ...kv.clerk.core import ClerkCore
 from ...kv.clerk.op.pagination import Paginator
 from ...kv.clerk.outcomes import NEVER, Ok, Outcome, Token
 from ...kv.clerk.reads import ReadCall
-from ...kv.clerk.sharded.coordinator import StepToken
+from ...kv.clerk.sharded.coordinator import SendToken
 from ...kv.clerk.sharded.routes import RoutedCall
 from ...kv.clerk.watch import WatchCall
 from ...kv.commands import OPCODE, PART_OPCODES, TRANSACTION, is_write
@@ -67,7 +67,7 @@ class _TracingCore(ClerkCore):
         region: int,
         idle_timeout_s: float,
     ) -> None:
-        owner: Any = token.task if type(token) is StepToken else token
+        owner: Any = token.task if type(token) is SendToken else token
         while type(owner) is not _Token:
             if type(owner) is RoutedCall and owner.operation[OPCODE] == TRANSACTION:
                 traced: Any = owner.token

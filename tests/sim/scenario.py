@@ -118,15 +118,15 @@ class TwoRegions(Scenario):
     def stop_before(self, kind, request=TRANSFER, *, start=None):
         """Start a transaction, and withhold its first command of this kind."""
 
-        def send_step(token, step):
-            if type(step.command) is kind:
-                self._withheld.append(partial(original, token, step))
+        def withhold(token, send):
+            if type(send.command) is kind:
+                self._withheld.append(partial(original, token, send))
             else:
-                original(token, step)
+                original(token, send)
 
         original = self._coordinator._send
         with self._monkeypatch.context() as patch:
-            patch.setattr(self._coordinator, "_send", send_step)
+            patch.setattr(self._coordinator, "_send", withhold)
             call = start() if start else self.user.write(request)
             self.healing.wait(f"a {kind.__name__}", lambda: self._withheld)
         return call

@@ -191,10 +191,10 @@ class Admin(Linked[Transport]):
             consistency: With "stale", any node can list the regions, even without a quorum.
             timeout: How long to wait for each page of the list, in seconds.
         """
-        steps = region_admin.list_all(
+        procedure = region_admin.list_all(
             space, include_sealed=include_sealed, consistency=consistency, timeout=timeout
         )
-        return perform(self, steps)
+        return perform(self, procedure)
 
     def split_region(
         self,

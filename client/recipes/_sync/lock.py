@@ -214,8 +214,8 @@ class Lock(BaseLock[Lease]):
 
         Return the revision, and the newest keys in the queue of waiters, starting with this one.
         """
-        steps = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
-        transaction = self._clerk.call(deadline.limit(op.txn(then=steps)))
+        commands = [*first, op.put(key, self._value, lease=lease_id), self._newest()]
+        transaction = self._clerk.call(deadline.limit(op.txn(then=commands)))
         *_, revision, queue = transaction.results
         return revision, queue
 

@@ -204,8 +204,8 @@ class JobRunner:
         lease = self._clerk.lease(self._ttl, time_limit=claim_s if claim_s < math.inf else None)
         is_started = False
         try:
-            steps = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
-            if drive(steps, self._clerk.call):
+            procedure = self._store.save(draft, then=[op.put(key, b"", lease=lease)])
+            if drive(procedure, self._clerk.call):
                 argument = RunArgument(
                     name=job.name,
                     scheduled_at=attempt.scheduled_at.astimezone(job.schedule.timezone),

@@ -31,7 +31,7 @@ from ...commands.transaction import BranchResult, Transaction
 from ...commands.watch import Changes, ChangesResult
 from ..outcomes import Failed, Ok, Outcome, Scoped, Token, Unknown
 from ..reads import ReadCall
-from .coordinator import Coordinator, StepToken
+from .coordinator import Coordinator, SendToken
 from .fan_out import FanOut, divide, write_for
 from .lease_pins import ATTACHING_OPCODES, Pinning, pins_for, with_pins
 from .route_tables import RouteTables
@@ -57,7 +57,7 @@ _MISROUTED = {ErrorCode.WRONG_REGION, ErrorCode.CROSS_SHARD}
 """The errors of a region that holds other keys than the client expected."""
 
 _ROUTING_ERRORS = _REROUTED | _MISROUTED
-ROUTED_TOKENS = RoutedCall, Pinning, FanOut, Listing, StepToken
+ROUTED_TOKENS = RoutedCall, Pinning, FanOut, Listing, SendToken
 
 
 class ShardedCalls:
@@ -74,7 +74,9 @@ class ShardedCalls:
     """
 
     def __init__(self, sessions: Sessions, random: Random) -> None:
-        self.coordinator = Coordinator(random, sessions.send_step, self._dispatch, self._finish)
+        self.coordinator = Coordinator(
+            random, sessions.send_to_region, self._dispatch, self._finish
+        )
         self.tables = RouteTables(sessions, self._dispatch, self._finish)
         self.sharding_of = self.tables.sharding_of
         self._sessions = sessions
@@ -112,7 +114,7 @@ class ShardedCalls:
         """Handle the outcome of a request that this object sent, identified by `token`."""
         if type(token) is RoutedCall:
             self._on_result(token, outcome)
-        elif type(token) is StepToken:
+        elif type(token) is SendToken:
             self.coordinator.on_completed(token, outcome, now)
         elif type(token) is Pinning:
             self._on_pinned(token, outcome, now)

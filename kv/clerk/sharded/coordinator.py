@@ -13,7 +13,7 @@ from ...commands.transaction import Transaction
 from ..outcomes import NEVER, Failed, Ok, Outcome, Token, Unknown
 from .routes import RoutedCall
 from .shard_keys import ShardKey
-from .two_phase_commit import CONTACT_S, CommitSteps, Contact, Send, TwoPhaseCommit
+from .two_phase_commit import CONTACT_S, CommitProcedure, Contact, Send, TwoPhaseCommit
 from .two_phase_plan import SpanRoutes
 
 T = TypeVar("T")
@@ -29,14 +29,14 @@ _NUMBER = attrgetter("number")
 @dataclass(slots=True, eq=False)
 class _Task:
     call: RoutedCall
-    steps: CommitSteps[Any]
+    procedure: CommitProcedure[Any]
     on_done: Callable[[Any], None]
     commit: TwoPhaseCommit | None = None
     outcomes: dict[int, Outcome] = field(default_factory=dict)
     awaited: int = 0
 
 
-class StepToken(NamedTuple):
+class SendToken(NamedTuple):
     """Identifies one of the requests that a task is waiting for."""
 
     task: _Task
@@ -92,11 +92,13 @@ class Coordinator:
         """Run a transaction for a call, as soon as few enough others are running."""
         self._queued[call], self.is_busy = _Queued(transaction, routes, on_done), True
 
-    def run(self, call: RoutedCall, steps: CommitSteps[T], on_done: Callable[[T], None]) -> None:
-        """Run steps that write nothing for a call, and pass their result to `on_done`."""
-        self._tasks[_Task(call, steps, on_done)], self.is_busy = 0.0, True
+    def run(
+        self, call: RoutedCall, procedure: CommitProcedure[T], on_done: Callable[[T], None]
+    ) -> None:
+        """Run a procedure that writes nothing for a call, and pass its result to `on_done`."""
+        self._tasks[_Task(call, procedure, on_done)], self.is_busy = 0.0, True
 
-    def on_completed(self, token: StepToken, outcome: Outcome, now: float) -> None:
+    def on_completed(self, token: SendToken, outcome: Outcome, now: float) -> None:
         """Handle the outcome of a task's request."""
         self.now, task = now, token.task
         task.outcomes[token.position] = outcome
@@ -143,7 +145,7 @@ class Coordinator:
 
     def _resume(self, task: _Task, outcomes: list[Outcome] | None) -> None:
         try:
-            step = task.steps.send(outcomes)
+            action = task.procedure.send(outcomes)
         except StopIteration as stop:
             del self._tasks[task]
             if isinstance(stop.value, Ok):
@@ -151,15 +153,15 @@ class Coordinator:
             task.on_done(stop.value)
             self._update_busy()
             return
-        if isinstance(step, Send):
-            self._send(StepToken(replace(task, outcomes={}), 0), step)  # no running task waits
+        if isinstance(action, Send):
+            self._send(SendToken(replace(task, outcomes={}), 0), action)  # no running task waits
             self._resume(task, None)
-        elif isinstance(step, list):
-            self._tasks[task], task.outcomes, task.awaited = NEVER, {}, len(step)
-            for position, request in enumerate(step):
-                self._send(StepToken(task, position), request)
+        elif isinstance(action, list):
+            self._tasks[task], task.outcomes, task.awaited = NEVER, {}, len(action)
+            for position, request in enumerate(action):
+                self._send(SendToken(task, position), request)
         else:
-            self._tasks[task] = self.now + step
+            self._tasks[task] = self.now + action
 
     def _update_busy(self) -> None:
         self.is_busy = bool(self._tasks or self._queued or self._followers or self._unblocked)

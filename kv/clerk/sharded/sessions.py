@@ -19,7 +19,7 @@ class Sessions(Protocol):
     def send_read(self, consistency: int, call: ReadCall, region: int, /) -> None:
         """Submit a validated read to a region."""
 
-    def send_step(self, token: Token, step: Send, /) -> None:
+    def send_to_region(self, token: Token, send: Send, /) -> None:
         """Submit a request of a transaction across regions."""
 
     def cancel(self, call: ReadCall, region: int, /) -> None:

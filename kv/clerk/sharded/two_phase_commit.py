@@ -81,7 +81,7 @@ class Contact(NamedTuple):
     at: float
 
 
-CommitSteps = Generator[list[Send] | Send | float, Any, T]
+CommitProcedure = Generator[list[Send] | Send | float, Any, T]
 """A part of a commit, which yields the requests to send and its pauses, and returns a T."""
 
 
@@ -126,7 +126,7 @@ class TwoPhaseCommit:
         self._id = 0  # of the current attempt
         self._to_release: dict[int, None] = {}  # the regions where it has locks or is queued
 
-    def run(self) -> CommitSteps[Outcome]:
+    def run(self) -> CommitProcedure[Outcome]:
         """Return the transaction's outcome. A failure names the region that caused it."""
         pause_s, is_behind_writes = 0.0, self._has_writes
         while True:
@@ -148,13 +148,13 @@ class TwoPhaseCommit:
                 return outcome if is_over_share else Failed(ErrorCode.CONFLICT)
             pause_s = min(2 * pause_s + TURN_S, PAUSE_S_MAX)
 
-    def _follow_earlier_writes(self) -> CommitSteps[None]:
+    def _follow_earlier_writes(self) -> CommitProcedure[None]:
         """Wait for this clerk's ordinary writes, which travel in other sessions."""
         routes = (route for covering in self._routes.values() for route in covering)
         busy = {route.region for route in routes if route.writes} - {SYSTEM_REGION}
         yield from self._ask(dict.fromkeys(sorted(busy), Noop()))
 
-    def _attempt(self) -> CommitSteps[Outcome]:
+    def _attempt(self) -> CommitProcedure[Outcome]:
         plan = Plan(self._transaction, self._routes, self._seen)
         # All transactions wait for regions in this order, so none waits for another in a cycle.
         *participants, decider = regions = sorted(plan.parts, reverse=True)
@@ -183,7 +183,7 @@ class TwoPhaseCommit:
             return rejected(*rejection)
         return (yield from self._complete(plan, decider, decision))
 
-    def _probe(self, regions: list[int], decider: int) -> CommitSteps[int]:
+    def _probe(self, regions: list[int], decider: int) -> CommitProcedure[int]:
         """Check that the regions are up, and return the decider's epoch."""
         contacts, since = self._context.contacts, self._context.now - CONTACT_S
         epochs = {n: contacts[n].epoch for n in regions if n in contacts and contacts[n].at > since}
@@ -195,7 +195,7 @@ class TwoPhaseCommit:
 
     def _prepare(
         self, plan: Plan, participants: list[int], decider: int, epoch: int
-    ) -> CommitSteps[dict[int, Ok]]:
+    ) -> CommitProcedure[dict[int, Ok]]:
         """Lock the participants' keys: all at once, or after a conflict, region by region."""
         parts = {region: plan.parts[region] for region in participants}
         commands: dict[int, Command] = {
@@ -213,7 +213,9 @@ class TwoPhaseCommit:
                 break
         return votes
 
-    def _decide(self, decider: int, command: Decide, *, writes: bool) -> CommitSteps[Ok | Unknown]:
+    def _decide(
+        self, decider: int, command: Decide, *, writes: bool
+    ) -> CommitProcedure[Ok | Unknown]:
         self.is_in_doubt = writes
         outcome = (yield from self._await_turns({decider: command}))[decider]
         if isinstance(outcome, Unknown) and writes:
@@ -240,7 +242,7 @@ class TwoPhaseCommit:
             outcome = Failed(ErrorCode.CONFLICT)
         return outcome
 
-    def _complete(self, plan: Plan, decider: int, decision: Ok) -> CommitSteps[Outcome]:
+    def _complete(self, plan: Plan, decider: int, decision: Ok) -> CommitProcedure[Outcome]:
         """Have the participants apply a committed transaction, and collect its results."""
         self.is_in_doubt = self._has_writes
         participants = [region for region in plan.parts if region != decider]
@@ -260,7 +262,9 @@ class TwoPhaseCommit:
         first = decider if plan.first_region is None else plan.first_region
         return Ok(plan.result(results), applied[first].revision)
 
-    def _finish(self, regions: Iterable[int], *, is_committed: bool) -> CommitSteps[list[Outcome]]:
+    def _finish(
+        self, regions: Iterable[int], *, is_committed: bool
+    ) -> CommitProcedure[list[Outcome]]:
         deadline = self._context.now + FINISH_S
         if is_committed:
             deadline = self._deadline = max(deadline, self._deadline)
@@ -269,7 +273,7 @@ class TwoPhaseCommit:
         outcomes: list[Outcome] = (yield sends) if sends else []
         return outcomes
 
-    def _result_of_finish(self, region: int, outcome: Outcome) -> CommitSteps[AppliedPart]:
+    def _result_of_finish(self, region: int, outcome: Outcome) -> CommitProcedure[AppliedPart]:
         if not (isinstance(outcome, Ok) and outcome.value):  # the decider's notice came first
             outcome = (yield from self._ask({region: GetFinished(self._id)}))[region]
         if not isinstance(outcome.value, AppliedPart):
@@ -278,7 +282,7 @@ class TwoPhaseCommit:
 
     def _read_rest(
         self, region: int, part: Part, applied: AppliedPart
-    ) -> CommitSteps[BranchResult]:
+    ) -> CommitProcedure[BranchResult]:
         result = decode_result(encode(part.transaction), applied.result)
         reads = follow_up(part.transaction, result)
         value = None
@@ -290,7 +294,7 @@ class TwoPhaseCommit:
                 return complete
             value = (yield from self._ask({region: command}))[region].value
 
-    def _await_turns(self, commands: dict[int, Command]) -> CommitSteps[dict[int, Outcome]]:
+    def _await_turns(self, commands: dict[int, Command]) -> CommitProcedure[dict[int, Outcome]]:
         """Send commands in parallel, and repeat each while its keys are locked."""
         outcomes: dict[int, Outcome] = {}
         while True:
@@ -303,11 +307,11 @@ class TwoPhaseCommit:
                 return outcomes
             commands = {region: commands[region] for region in ahead}
 
-    def _ask(self, commands: dict[int, Command]) -> CommitSteps[dict[int, Ok]]:
+    def _ask(self, commands: dict[int, Command]) -> CommitProcedure[dict[int, Ok]]:
         """Send commands in parallel, and raise `Refused` unless all succeed."""
         return _successes((yield from self._send(commands)))
 
-    def _send(self, commands: dict[int, Command]) -> CommitSteps[dict[int, Outcome]]:
+    def _send(self, commands: dict[int, Command]) -> CommitProcedure[dict[int, Outcome]]:
         sends = [Send(region, command, self._deadline) for region, command in commands.items()]
         started = self._context.now
         outcomes: list[Outcome] = (yield sends) if sends else []
@@ -328,7 +332,7 @@ class TwoPhaseCommit:
                 yield Send(region, Finish(self._id, 0), self._context.now + FINISH_S)
         return dict(zip(commands, outcomes, strict=True))
 
-    def _pause(self, seconds: float) -> CommitSteps[bool]:
+    def _pause(self, seconds: float) -> CommitProcedure[bool]:
         """Sleep for at least half of `seconds`. Return False at once if no retry could follow."""
         seconds *= self._context.random.uniform(0.5, 1)
         until = min(self._retry_until, self._deadline - RESERVE_COMMITS * min(self._commits_s))
@@ -357,12 +361,12 @@ def _successes(outcomes: dict[int, Outcome]) -> dict[int, Ok]:
     return results
 
 
-def sleep(seconds: float) -> CommitSteps[None]:
+def sleep(seconds: float) -> CommitProcedure[None]:
     """Wait, as a task of its own."""
     yield seconds
 
 
-def find_sharded(spaces: list[bytes], deadline: float) -> CommitSteps[list[bytes]]:
+def find_sharded(spaces: list[bytes], deadline: float) -> CommitProcedure[list[bytes]]:
     """Return those of the spaces that the system region reports to be sharded."""
     listings = [ListRegions(Name(space), after=INTEGER_MAX) for space in spaces]
     outcomes = yield [Send(SYSTEM_REGION, listing, deadline) for listing in listings]

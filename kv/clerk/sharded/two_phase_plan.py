@@ -48,7 +48,7 @@ class _Placed(NamedTuple):
 
 class _Branch(NamedTuple):
     succeeded: bool
-    steps: "list[_Placed | _Branch]"  # a nested transaction has a branch of its own
+    commands: "list[_Placed | _Branch]"  # a nested transaction has a branch of its own
 
 
 class Plan:
@@ -96,8 +96,8 @@ class Plan:
         for command in commands_in(other):
             for region, piece in self._divide(command):
                 self.parts[region].otherwise.append(piece)
-        steps = [self._choose(c) if type(c) is Transaction else self._place(c) for c in chosen]
-        return _Branch(not failures, steps)
+        commands = [self._choose(c) if type(c) is Transaction else self._place(c) for c in chosen]
+        return _Branch(not failures, commands)
 
     def _judge(self, compare: Compare) -> tuple[bool, list[Condition]]:
         """Return whether a compare is expected to hold, and the conditions that this rests on."""
@@ -152,10 +152,10 @@ def commands_in(commands: tuple[Command, ...]) -> Iterator[Command]:
 
 def _assemble(branch: _Branch, results: Mapping[int, BranchResult]) -> BranchResult:
     values: list[object] = []
-    for step in branch.steps:
-        if isinstance(step, _Branch):
-            values.append(_assemble(step, results))
+    for each in branch.commands:
+        if isinstance(each, _Branch):
+            values.append(_assemble(each, results))
         else:
-            pieces = [results[region].results[index] for region, index in step.places]
-            values.append(pieces[0] if len(pieces) == 1 else combine_results(step.command, pieces))
+            pieces = [results[region].results[index] for region, index in each.places]
+            values.append(pieces[0] if len(pieces) == 1 else combine_results(each.command, pieces))
     return BranchResult(branch.succeeded, tuple(values))

@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.kv.clerk.op import Request, create_space, delete, get, in_space, put
 from kvorum.kv.clerk.op.admin import compact
-from kvorum.kv.clerk.txn_buffer import RequestSteps, TxnBuffer
+from kvorum.kv.clerk.txn_buffer import RequestProcedure, TxnBuffer
 from kvorum.kv.commands.command import Key, Rejected, Signed, Value
 from kvorum.kv.commands.delete import Delete
 from kvorum.kv.commands.increment import Increment
@@ -23,7 +23,7 @@ def buffer() -> TxnBuffer:
     return TxnBuffer(timeout=None)
 
 
-def run(model: Model, steps: RequestSteps[T], requests: int | None = None) -> T:
+def run(model: Model, steps: RequestProcedure[T], requests: int | None = None) -> T:
     """Execute the requests of `steps`, optionally checking how many there are."""
     sent = 0
     try:
