@@ -61,7 +61,7 @@ When one event goes to many streams, their clients then read while the others ar
 """
 
 SLICE_BYTES = 8_192
-"""How much input a connection processes at once. The rest waits for its turn in the fair_share."""
+"""How much input a connection processes at once. The rest waits for its next turn."""
 
 HANDLER_BYTES = 8_192
 """The approximate memory of a call's tasks and state, once it has started."""
@@ -317,7 +317,7 @@ class GrpcConnection(asyncio.Protocol):
             self._http2.receive(data, self)
         except Http2Error:
             self._penalize(expel=True)
-        except Exception as error:  # noqa: BLE001 - a bug must not stop the port's fair_share
+        except Exception as error:  # noqa: BLE001 - a bug must not stop other connections
             self._loop.call_exception_handler({"message": "gRPC input failed", "exception": error})
             self.abort()
         self._start_waiting_calls()
