@@ -18,7 +18,11 @@ KEEP_EARLIER = 16
 
 @declare(1, Kind.WRITE, Scope.KEY, adds_data=True, runs_while_paused=True, returns_revision=True)
 class Put(NamedTuple):
-    """Set a key's value and clear its lease or TTL."""
+    """Set a key's value and clear its lease or TTL.
+
+    A put that cannot be rejected, which is the normal case, never reaches `apply`. The state
+    machine stores such puts together, with the same effect: see `WriteExecutor._queue_puts`.
+    """
 
     key: Key
     value: Value
