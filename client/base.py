@@ -20,7 +20,7 @@ from ..messages.client import VALUE_BYTES_LIMIT
 from ..messages.regions import Sharding
 from .errors import TransactionClosed, Unavailable
 from .hints import ClerkHints, ProcessLocal
-from .steps import AnyTransport
+from .procedures import AnyTransport
 
 T = TypeVar("T", bound=AnyTransport)
 

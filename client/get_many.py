@@ -11,7 +11,7 @@ from ..kv.clerk.op.values import Duration
 from ..kv.clerk.txn_buffer import ATTEMPTS_MAX, confirmations
 from ..kv.commands.validate import LIST_LENGTH_MAX
 from .errors import Compacted, Conflict, KvorumError, TooLarge, check_one_shard
-from .steps import AnyTransport
+from .procedures import AnyTransport
 
 Batches = Generator[list[Request[Any]], list[Any], list[Any]]
 """Yields batches of reads, receives their results, and returns the values."""

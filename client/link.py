@@ -10,7 +10,7 @@ from ..actors.clerk.connections import Target
 from .base import BaseLink, Linked
 from .errors import KvorumError, NotApplied, make_error
 from .lease import AsyncLeaseKeeper
-from .steps import ClientSteps, Sleep
+from .procedures import ClientProcedure, Sleep
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -26,7 +26,7 @@ class AsyncLink(BaseLink[AsyncTransport]):
         self.lease_keeper = AsyncLeaseKeeper(self.transport)
 
 
-async def perform(client: Linked[AsyncTransport], procedure: ClientSteps[T]) -> T:
+async def perform(client: Linked[AsyncTransport], procedure: ClientProcedure[T]) -> T:
     """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
     return await drive(procedure, partial(_take_action, transport))

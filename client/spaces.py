@@ -11,10 +11,10 @@ from ..kv.commands.spaces import CreateSpace
 from ..messages.meta import DEFAULT_SPACE
 from ..platforms.clocks import monotonic
 from .errors import InvalidRequest, OutcomeUnknown
-from .steps import POLL_S, ClientSteps, Sleep, call, current_transport
+from .procedures import POLL_S, ClientProcedure, Sleep, call, current_transport
 
 
-def create_space(request: Request[bool]) -> ClientSteps[bool]:
+def create_space(request: Request[bool]) -> ClientProcedure[bool]:
     is_created = yield from call(request)
     if not is_created:
         spaces = yield from call(op.spaces(timeout=request.timeout))
@@ -22,7 +22,7 @@ def create_space(request: Request[bool]) -> ClientSteps[bool]:
     return is_created
 
 
-def drop_space(name: Text, timeout: Duration | None) -> ClientSteps[bool]:
+def drop_space(name: Text, timeout: Duration | None) -> ClientProcedure[bool]:
     existed = yield from call(op.drop_space(name, timeout=timeout))
     listing = list_regions(name, timeout=timeout)
     transport = yield from current_transport()

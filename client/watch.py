@@ -37,7 +37,7 @@ from ..platforms.clocks import monotonic
 from .errors import ClerkClosed, Compacted, CrossShard, DecodeError
 from .functions import check_has_run, check_not_generator, is_coroutine_function
 from .hints import ProcessLocal
-from .steps import POLL_S, AnyTransport
+from .procedures import POLL_S, AnyTransport
 
 logger = logging.getLogger("kvorum")
 

@@ -11,7 +11,7 @@ from ...actors.clerk.threaded import Transport
 from ..base import BaseLink, Linked
 from ..errors import KvorumError, NotApplied, make_error
 from ..lease import LeaseKeeper
-from ..steps import ClientSteps, Sleep
+from ..procedures import ClientProcedure, Sleep
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -27,7 +27,7 @@ class Link(BaseLink[Transport]):
         self.lease_keeper = LeaseKeeper(self.transport)
 
 
-def perform(client: Linked[Transport], procedure: ClientSteps[T]) -> T:
+def perform(client: Linked[Transport], procedure: ClientProcedure[T]) -> T:
     """Run a procedure with a clerk or its `admin`, and return the result."""
     transport = client._transport  # noqa: SLF001 - not for applications
     return drive(procedure, partial(_take_action, transport))

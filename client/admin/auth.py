@@ -21,7 +21,7 @@ from ...messages.client import ListedMember, Status
 from ...messages.codec import INTEGER_MAX
 from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, OutcomeUnknown
-from ..steps import POLL_S, ClientSteps, Sleep, call
+from ..procedures import POLL_S, ClientProcedure, Sleep, call
 from .nodes import known_members, read_statuses
 from .status import leadership
 
@@ -86,23 +86,23 @@ def make_permission(
     return Permission(ACCESS_BITS[access], name, *key_range(prefix, start, end))
 
 
-def enable() -> ClientSteps[None]:
+def enable() -> ClientProcedure[None]:
     yield from call(op.create_space(USERS))
     yield from _change_users(op.put(AUTH_ENABLED, b""), needs_all_nodes=True)
 
 
-def disable() -> ClientSteps[None]:
+def disable() -> ClientProcedure[None]:
     with suppress(NoSuchSpace):
         yield from _change_users(op.delete(AUTH_ENABLED))
 
 
-def is_enabled() -> ClientSteps[bool]:
+def is_enabled() -> ClientProcedure[bool]:
     with suppress(NoSuchSpace):
         return (yield from _call_users(op.contains(AUTH_ENABLED)))
     return False
 
 
-def list_users() -> ClientSteps[list[UserInfo]]:
+def list_users() -> ClientProcedure[list[UserInfo]]:
     users = []
     for name, value in (yield from _list(USER_PREFIX)):
         user = records.decode_user(value)
@@ -114,7 +114,7 @@ def list_users() -> ClientSteps[list[UserInfo]]:
 
 def add_user(
     name: str, password: str = "", *, roles: Iterable[str] = (), etcd_hash: bytes = b""
-) -> ClientSteps[bytes]:
+) -> ClientProcedure[bytes]:
     roles = tuple(roles)
     yield from _check_roles(roles)
     salt = secrets.token_hex(records.SALT_DIGITS // 2)
@@ -127,11 +127,11 @@ def add_user(
     return secret
 
 
-def delete_user(name: str) -> ClientSteps[None]:
+def delete_user(name: str) -> ClientProcedure[None]:
     yield from update_user(name, lambda _: None)
 
 
-def set_password(name: str, password: str, *, etcd_hash: bytes = b"") -> ClientSteps[None]:
+def set_password(name: str, password: str, *, etcd_hash: bytes = b"") -> ClientProcedure[None]:
     """Set a password. With its bcrypt hash, `etcd_hash`, it also works in an etcd snapshot."""
 
     def update(user: User) -> User:
@@ -142,7 +142,7 @@ def set_password(name: str, password: str, *, etcd_hash: bytes = b"") -> ClientS
     yield from update_user(name, update)
 
 
-def add_key(name: str) -> ClientSteps[bytes]:
+def add_key(name: str) -> ClientProcedure[bytes]:
     secret = new_secret()
 
     def update(user: User) -> User:
@@ -156,7 +156,7 @@ def add_key(name: str) -> ClientSteps[bytes]:
     return secret
 
 
-def revoke_key(name: str, fingerprint: str) -> ClientSteps[None]:
+def revoke_key(name: str, fingerprint: str) -> ClientProcedure[None]:
 
     def update(user: User) -> User:
         kept = tuple(each for each in user.digests if fingerprint_of(each) != fingerprint)
@@ -167,7 +167,7 @@ def revoke_key(name: str, fingerprint: str) -> ClientSteps[None]:
     yield from update_user(name, update)
 
 
-def grant_role(name: str, role: str) -> ClientSteps[None]:
+def grant_role(name: str, role: str) -> ClientProcedure[None]:
     yield from _check_roles([role])
 
     def update(user: User) -> User:
@@ -176,7 +176,7 @@ def grant_role(name: str, role: str) -> ClientSteps[None]:
     yield from update_user(name, update)
 
 
-def revoke_role(name: str, role: str) -> ClientSteps[None]:
+def revoke_role(name: str, role: str) -> ClientProcedure[None]:
 
     def update(user: User) -> User:
         return user._replace(roles=tuple(each for each in user.roles if each != role.encode()))
@@ -184,16 +184,16 @@ def revoke_role(name: str, role: str) -> ClientSteps[None]:
     yield from update_user(name, update)
 
 
-def list_roles() -> ClientSteps[dict[str, Permissions]]:
+def list_roles() -> ClientProcedure[dict[str, Permissions]]:
     return {name: records.decode_role(value) for name, value in (yield from _list(ROLE_PREFIX))}
 
 
-def add_role(role: str) -> ClientSteps[None]:
+def add_role(role: str) -> ClientProcedure[None]:
     if not (yield from _create(_key(ROLE_PREFIX, role), records.encode_role(()))):
         raise ValueError(f"role {role} already exists")
 
 
-def delete_role(role: str) -> ClientSteps[None]:
+def delete_role(role: str) -> ClientProcedure[None]:
     existed = False
     with suppress(NoSuchSpace):
         existed = yield from _change_users(op.delete(_key(ROLE_PREFIX, role)))
@@ -204,7 +204,7 @@ def delete_role(role: str) -> ClientSteps[None]:
             yield from revoke_role(user.name, role)
 
 
-def grant_permission(role: str, added: Permission) -> ClientSteps[None]:
+def grant_permission(role: str, added: Permission) -> ClientProcedure[None]:
     if added.actions == records.ADMIN and added != Permission(records.ADMIN, None):
         raise ValueError(
             "admin access cannot be limited to a key range or keyspace; grant read and write"
@@ -213,7 +213,7 @@ def grant_permission(role: str, added: Permission) -> ClientSteps[None]:
     yield from update_role(role, lambda old: old if added in old else (*old, added))
 
 
-def revoke_permission(role: str, removed: Permission) -> ClientSteps[None]:
+def revoke_permission(role: str, removed: Permission) -> ClientProcedure[None]:
     def update(permissions: Permissions) -> Permissions:
         if removed not in permissions:
             raise LookupError(f"role {role} has no such permission")
@@ -224,7 +224,7 @@ def revoke_permission(role: str, removed: Permission) -> ClientSteps[None]:
     raise LookupError(f"role {role} does not exist")
 
 
-def update_role(role: str, update: Callable[[Permissions], Permissions]) -> ClientSteps[None]:
+def update_role(role: str, update: Callable[[Permissions], Permissions]) -> ClientProcedure[None]:
     """Atomically replace a role's permissions with `update(permissions)`.
 
     The role is created if necessary. After a conflict, `update` is called again.
@@ -233,7 +233,7 @@ def update_role(role: str, update: Callable[[Permissions], Permissions]) -> Clie
     yield from _update_role(role, update)
 
 
-def _change_users(request: Request[T], *, needs_all_nodes: bool = False) -> ClientSteps[T]:
+def _change_users(request: Request[T], *, needs_all_nodes: bool = False) -> ClientProcedure[T]:
     """Execute a request that changes users, roles or the authentication setting.
 
     If a sharded keyspace exists, every node checks permissions itself, so this waits for all
@@ -265,7 +265,9 @@ def _change_users(request: Request[T], *, needs_all_nodes: bool = False) -> Clie
     return result
 
 
-def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> ClientSteps[list[ListedMember]]:
+def _late_nodes(
+    members: list[ListedMember], *, needs_all: bool
+) -> ClientProcedure[list[ListedMember]]:
     """Wait for the members to catch up with the leader. Return those that are still behind.
 
     Unless `needs_all` is set, this does not wait for members that have never responded.
@@ -291,7 +293,7 @@ def _late_nodes(members: list[ListedMember], *, needs_all: bool) -> ClientSteps[
         yield Sleep(POLL_S)
 
 
-def _list(prefix: bytes) -> ClientSteps[list[tuple[str, bytes]]]:
+def _list(prefix: bytes) -> ClientProcedure[list[tuple[str, bytes]]]:
     paginator = Paginator(prefix)
     items: list[op.Item] = []
     with suppress(NoSuchSpace):
@@ -300,18 +302,18 @@ def _list(prefix: bytes) -> ClientSteps[list[tuple[str, bytes]]]:
     return [(one.key.removeprefix(prefix).decode(errors="replace"), one.value) for one in items]
 
 
-def _create(key: bytes, value: bytes) -> ClientSteps[bool]:
+def _create(key: bytes, value: bytes) -> ClientProcedure[bool]:
     yield from call(op.create_space(USERS))
     return (yield from _change_users(op.create(key, value)))
 
 
-def _check_roles(roles: Iterable[str]) -> ClientSteps[None]:
+def _check_roles(roles: Iterable[str]) -> ClientProcedure[None]:
     for role in roles:
         if role not in (yield from list_roles()):
             raise LookupError(f"unknown role {role}: create it with `kvorum role add {role}`")
 
 
-def update_user(name: str, update: Callable[[User], User | None]) -> ClientSteps[None]:
+def update_user(name: str, update: Callable[[User], User | None]) -> ClientProcedure[None]:
     """Atomically replace a user with `update(user)`, or delete the user if that is None."""
     missing = LookupError(f"user {name} does not exist")
 
@@ -327,7 +329,7 @@ def update_user(name: str, update: Callable[[User], User | None]) -> ClientSteps
         raise missing from None
 
 
-def _update_role(role: str, update: Callable[[Permissions], Permissions]) -> ClientSteps[None]:
+def _update_role(role: str, update: Callable[[Permissions], Permissions]) -> ClientProcedure[None]:
     def replace(value: bytes | None) -> bytes:
         permissions = () if value is None else records.decode_role(value)
         return records.encode_role(update(permissions))
@@ -335,7 +337,7 @@ def _update_role(role: str, update: Callable[[Permissions], Permissions]) -> Cli
     yield from _update(_key(ROLE_PREFIX, role), replace)
 
 
-def _update(key: bytes, replace: Callable[[bytes | None], bytes | None]) -> ClientSteps[None]:
+def _update(key: bytes, replace: Callable[[bytes | None], bytes | None]) -> ClientProcedure[None]:
     """Read, modify and write a key, retrying if another client changed it in between."""
     while True:
         item = yield from _call_users(op.lookup(key))
@@ -347,7 +349,7 @@ def _update(key: bytes, replace: Callable[[bytes | None], bytes | None]) -> Clie
             return
 
 
-def _call_users(request: Request[T]) -> ClientSteps[T]:
+def _call_users(request: Request[T]) -> ClientProcedure[T]:
     return call(bind(request, USERS, BYTES))
 
 

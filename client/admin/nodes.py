@@ -13,7 +13,7 @@ from ...messages.client import ClientRequest, ListedMember, Status
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import PeerReport, decode_row
 from ..errors import ClerkClosed, InternalError, NotApplied, PermissionDenied, WrongVersion
-from ..steps import ClientSteps, call, call_all, current_transport
+from ..procedures import ClientProcedure, call, call_all, current_transport
 from ..target import TIMEOUT_S
 
 STATUS_TIMEOUT_S = 1.0
@@ -26,7 +26,7 @@ Node = str | int
 
 def read_statuses(
     endpoints: Iterable[str] | None = None, *, timeout: Duration | None = None
-) -> ClientSteps[dict[str, Status | None]]:
+) -> ClientProcedure[dict[str, Status | None]]:
     transport = yield from current_transport()
     if endpoints is None:
         endpoints = transport.core.endpoints if transport.core else transport.target.endpoints
@@ -48,7 +48,7 @@ def read_raft_view(
     every: int = 1,
     region: int = SYSTEM_REGION,
     timeout: Duration = STATUS_TIMEOUT_S,
-) -> ClientSteps[wire.RaftView]:
+) -> ClientProcedure[wire.RaftView]:
     """Return a node's Raft state and the Raft messages that it has recently recorded.
 
     A node records messages only for a few seconds after each call, so call this repeatedly.
@@ -70,7 +70,7 @@ def read_raft_view(
 
 def read_samples(
     node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
-) -> ClientSteps[tuple[wire.TraceRow, ...]]:
+) -> ClientProcedure[tuple[wire.TraceRow, ...]]:
     """Return a node's metrics for each second of the last ten minutes.
 
     Raises:
@@ -82,7 +82,7 @@ def read_samples(
 
 def read_clients(
     node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
-) -> ClientSteps[wire.ClientList]:
+) -> ClientProcedure[wire.ClientList]:
     """Return the key ranges that are watched on a node.
 
     Raises:
@@ -96,7 +96,7 @@ def read_clients(
 
 def read_workloads(
     endpoints: Iterable[str], *, timeout: Duration | None = None
-) -> ClientSteps[dict[str, wire.Workload]]:
+) -> ClientProcedure[dict[str, wire.Workload]]:
     """Return the samples of each node's recent work. Nodes that do not answer are left out.
 
     Raises:
@@ -114,7 +114,7 @@ def _answers(results: dict[str, Any]) -> dict[str, Any]:
     return {node: each for node, each in results.items() if not isinstance(each, NotApplied)}
 
 
-def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
+def defragment(endpoint: str, *, timeout: Duration) -> ClientProcedure[str]:
     """Have a node replace its files with compact copies. Return why it could not, or else "".
 
     `timeout` applies to reaching the node, and not to the copy.
@@ -126,12 +126,12 @@ def defragment(endpoint: str, *, timeout: Duration) -> ClientSteps[str]:
     return response.error
 
 
-def _log_in(endpoint: str, timeout: Duration) -> ClientSteps[None]:
+def _log_in(endpoint: str, timeout: Duration) -> ClientProcedure[None]:
     if login := (yield from _login_builder(timeout)):
         yield from ask(endpoint, login, timeout)
 
 
-def _login_builder(timeout: Duration | None) -> ClientSteps[Callable[[int], wire.Login] | None]:
+def _login_builder(timeout: Duration | None) -> ClientProcedure[Callable[[int], wire.Login] | None]:
     """Return the function that builds this client's `Login`, or None if it needs none."""
     transport = yield from current_transport()
     credentials = transport.target.credentials
@@ -145,7 +145,7 @@ def _login_builder(timeout: Duration | None) -> ClientSteps[Callable[[int], wire
 
 def list_members(
     node: Node | None = None, *, timeout: Duration | None = None
-) -> ClientSteps[list[ListedMember]]:
+) -> ClientProcedure[list[ListedMember]]:
     if node is not None:
         response: wire.MemberList = yield from ask(node, wire.MembersRequest, timeout)
         return list(response.members)
@@ -158,7 +158,7 @@ def list_members(
     return [one._replace(name=one.name or names.get(one.node, "")) for one in members]
 
 
-def _leaders_members(timeout: Duration | None) -> ClientSteps[list[ListedMember]]:
+def _leaders_members(timeout: Duration | None) -> ClientProcedure[list[ListedMember]]:
     """Return the list of a node that was the leader both before and after it was asked.
 
     A request waits while its node restarts, and a node that has lost its disk lists no members.
@@ -172,20 +172,20 @@ def _leaders_members(timeout: Duration | None) -> ClientSteps[list[ListedMember]
             return listed
 
 
-def _find_leader(timeout: Duration | None) -> ClientSteps[str]:
+def _find_leader(timeout: Duration | None) -> ClientProcedure[str]:
     yield from call(op.spaces(timeout=timeout))
     return (yield from _current_server())
 
 
 def read_peers(
     node: Node, *, timeout: Duration = STATUS_TIMEOUT_S
-) -> ClientSteps[list[PeerReport]]:
+) -> ClientProcedure[list[PeerReport]]:
     """Return a status report for each region replica on a node. Reports are up to 1 s old."""
     response: wire.PeerList = yield from ask(node, wire.PeersRequest, timeout)
     return _peer_reports(response)
 
 
-def peer_reports(nodes: set[int]) -> ClientSteps[dict[int, PeerReport]]:
+def peer_reports(nodes: set[int]) -> ClientProcedure[dict[int, PeerReport]]:
     """Fetch the status of every region replica (peer) held on `nodes`, keyed by peer ID."""
     members = (yield from known_members()) if nodes else []
     endpoints = [each.client for each in members if each.node in nodes and each.client]
@@ -194,7 +194,7 @@ def peer_reports(nodes: set[int]) -> ClientSteps[dict[int, PeerReport]]:
     return {report.peer: report for each in lists for report in _peer_reports(each)}
 
 
-def known_members() -> ClientSteps[list[ListedMember]]:
+def known_members() -> ClientProcedure[list[ListedMember]]:
     """Fetch the member list from the node that served this client's last request."""
     timeout = min((yield from current_transport()).timeout, TIMEOUT_S)
     while True:
@@ -209,7 +209,7 @@ def known_members() -> ClientSteps[list[ListedMember]]:
         timeout *= 2  # it may be the same node, which is merely slow
 
 
-def node_id(node: Node) -> ClientSteps[int]:
+def node_id(node: Node) -> ClientProcedure[int]:
     for member in (yield from list_members()):
         if node in (member.node, member.name, member.client):
             return member.node
@@ -218,7 +218,7 @@ def node_id(node: Node) -> ClientSteps[int]:
 
 def ask(
     node: Node, build: Callable[[int], ClientRequest], timeout: Duration | None
-) -> ClientSteps[Any]:
+) -> ClientProcedure[Any]:
     """Send a request to one node, and return its response."""
     endpoint = yield from _resolve(node, timeout)
     return (yield from call(NodeRequest[Any](endpoint, build, timeout)))
@@ -226,7 +226,7 @@ def ask(
 
 def ask_all(
     endpoints: Iterable[str], build: Callable[[int], ClientRequest], timeout: Duration | None
-) -> ClientSteps[dict[str, Any]]:
+) -> ClientProcedure[dict[str, Any]]:
     """Send a request to several nodes at once. Return each one's response or error, by endpoint.
 
     Without `timeout`, a connected node gets the clerk's timeout, but at most the default one, so
@@ -242,7 +242,7 @@ def ask_all(
     return dict(zip(requests, results, strict=True))
 
 
-def _resolve(node: Node, timeout: Duration | None) -> ClientSteps[str]:
+def _resolve(node: Node, timeout: Duration | None) -> ClientProcedure[str]:
     if isinstance(node, str) and ":" in node:
         return node
     statuses = yield from read_statuses(timeout=timeout)
@@ -252,7 +252,7 @@ def _resolve(node: Node, timeout: Duration | None) -> ClientSteps[str]:
     raise LookupError(f"node {node!r} is unknown or unreachable; tried {', '.join(statuses)}")
 
 
-def _current_server() -> ClientSteps[str]:
+def _current_server() -> ClientProcedure[str]:
     core = (yield from current_transport()).core
     assert core is not None
     return core.session().endpoint

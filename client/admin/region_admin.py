@@ -18,7 +18,7 @@ from ...messages.errors import ErrorCode
 from ...messages.regions import Boundary, RegionRecord, ShardedSpace
 from ...platforms.clocks import monotonic
 from ..errors import NoSuchSpace, NotApplied, OutcomeUnknown, RegionBusy
-from ..steps import POLL_S, ClientSteps, Sleep, call
+from ..procedures import POLL_S, ClientProcedure, Sleep, call
 from .nodes import Node, list_members, node_id, peer_reports, read_statuses
 from .progress import ProgressWait
 from .recovery import pending_successor, recovery_obstacle, survivors
@@ -55,7 +55,7 @@ class _Change:
         self._wait = ProgressWait(None if timeout is None else to_seconds(timeout, "timeout"))
         self._polled_at = monotonic()
 
-    def request(self, request: Request[T]) -> ClientSteps[T]:
+    def request(self, request: Request[T]) -> ClientProcedure[T]:
         """Send a request, and repeat it while the region is busy with another change."""
         while True:
             try:
@@ -65,7 +65,7 @@ class _Change:
                     raise
             yield from self._sleep()
 
-    def pause(self) -> ClientSteps[None]:
+    def pause(self) -> ClientProcedure[None]:
         """Sleep until the next check, or raise `OutcomeUnknown` if the wait is over."""
         if self._wait.is_over(REGION_TIMEOUT_S):
             raise OutcomeUnknown(
@@ -73,7 +73,7 @@ class _Change:
             )
         yield from self._sleep()
 
-    def _sleep(self) -> ClientSteps[None]:
+    def _sleep(self) -> ClientProcedure[None]:
         yield Sleep(POLL_S)
         if self._needs_progress and monotonic() - self._polled_at >= PROGRESS_POLL_S:
             with suppress(NotApplied):  # it says nothing about the change
@@ -88,7 +88,7 @@ def list_all(
     include_sealed: bool = False,
     consistency: Consistency = "linearizable",
     timeout: Duration | None = None,
-) -> ClientSteps[list[RegionInfo]]:
+) -> ClientProcedure[list[RegionInfo]]:
     spaces, records = yield from read_catalog(space, consistency, timeout)
     reports = yield from peer_reports({peer.node for each in records for peer in each.peers})
     regions = describe_regions(spaces, records, reports)
@@ -97,7 +97,7 @@ def list_all(
 
 def split(
     space: Text, key: Text, *, keep: bool = True, timeout: Duration | None
-) -> ClientSteps[bool]:
+) -> ClientProcedure[bool]:
     name = space_name(space)
     command = SplitRegion(name, encode_key(key), is_automatic=int(not keep))
     change = _Change("the split", timeout, lambda each: holds_key(each, name, command.key))
@@ -116,7 +116,7 @@ def split(
         yield from change.pause()
 
 
-def merge(first: int, second: int, *, timeout: Duration | None) -> ClientSteps[int]:
+def merge(first: int, second: int, *, timeout: Duration | None) -> ClientProcedure[int]:
     change = _Change("the merge", timeout, lambda each: each.id in (first, second))
     _, records = yield from read_catalog("")
     space = next((each.space for each in records if each.id == first), b"")
@@ -135,7 +135,9 @@ def merge(first: int, second: int, *, timeout: Duration | None) -> ClientSteps[i
         yield from change.pause()
 
 
-def move(region: int, source: Node, target: Node, *, timeout: Duration | None) -> ClientSteps[bool]:
+def move(
+    region: int, source: Node, target: Node, *, timeout: Duration | None
+) -> ClientProcedure[bool]:
     change = _Change("the move", timeout, lambda each: each.id == region)
     source_id = yield from node_id(source)
     target_id = yield from node_id(target)
@@ -164,7 +166,7 @@ def move(region: int, source: Node, target: Node, *, timeout: Duration | None) -
     return is_new
 
 
-def transfer(region: int, node: Node, *, timeout: Duration | None) -> ClientSteps[None]:
+def transfer(region: int, node: Node, *, timeout: Duration | None) -> ClientProcedure[None]:
     change = _Change("the transfer", timeout, lambda each: each.id == region)
     leader_id = yield from node_id(node)
     command = SetRegionLeader(region, 0, leader_id)
@@ -184,7 +186,7 @@ def transfer(region: int, node: Node, *, timeout: Duration | None) -> ClientStep
 
 def recover(
     region: int, node: Node, *, empty: bool = False, timeout: Duration | None
-) -> ClientSteps[int]:
+) -> ClientProcedure[int]:
     change = _Change("the recovery", timeout, lambda each: each.id == region)
     survivor_id = yield from node_id(node)
     command = RecoverRegion(region, survivor_id, int(empty))
@@ -215,7 +217,7 @@ def read_catalog(
     space: Text,
     consistency: Consistency = "linearizable",
     timeout: Duration | None = None,
-) -> ClientSteps[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
+) -> ClientProcedure[tuple[dict[bytes, ShardedSpace], list[RegionRecord]]]:
     spaces: dict[bytes, ShardedSpace] = {}
     records: list[RegionRecord] = []
     has_more = True
@@ -228,7 +230,7 @@ def read_catalog(
     return spaces, records
 
 
-def _region(region: int) -> ClientSteps[RegionInfo | None]:
+def _region(region: int) -> ClientProcedure[RegionInfo | None]:
     """Fetch a region's status, or return None if it was dropped or replaced, as by a split."""
     page = yield from call(list_regions(after=region - 1))
     record = page.regions[0] if page.regions else None

@@ -23,7 +23,7 @@ from ...client.admin.nodes import (
 )
 from ...client.admin.region_admin import read_catalog
 from ...client.link import perform
-from ...client.steps import ClientSteps
+from ...client.procedures import ClientProcedure
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.supervisor import Processes
 from ...messages.workload import work_rows
@@ -161,7 +161,7 @@ class LiveCluster:
         ]
         return {"items": sorted(items, key=lambda item: -int(item["clients"]))}
 
-    async def _request_all(self, request: Callable[[str], ClientSteps[T]]) -> dict[str, T]:
+    async def _request_all(self, request: Callable[[str], ClientProcedure[T]]) -> dict[str, T]:
         """Send a request to every node. Nodes that fail or time out are left out.
 
         Raises:

@@ -27,25 +27,25 @@ class Sleep(NamedTuple):
     seconds: float
 
 
-ClientSteps = Generator[
+ClientProcedure = Generator[
     Request[Any] | NodeRequest[Any] | list[NodeRequest[Any]] | Sleep | None, Any, T
 ]
 """A procedure that returns a T."""
 
 
-def call(request: Request[T] | NodeRequest[T]) -> ClientSteps[T]:
+def call(request: Request[T] | NodeRequest[T]) -> ClientProcedure[T]:
     """Execute a request as it is, without the clerk's space and codec."""
     result: T = yield request
     return result
 
 
-def call_all(requests: list[NodeRequest[T]]) -> ClientSteps[list[T | NotApplied]]:
+def call_all(requests: list[NodeRequest[T]]) -> ClientProcedure[list[T | NotApplied]]:
     """Send requests to several nodes at once, and return each response or error."""
     results: list[T | NotApplied] = yield requests
     return results
 
 
-def current_transport() -> ClientSteps[AnyTransport]:
+def current_transport() -> ClientProcedure[AnyTransport]:
     """Return the clerk's transport, for what it knows about the cluster."""
     transport: AnyTransport = yield None
     return transport
