@@ -170,7 +170,7 @@ class NewBackup:
                     raise
 
     def prune(self, keep: int = 0, keep_daily: int = 0) -> Pruned:
-        """Delete the new backup's past, except for what `_expired` keeps. Call this after `add`.
+        """Delete the part of the new backup's past that `_expired` returns. Call this after `add`.
 
         If both arguments are 0, nothing is deleted. No two backups are in each other's past, so
         concurrent runs cannot delete each other's. Damaged and renamed files are neither counted
@@ -215,7 +215,7 @@ def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> lis
     The newest `keep` stay, and the last ones of `keep_daily` days. So does the last backup that has
     a space which was later left out. The last one that left it out stays as the record of that.
     """
-    # Forgotten backups came after the list's first entry, and stay in the order of their dates.
+    # 0.5 sorts forgotten backups right after the list's first entry, in the order of their dates.
     position = {backup_id: index for index, backup_id in enumerate(times_by_id(new.header.past))}
     past = sorted(past, key=lambda each: position.get(each.header.id, 0.5))
     newest_first = [new, *reversed(past)]

@@ -2,15 +2,21 @@
 
 Users and roles are ordinary keys in the space `kvorum.users` (messages/access.py). `Logins` knows
 the user of each connection, and `Authorizer.guard` returns that user's permissions as a `Guard`.
-Permissions are checked here:
+It returns None if nothing is forbidden. With authentication, a connection without a login gets a
+guard that allows nothing. Permissions are checked here:
 
+- **Every request for keys** first passes `Admission`, which requires a login, and refuses the
+  commands that only nodes may propose.
 - **A read, a watch or a lease renewal** is checked each time that it runs. The command's view of
   the state has the guard, and checks every key or range (kv/state/view.py).
 - **A write to an unsharded space** is checked in the same way while it is applied
   (kv/state/write_txn.py), so every replica allows or denies it at the same revision. `Admission`
   makes an early check too, but only to keep forbidden writes out of the log.
 - **A write to a sharded space** is checked only by `Admission`, on the leader. The users are in
-  another Raft group, which each node applies at its own pace, so replicas could disagree.
+  another Raft group, which each node applies at its own pace, so replicas could disagree. While
+  a node's copy of them may be outdated, its sharded regions serve only the operator.
+- **A transaction across regions** also needs access to the other regions that it names
+  (kv/state/sharded/two_phase_checks.py).
 - **A request about the node**, such as listing its clients, is checked by `Logins.require_admin`.
 """
 

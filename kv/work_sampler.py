@@ -28,7 +28,7 @@ PERIOD_S = 5
 """A report covers this many seconds, of which the last one is incomplete."""
 
 REQUEST_STEPS, CALL_STEPS = 30, 3
-"""The work of receiving and answering a request, and that of each operation in it."""
+"""The overhead of a request, or of one slice of a long read, and that of each operation."""
 
 INTERVAL_DIVISOR = 50
 """The mean interval between samples is the current second's work so far, divided by this.
@@ -40,7 +40,7 @@ GOLDEN_RATIO = (1 + 5**0.5) / 2
 """The fractional parts of its multiples spread evenly, and so stand in for random numbers."""
 
 NAMES_MAX = 65_536
-"""The most connections whose names are kept. A new one replaces the longest silent one."""
+"""The most connections whose names are kept. A new one replaces the least recently repeated."""
 
 _FAMILIAR_NAMES = {
     "Changes": "watch",
@@ -178,7 +178,7 @@ class WorkSampler:
         return Workload(request_id, self._duration_ms(now_ms), self.busy_percent(now_ms), samples)
 
     def _duration_ms(self, now_ms: int) -> int:
-        """Count a whole period on a node that has just started, or it would seem saturated."""
+        """Count at least the complete seconds, or a node that has just started would seem busy."""
         return max(now_ms - self._seconds[0].started_ms, (PERIOD_S - 1) * 1000)
 
 

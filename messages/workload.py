@@ -12,7 +12,7 @@ SATURATED_PERCENT = 75
 """A node that is this busy makes requests wait noticeably."""
 
 SMALL_GROUP_SHARE = 0.05
-"""A group of keys with less of its client's operation is shown as `OTHER_KEYS`.
+"""A group of keys with less of the work of its client and operation becomes `OTHER_KEYS`.
 
 A client that spreads its requests over thousands of groups would otherwise have no large row.
 """

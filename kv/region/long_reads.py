@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from ...messages.client import Operation
 from ...messages.errors import ErrorCode
-from ..commands import OPCODE, TRANSACTION, Scope, specs_in
+from ..commands import OPCODE, TRANSACTION, specs_in
 from ..commands.command import Rejected, Sliced
 from ..commands.scan import PAGE_BYTES
+from ..commands.spec import Scope
 from ..state.view import ReadView
 from .cold_reads import FETCHES_MAX
 from .replica import Replica
@@ -52,7 +53,7 @@ class LongReads:
         may_restart = self._disk_queue.cache_if_cold is not None and job.fetches < FETCHES_MAX
         read = _LongRead(job, view, operation, slices, on_done, may_restart, is_scan)
         job = replace(job, lane=Lane.LONG_READ, run=self._continue, subject=read)
-        # This slice is never shortened, because a read that pauses can be refused or compacted.
+        # This slice is never shortened, because a paused read can get OVERLOADED or COMPACTED.
         return self._run_slice(job, self._slice_steps)
 
     def _continue(self, job: Job) -> int:
@@ -86,7 +87,7 @@ class LongReads:
         if read.is_scan:
             self._scheduler.on_scanned(JOB_STEPS + steps, self._scan_pace.turn_steps)
         else:
-            self._scan_pace.give_way()
+            self._scan_pace.on_other_request()
         calls = 0 if size is None else 1
         self._work.add(job.client, [read.operation], steps, calls, size or 0)
         return steps

@@ -129,7 +129,7 @@ class Reads:
         self.operations_served += len(values)
         self.operations_refused += refused
         self._respond(job, tuple(values), size)
-        self._scan_pace.give_way()
+        self._scan_pace.on_other_request()
         steps = view.steps + OPERATION_STEPS * len(values)
         self._work.add(job.client, request.operations, steps, len(values), size)
         return steps

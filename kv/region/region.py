@@ -1,10 +1,13 @@
 """One region on one node: passes each input to the part that handles it, and runs its turns.
 
 A write is queued by `submit`, and proposed at the end of a turn, in a batch with the other queued
-ones. Its client gets the response once Raft has committed that entry and the applier has run it.
+ones. It waits for a later turn while its batch is still filling, the throttle is active, a flush
+blocks writes, or an entry is being applied. Its client gets the response once Raft has committed
+that entry and the applier has run it.
 
-A read is queued by `reads.submit`. It runs in the first turn in which it is safe: at once if it may
-be stale, and otherwise once Raft has confirmed an index that the applier has reached.
+A read is queued by `reads.submit`. A stale one runs in that turn, and any other once Raft has
+confirmed an index that the applier has reached. After a restart, all reads wait until the log has
+been replayed and overdue keys have expired.
 """
 
 from collections.abc import Sequence
@@ -25,6 +28,7 @@ from ...messages.local import (
     TransferLeadership,
 )
 from ...messages.peer import (
+    SYSTEM_REGION,
     Entry,
     FullDisk,
     LimitWrites,
@@ -80,7 +84,7 @@ class Region:
         self._wake = wake = partial(node.wake, setup.id)
         self.replica = replica = Replica(setup, node.outbox, node.timers, node.system)
         self._system_duties: SystemDuties | None = None
-        if not replica.is_sharded:
+        if setup.id == SYSTEM_REGION:
             self._system_duties = SystemDuties(
                 replica, node.audit, is_new_cluster=setup.is_new_cluster
             )
@@ -120,7 +124,7 @@ class Region:
         self._containment = node.containment
         self._startup_index = setup.commit_index
         self._timer = _Timer.IDLE
-        self._is_check_requested = False  # see `request_turn`
+        self._should_try_proposing = False  # see `request_turn`
         self._busy_due_ms = 0
         node.timers.call_within(0, self._on_timer)
 
@@ -191,16 +195,17 @@ class Region:
         if self._scheduler.size:  # its jobs are the reads, the lease renewals and the watches
             # Reads must not return older data after a restart than before it.
             is_replaying = replica.machine.applied_index < self._startup_index
-            # `kvorum.open` returns after the first read. On a full disk, the backlog might not end.
+            # Nor may they return keys that ran out while the node was stopped. On a full disk,
+            # expiring those might never finish.
             is_expiring = replica.has_expiry_backlog and self._disk.has_space
             has_jobs_left = self._scheduler.turn(now_ms, may_run=not (is_replaying or is_expiring))
         if self.watches.connections:
             self.watches.run(self.watches.send)
 
-        # A write or a renewal needs an entry. So may what a leader has just applied, such as a TTL.
-        has_requests = self.proposals.queued > 0 or has_renewals
+        # An applied entry can call for another one, for example to expire a key with a new TTL.
         has_applied_as_leader = has_entries and replica.is_leader
-        if has_requests or has_applied_as_leader or self._is_check_requested:
+        has_requests = self.proposals.queued > 0 or has_renewals
+        if has_requests or has_applied_as_leader or self._should_try_proposing:
             self._propose(now_ms)
         return has_jobs_left or self.applier.has_work
 
@@ -208,13 +213,13 @@ class Region:
         """Propose the queued writes, unless they must wait, and arrange a turn for the rest."""
         # While an entry is being applied, more entries would only lengthen the wait behind it.
         is_blocked = self._flush_policy.blocks_writes(self.id) or self.applier.has_work
-        self._is_check_requested = is_blocked
+        self._should_try_proposing = is_blocked  # again in the next turn
         is_first = not self.proposals.last_proposed
         if is_first and self._system_duties and self._system_duties.delays_first_entry(now_ms):
             wait_ms = 1
         else:
             wait_ms = self.writes.propose(now_ms, is_blocked=is_blocked)
-        if wait_ms < IDLE_TIMER_MS:
+        if wait_ms < IDLE_TIMER_MS:  # the periodic timer covers longer waits
             self.replica.timers.call_within(wait_ms, self.request_turn)
 
     def _on_applied(
@@ -226,9 +231,10 @@ class Region:
             self._write_audit(index, entry)
         if self.replica.has_expiry_backlog:
             self.replica.update_expiry_backlog()
-            self._timer = _Timer.DUE  # the history has aged too, and a short run may soon end
+            # The history has aged too, and a short-lived node may stop before the next timer.
+            self._timer = _Timer.DUE
         if responses:
-            self._scan_pace.give_way()
+            self._scan_pace.on_other_request()
         target = machine.take_leader_transfer()
         if self.replica.is_leader:
             if is_long(cost):
@@ -280,7 +286,7 @@ class Region:
 
     def request_turn(self) -> None:
         """Have the next turn check whether an entry is due, even if no client is writing."""
-        self._is_check_requested = True
+        self._should_try_proposing = True
         self._wake()
 
     def on_installed(self) -> None:

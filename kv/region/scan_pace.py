@@ -1,8 +1,8 @@
 """Makes scans give way to a node's other requests (decision 0105).
 
 A node sends nothing until its turn is over, so each request waits for the scans of one or more
-turns. Short turns keep that wait short, but slow the scans. They are therefore short only while the
-node has other requests.
+turns. Short turns keep that wait short, but slow the scans. They are therefore short only just
+after another request. A scan's first slice keeps its length, but may then end the turn.
 """
 
 from ..timers import Timers
@@ -28,6 +28,6 @@ class ScanPace:
             return max(1, self._slice_steps // SHORT_TURN_DIVISOR)
         return self._slice_steps
 
-    def give_way(self) -> None:
+    def on_other_request(self) -> None:
         """Note that the node has served a read that is not a scan, or applied a client's write."""
         self._give_way_until_ms = self._timers.now_ms + GIVE_WAY_MS

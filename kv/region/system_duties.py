@@ -10,8 +10,8 @@ class SystemDuties:
     """The part that only the system region has.
 
     It shares the region's state machine with the node's other regions, negotiates the feature
-    level for all of them, and keeps the audit log of changes. The changes of other regions are not
-    audited, because their members change with every rebalancing.
+    level for all of them, and audits the changes of users, spaces and members. The members of other
+    regions are not audited, because every rebalancing changes them.
     """
 
     def __init__(self, replica: Replica, audit: Auditor, *, is_new_cluster: bool) -> None:

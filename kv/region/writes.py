@@ -106,7 +106,7 @@ class Writes:
         """Propose the entries that are due, and return in how many ms another may become due."""
         proposals = self._proposals
         self._lease_grace.update(now_ms, is_blocked=is_blocked)
-        is_batch_due = proposals.is_batch_due(now_ms)
+        is_batch_due = proposals.is_batch_due(now_ms)  # the batch delay runs even while blocked
         if is_blocked:
             return NEVER_MS
         if is_batch_due:
@@ -195,7 +195,7 @@ class Writes:
 
     def _count_work(self, batch: Batch, cost: EntryCost) -> None:
         for pending in batch:
-            if type(pending.request) is SessionOpen:
+            if isinstance(pending.request, SessionOpen):
                 continue
             operations = pending.request.operations
             size = pending.frame_bytes

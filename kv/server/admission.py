@@ -305,7 +305,8 @@ class Admission:
     ) -> tuple[int, ErrorCode] | None:
         """Check a write's range, permissions and quota. Return the first refused one's error.
 
-        The region cannot check the last two when it applies the write; kv/auth.py explains why.
+        The last two are stored in the system region, so this one cannot check them when it applies
+        the write: its replicas could disagree.
         """
         shard = replica.machine.shard
         catalog = self._system.machine.catalog

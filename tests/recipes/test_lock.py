@@ -175,9 +175,9 @@ def test_an_outage_during_the_wait_is_not_reported_as_a_busy_lock(monkeypatch):
         db.lock("lock", ttl=600).acquire()
         wait = Lock._wait_for_deletion
 
-        def kill_and_wait(lock, older, after, lease, patience):
+        def kill_and_wait(lock, older, after, lease, deadline):
             cluster.kill("node1")
-            wait(lock, older, after, lease, patience)
+            wait(lock, older, after, lease, deadline)
 
         monkeypatch.setattr(Lock, "_wait_for_deletion", kill_and_wait)
         with pytest.raises(Unavailable):
