@@ -2,6 +2,7 @@
 
 from collections import Counter
 from random import Random
+from typing import Any
 
 import pytest
 
@@ -76,13 +77,14 @@ def test_every_kind_of_request_is_counted_once():
     cluster.call(op.create_space("shop"))
     watch = cluster.watch(read_changes("carts/"))
     lease = cluster.call(op.grant(60))
-    for request in (
+    requests: list[op.Request[Any]] = [
         op.in_space("shop", op.put("orders:1", "a")),
         op.put("carts/1", "a", lease=lease),
         op.txn(then=[op.delete("stock/1"), op.delete("stock/2")]),
         op.get("carts/1"),
         op.page("carts/"),
-    ):
+    ]
+    for request in requests:
         cluster.call(request)
     cluster.next_revision(watch)
     follower = Node(FOLLOWER)

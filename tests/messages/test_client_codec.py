@@ -203,9 +203,9 @@ MALFORMED_RESPONSES = {
     "rows not an array": [74, 1, 1, [], 5, [], []],
     "row not an array": [74, 1, 1, [], [5], [], []],
     "string in a row": [74, 1, 1, [], [], [], [["x"]]],
-    "watches not an array": [76, 1, [], 5],
-    "watch with a missing field": [76, 1, [], [[b"", b"a", b"b"]]],
-    "negative watcher count": [76, 1, [], [[b"", b"a", b"b", -1]]],
+    "watches not an array": [76, 1, 5],
+    "watch with a missing field": [76, 1, [[b"", b"a", b"b"]]],
+    "negative watcher count": [76, 1, [[b"", b"a", b"b", -1]]],
     "oversized frame": bytes(REPLY_BYTES_MAX + 1),
 }
 

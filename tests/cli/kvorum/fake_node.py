@@ -21,6 +21,7 @@ from kvorum.messages.client import (
     HealthRequest,
     HealthResponse,
     Hello,
+    Introduction,
     ListedMember,
     Login,
     LoginResponse,
@@ -64,8 +65,9 @@ def run(config: Config, name: str, data: Path, *_: object, **__: object) -> int:
         while not stopping.is_set():
             if router.poll(20) and behaviour != "silent":
                 sender, frame = router.recv_multipart()
-                reply = respond(config, name, data, decode_request(frame))
-                router.send_multipart([sender, encode(reply)])
+                request = decode_request(frame)
+                if not isinstance(request, Introduction):
+                    router.send_multipart([sender, encode(respond(config, name, data, request))])
     return 0
 
 
