@@ -3,8 +3,9 @@
 import re
 import sys
 from collections.abc import Collection, Mapping
+from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Any, TextIO
 
 from msgspec import Struct
 from msgspec.structs import asdict, fields, replace
@@ -43,7 +44,7 @@ def find_config() -> Path | None:
 
 def read_file(path: Path) -> Config:
     try:
-        text = sys.stdin.read() if path == Path("-") else path.read_text(encoding="utf-8")
+        text = _read_once(sys.stdin) if path == Path("-") else path.read_text(encoding="utf-8")
         return _parse(text, path.parent)
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
@@ -109,3 +110,9 @@ def parse_yaml(text: str) -> object:
     from .strict_yaml import parse  # noqa: PLC0415
 
     return parse(text)
+
+
+@cache
+def _read_once(stream: TextIO) -> str:
+    """A command may load its config several times, but a pipe can be read only once."""
+    return stream.read()

@@ -44,7 +44,7 @@ def keep_node_running(
     selector: Selector, connection: ConnectionOptions, *, any_member: bool = False
 ) -> AbstractContextManager[object]:
     """Apply `keep_running` to the local cluster, if that is the one which a command uses."""
-    # A config on standard input can be read only once, and is never an embedded node's.
+    # A config on standard input is never an embedded node's.
     if connection.endpoints or selector.config == STANDARD_STREAM:
         return nullcontext()
     return keep_running(ClusterHandle.select(selector), any_member=any_member)

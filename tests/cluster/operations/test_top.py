@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from io import StringIO
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -87,14 +88,16 @@ def test_the_first_row_names_the_culprit_among_modest_clients(cluster, load, ope
 
 
 def test_the_log_and_the_doctor_name_the_client_of_a_saturated_node(tmp_path):
+    cluster = Deployment(tmp_path)
+
     def load_check(*options: str) -> dict[str, str]:
         checks = json.loads(cluster.run("doctor", "--json", *options))["checks"]
-        return next(check for check in checks if check["check"] == "load")
+        return dict(next(check for check in checks if check["check"] == "load"))
 
     def logged() -> list[str]:
         return [line for line in cluster.run("logs").splitlines() if " saturated " in line]
 
-    with closing(Deployment(tmp_path)) as cluster:
+    with closing(cluster):
         cluster.up(nodes=1)
         with Clerk(cluster.endpoint(1), timeout=DEADLINE_S) as clerk:
             for block in range(20):
@@ -121,6 +124,13 @@ def test_the_log_and_the_doctor_name_the_client_of_a_saturated_node(tmp_path):
 def test_only_an_administrator_sees_the_table(cluster):
     for address in cluster.endpoint(1), url(cluster, "shop"):
         assert "permission" in cluster.run("top", "--endpoints", address, code=1)
+
+
+def test_the_config_can_come_from_standard_input(cluster, tmp_path, monkeypatch):
+    config = (cluster.directory / "config.yaml").read_text()
+    monkeypatch.setattr("sys.stdin", StringIO(f"{config}data_directory: {cluster.directory}/data"))
+
+    assert "% busy" in Deployment(tmp_path).run("top", "--config", "-")
 
 
 def test_a_command_is_named_and_a_silent_node_is_reported(cluster, tmp_path):
