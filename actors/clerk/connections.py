@@ -65,7 +65,13 @@ from ...platforms.clocks import monotonic
 from .acceptance import AcceptanceMonitor
 from .diagnosis import NO_DIRECTORY, Diagnosis
 from .introduction import INTRODUCTION_S, encode_introduction
-from .versions import OWN_VERSION, VERSION_REQUEST, is_misunderstanding, version_of
+from .versions import (
+    OWN_VERSION,
+    VERSION_REQUEST,
+    has_own_protocol,
+    is_misunderstanding,
+    version_of,
+)
 
 RECEIVE_FRAMES_MAX = 1_024
 """The maximum number of frames received from one connection per loop iteration."""
@@ -194,6 +200,7 @@ class Connection:
         self.is_up = False
         # The server's version is None until it is requested, and "" until the response arrives.
         self.version: str | None = None
+        self.is_protocol_in_doubt = False  # while the version is awaited, or if it has another one
         self.refusal: ErrorResponse | None = None  # held back until the version arrives
         # Outgoing frames wait here for the first connect. None once connected, or after CONNECT_S.
         self.buffered: list[_Frame] | None = []
@@ -388,6 +395,11 @@ class Connections:
         connection = self._by_endpoint.get(endpoint)
         return connection.incompatibility() if connection else ""
 
+    def is_protocol_in_doubt(self, endpoint: str) -> bool:
+        """Return whether a server may speak another protocol, although it has responded."""
+        connection = self._by_endpoint.get(endpoint)
+        return connection is not None and connection.is_protocol_in_doubt
+
     def is_accepted(self, endpoint: str) -> bool:
         """Return whether a server has accepted the connection, even if it has sent nothing."""
         connection = self._by_endpoint.get(endpoint)
@@ -487,6 +499,7 @@ class Connections:
             self._check_keys_at = now
         if was_up and not is_up:  # the server may come back with another version
             connection.version = connection.refusal = None
+            connection.is_protocol_in_doubt = False
             connection.doubted_since = NEVER
             connection.introduce_at = -NEVER
         if connection is self._spares.get(connection.endpoint):
@@ -528,6 +541,7 @@ class Connections:
                 self._on_misunderstanding(connection, now)
             elif type(reply) is Counters and not reply.request_id:
                 connection.version = version_of(reply)
+                connection.is_protocol_in_doubt = not has_own_protocol(reply)
                 self._on_misunderstanding(connection, now)
             elif type(reply) is Status and not reply.request_id:
                 self._identify(connection, reply)
@@ -549,6 +563,7 @@ class Connections:
         """Fail the affected calls once the server's version is known, so that errors name it."""
         if connection.version is None:
             connection.version = ""
+            connection.is_protocol_in_doubt = True
             self._send(connection.endpoint, VERSION_REQUEST)
         refusal = connection.refusal
         if connection.version and refusal:

@@ -169,7 +169,7 @@ class StatusPoller:
         self.set_endpoints(endpoints)
         poll = self._poll = select.poll()
         self._connections = Connections(
-            Target([], operator, encryption),
+            Target([], operator, encryption, name="kvorum monitor"),
             lambda descriptor: poll.register(descriptor, select.POLLIN),
             poll.unregister,
             diagnose=False,
@@ -212,6 +212,8 @@ class StatusPoller:
         """Return a node's latest status and metrics, or None if it has not responded recently."""
         node = self._nodes[name]
         now = monotonic()
+        if self._connections.is_protocol_in_doubt(node.endpoint):
+            return None  # it would look healthy, but refuse every client
         if self.is_adaptive:
             return None if node.detector.is_down(now) else node.report
         valid_s = max(STALE_S, self.timeout_s) if node.is_reachable else STALE_S

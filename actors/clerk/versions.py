@@ -33,3 +33,8 @@ def version_of(reply: Counters) -> str:
     """Describe a server's version, given its response to `VERSION_REQUEST`."""
     counters = dict(reply.counters)
     return _describe(reported_release(counters) or "unknown", reported_protocol(counters))
+
+
+def has_own_protocol(reply: Counters) -> bool:
+    """Return whether a server speaks this client's protocol, given the same response."""
+    return reported_protocol(dict(reply.counters)) == VERSION

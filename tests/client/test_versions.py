@@ -11,7 +11,15 @@ from kvorum import Clerk, WrongVersion, __version__
 from kvorum.actors.clerk import connections
 from kvorum.cli.kvorum.main import main
 from kvorum.kv.clerk import session
-from kvorum.messages.client import VERSION, Counters, CountersRequest, ErrorResponse, Hello
+from kvorum.messages.client import (
+    VERSION,
+    Counters,
+    CountersRequest,
+    ErrorResponse,
+    Hello,
+    Status,
+    StatusRequest,
+)
 from kvorum.messages.client_codec import decode_request, encode
 from kvorum.messages.errors import ErrorCode
 from kvorum.messages.packing import pack
@@ -20,9 +28,9 @@ OWN = f"Kvorum {__version__} (protocol {VERSION})"
 BOTH = f"runs Kvorum 9.8.7 (protocol 99), but this is {OWN}"
 
 
-@pytest.fixture(params=["responses", "requests"])
+@pytest.fixture(params=["responses", "requests", "all but the status"])
 def future_node(request) -> Iterator[str]:
-    """The address of a node in whose version the responses, or the requests, have changed."""
+    """The address of a node of another version. The parameter says which messages differ."""
     stopping = threading.Event()
 
     def respond(message):
@@ -30,7 +38,9 @@ def future_node(request) -> Iterator[str]:
             return encode(Counters(message.request_id, (("version_9.8.7", 1), ("protocol", 99))))
         if isinstance(message, Hello):
             return encode(ErrorResponse(0, message.request_id, ErrorCode.BAD_VERSION, ""))
-        if request.param == "requests":
+        if isinstance(message, StatusRequest) and request.param == "all but the status":
+            return encode(Status(message.request_id, "kvorum", 1, "a", "leader", *[1] * 8))
+        if request.param != "responses":
             return encode(ErrorResponse(0, 0, ErrorCode.BAD_REQUEST, ""))
         return pack((127, "unknown"))
 
@@ -50,6 +60,7 @@ def future_node(request) -> Iterator[str]:
         thread.join()
 
 
+@pytest.mark.parametrize("future_node", ["responses", "requests"], indirect=True)
 def test_clerk_names_both_versions(future_node):
     with Clerk(future_node, timeout=30) as clerk:
         for call in (lambda: clerk.put("k", ""), lambda: clerk.admin.statuses(timeout=30)):
