@@ -9,6 +9,7 @@ docs/internals/adding-an-operation.md explains how to add one.
 
 from collections.abc import Iterator
 from itertools import repeat, starmap
+from operator import itemgetter
 from typing import Any
 
 from ...messages.client import Operation
@@ -74,7 +75,12 @@ PART_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.NESTED) - {TRANSAC
 PART = -1
 TWO_PHASE_OPCODES = opcodes_where(lambda spec: spec.is_two_phase)
 
-_HISTORICAL_OPCODES = opcodes_where(lambda spec: spec.reads_history)
+_HISTORY_FIELDS = {
+    opcode: itemgetter(*(1 + spec.command._fields.index(name) for name in ("revision", "offset")))
+    for opcode, spec in COMMANDS.items()
+    if spec.reads_history
+}
+"""Gets those two fields from an operation. Every read needs them, and decoding it takes longer."""
 
 _PLAIN_RESULTS = frozenset({bool, int, bytes, type(None)})
 
@@ -169,10 +175,10 @@ def revision_of(read: Operation) -> int:
     This is normally the read's `revision`. A read with a nonzero `offset` also sees the first
     `offset` changes of `revision + 1`, so it needs that revision.
     """
-    if read[OPCODE] not in _HISTORICAL_OPCODES:
+    if read[OPCODE] not in _HISTORY_FIELDS:
         return 0
-    command: Any = decode(read)
-    return command.revision + bool(command.offset) if command.revision else 0
+    revision, offset = _HISTORY_FIELDS[read[OPCODE]](read)
+    return revision + bool(offset) if revision else 0
 
 
 def specs_in(operation: Operation) -> Iterator[Spec]:

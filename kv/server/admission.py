@@ -87,7 +87,7 @@ class Admission:
         if not self._takes_writes(region, client, account, request):
             return None
         user = self._logins.user_of(client)
-        if problem := self._check_write(replica, user, operations):
+        if problem := self._check_write(replica, client, user, operations):
             self._refuse_write(replica, client, request, *problem)
             return None
         if user and operations and operations[0][OPCODE] == _PREPARE:
@@ -191,7 +191,7 @@ class Admission:
         return False
 
     def _check_write(
-        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
+        self, replica: Replica, client: bytes, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
         """Find the first write in a request that must be refused before it enters the Raft log.
 
@@ -215,20 +215,20 @@ class Admission:
                     return index, ErrorCode.UNSUPPORTED
         # A Prepare or a Decide is always the only operation of its request.
         is_part = operations and operations[0][OPCODE] in PART_OPCODES
-        if is_part and (code := self._check_other_regions(replica, user, operations[0])):
+        if is_part and (code := self._check_other_regions(replica, client, user, operations[0])):
             return 0, code
         if replica.is_sharded:
-            return self._check_sharded_write(replica, user, operations)
+            return self._check_sharded_write(replica, client, user, operations)
         return self._first_denied(replica, user, operations) if user else None
 
     def _check_other_regions(
-        self, replica: Replica, user: bytes | None, part: Operation
+        self, replica: Replica, client: bytes, user: bytes | None, part: Operation
     ) -> ErrorCode | None:
         system = self._system.machine
         code = other_regions_error(
             part, replica.id, system.catalog.regions, system.auth.guard(user)
         )
-        may_be_outdated = replica.is_sharded and not self._may_serve(replica, user)
+        may_be_outdated = replica.is_sharded and not self._may_serve(replica, client)
         if code is ErrorCode.PERMISSION_DENIED and may_be_outdated:
             return ErrorCode.OVERLOADED
         return code
@@ -247,10 +247,16 @@ class Admission:
     ) -> ErrorCode | None:
         if validator.first_too_large(reads) is not None:
             return ErrorCode.TOO_LARGE
-        if replica.is_sharded:
-            return self._check_sharded_read(replica, self._logins.user_of(client), reads)
         system = self._system.machine
-        return restores.listing_error(system, reads) if system.catalog.backups.closed_by else None
+        is_closed = system.catalog.backups.closed_by
+        if not replica.is_sharded:  # it has the users and the record of a restore itself
+            return restores.listing_error(system, reads) if is_closed else None
+        if replica.machine.shard is None:  # it awaits a snapshot
+            return ErrorCode.NOT_LEADER
+        if not self._may_serve(replica, client):
+            # A client retries OVERLOADED at the same node, which may be the only one affected.
+            return ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
+        return restores.sharded_error(system, 0, reads) if is_closed else None
 
     def _validator_for(self, request: ReadRequest | OpenWatch) -> Validator:
         """Check the form of a watch or a renewal, and return the validator of its operations."""
@@ -276,8 +282,8 @@ class Admission:
             replica.refuse(client, 0, request.request_id, ErrorCode.UNAUTHENTICATED)
             self._audit.on_unauthenticated(client, _ACTIONS[type(request)])
 
-    def _may_serve(self, replica: Replica, user: bytes | None) -> bool:
-        """Return whether a region of a sharded space may accept a user's requests right now.
+    def _may_serve(self, replica: Replica, client: bytes) -> bool:
+        """Return whether a region of a sharded space may accept a client's requests right now.
 
         A region accepts none while it recovers from a lost quorum. If this node's copy of the
         permissions may be outdated, the region serves only the operator, who logs in with the
@@ -286,22 +292,10 @@ class Admission:
         record = self._system.machine.catalog.regions.regions.get(replica.id)
         if record and record.is_recovering and record.state is not RegionState.SEALED:
             return False  # it would reuse the revisions of the writes that were lost
-        return self._system.may_authorize or user == OPERATOR
-
-    def _check_sharded_read(
-        self, replica: Replica, user: bytes | None, reads: tuple[Operation, ...]
-    ) -> ErrorCode | None:
-        if replica.machine.shard is None:  # it awaits a snapshot
-            return ErrorCode.NOT_LEADER
-        if not self._may_serve(replica, user):
-            # A client retries OVERLOADED at the same node, which may be the only one affected.
-            return ErrorCode.OVERLOADED if replica.is_leader else ErrorCode.NOT_LEADER
-        system = self._system.machine
-        is_closed = system.catalog.backups.closed_by
-        return restores.sharded_error(system, 0, reads) if is_closed else None
+        return self._system.may_authorize or self._logins.user_of(client) == OPERATOR
 
     def _check_sharded_write(
-        self, replica: Replica, user: bytes | None, operations: tuple[Operation, ...]
+        self, replica: Replica, client: bytes, user: bytes | None, operations: tuple[Operation, ...]
     ) -> tuple[int, ErrorCode] | None:
         """Check a write's range, permissions and quota. Return the first refused one's error.
 
@@ -310,7 +304,7 @@ class Admission:
         """
         shard = replica.machine.shard
         catalog = self._system.machine.catalog
-        if shard is None or not self._may_serve(replica, user):
+        if shard is None or not self._may_serve(replica, client):
             return 0, ErrorCode.OVERLOADED
         guard = self._system.machine.auth.guard(user)
         quota_error = catalog.quota_error(shard.space)
