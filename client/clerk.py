@@ -65,7 +65,7 @@ TRANSACT_BACKOFF_S = 0.002
 class AsyncClerk(BaseClerk[AsyncTransport, V]):
     """A client for a Kvorum cluster.
 
-    Example:
+    Examples:
         >>> async with AsyncClerk("kvorum://127.0.0.1:7101", codec="json") as db:
         ...     await db.put("session/42", {"user": "ann"}, ttl=1800)
         ...     await db.get("session/42")
@@ -736,7 +736,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         A transaction without writes in either branch is a linearizable read, and bypasses the log.
 
-        Example:
+        Examples:
             >>> result = await db.txn(
             ...     when=[op.version("lock") == 0],
             ...     then=[op.put("lock", "mine")],
@@ -843,7 +843,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         `Compacted` if unread changes were compacted; then reread the range and start a new watch.
         It raises `QuotaExceeded` if the user has too many watches on the node.
 
-        Example:
+        Examples:
             >>> async with db.watch("config/") as events:
             ...     async for event in events:
             ...         print(event.key, event.value)
@@ -887,7 +887,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
         its keys are deleted. With `time_limit`, it also expires once it has existed that long.
 
-        Example:
+        Examples:
             >>> async with db.lease(10) as lease:
             ...     await db.put("workers/7", "ready", lease=lease)
 
@@ -980,7 +980,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     ) -> AsyncLock:
         """Return a distributed lock, which an `async with` block acquires and releases.
 
-        Example:
+        Examples:
             >>> async with db.lock("migrations", timeout=5) as lock:
             ...     await db.txn(when=[lock.fence], then=[op.put("schema", "7")])
 
@@ -1009,7 +1009,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         The other arguments are those of `lock`.
 
-        Example:
+        Examples:
             >>> async with db.semaphore("exports", 3):
             ...     await export()
 
@@ -1033,7 +1033,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         `value` is what others see while this candidate leads, such as its address. The other
         arguments are those of `lock`.
 
-        Example:
+        Examples:
             >>> async with db.election("scheduler", "10.0.0.7:80"):
             ...     await run_scheduler()
 
@@ -1047,7 +1047,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         This call sends no request. `AsyncCache` describes when the keys are loaded.
 
-        Example:
+        Examples:
             >>> async with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
@@ -1160,7 +1160,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     async def call(self, request: Request[T]) -> T:
         """Execute a request built with the `op` module, and return its result.
 
-        Example:
+        Examples:
             >>> revision, value = await db.call(op.with_revision(op.get("key")))
         """
         check_request(request)
@@ -1208,7 +1208,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
 
         `timeout` applies to each request that has no timeout of its own.
 
-        Example:
+        Examples:
             >>> async with db.pipeline() as pipeline:
             ...     for key, value in rows:
             ...         await pipeline.submit(op.put(key, value))

@@ -4,6 +4,7 @@ The pages are written to be read in the repository, so they link to source files
 paths. The site gets a plain-text copy of each file that a page links to.
 """
 
+import logging
 import posixpath
 import re
 from collections.abc import Iterator
@@ -36,7 +37,10 @@ API_SOURCES = (
     "messages",
 )
 RELATIVE_LINK = re.compile(r"(?<=\]\()([\w.@/-]+)(#[\w-]*)?(?=\))")
+# Markdown reads the prompt `>>>` as three nested quotations.
+GARBLED_EXAMPLE = re.compile(r"(<blockquote>\s*){3}")
 
+_log = logging.getLogger("mkdocs.hooks")
 _package_parent = TemporaryDirectory()
 
 
@@ -92,6 +96,15 @@ def on_page_content(html: str, page: Page, **_: object) -> str:
     if 'class="mermaid"' not in html:
         return html
     return f'{html}<script src="{get_relative_url(MERMAID, page.url)}"></script>'
+
+
+def on_post_page(html: str, page: Page, **_: object) -> None:
+    """Warn about examples that are not rendered as code, which fails the strict build."""
+    if GARBLED_EXAMPLE.search(html):
+        _log.warning(
+            "%s shows an example as a quotation: put it under `Examples:` in its docstring",
+            page.file.src_uri,
+        )
 
 
 def _repository_path(page: File, target: str) -> str:

@@ -64,7 +64,7 @@ TRANSACT_BACKOFF_S = 0.002
 class Clerk(BaseClerk[Transport, V]):
     """A client for a Kvorum cluster.
 
-    Example:
+    Examples:
         >>> with Clerk("kvorum://127.0.0.1:7101", codec="json") as db:
         ...     db.put("session/42", {"user": "ann"}, ttl=1800)
         ...     db.get("session/42")
@@ -730,7 +730,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         A transaction without writes in either branch is a linearizable read, and bypasses the log.
 
-        Example:
+        Examples:
             >>> result = db.txn(
             ...     when=[op.version("lock") == 0],
             ...     then=[op.put("lock", "mine")],
@@ -837,7 +837,7 @@ class Clerk(BaseClerk[Transport, V]):
         `Compacted` if unread changes were compacted; then reread the range and start a new watch.
         It raises `QuotaExceeded` if the user has too many watches on the node.
 
-        Example:
+        Examples:
             >>> with db.watch("config/") as events:
             ...     for event in events:
             ...         print(event.key, event.value)
@@ -881,7 +881,7 @@ class Clerk(BaseClerk[Transport, V]):
         If this process dies or stalls, the lease expires after `ttl` (seconds or a timedelta), and
         its keys are deleted. With `time_limit`, it also expires once it has existed that long.
 
-        Example:
+        Examples:
             >>> with db.lease(10) as lease:
             ...     db.put("workers/7", "ready", lease=lease)
 
@@ -970,7 +970,7 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> Lock:
         """Return a distributed lock, which a `with` block acquires and releases.
 
-        Example:
+        Examples:
             >>> with db.lock("migrations", timeout=5) as lock:
             ...     db.txn(when=[lock.fence], then=[op.put("schema", "7")])
 
@@ -999,7 +999,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         The other arguments are those of `lock`.
 
-        Example:
+        Examples:
             >>> with db.semaphore("exports", 3):
             ...     export()
 
@@ -1023,7 +1023,7 @@ class Clerk(BaseClerk[Transport, V]):
         `value` is what others see while this candidate leads, such as its address. The other
         arguments are those of `lock`.
 
-        Example:
+        Examples:
             >>> with db.election("scheduler", "10.0.0.7:80"):
             ...     run_scheduler()
 
@@ -1037,7 +1037,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         This call sends no request. `Cache` describes when the keys are loaded.
 
-        Example:
+        Examples:
             >>> with db.cache("config/") as config:
             ...     config.get("config/colour")
         """
@@ -1150,7 +1150,7 @@ class Clerk(BaseClerk[Transport, V]):
     def call(self, request: Request[T]) -> T:
         """Execute a request built with the `op` module, and return its result.
 
-        Example:
+        Examples:
             >>> revision, value = db.call(op.with_revision(op.get("key")))
         """
         check_request(request)
@@ -1198,7 +1198,7 @@ class Clerk(BaseClerk[Transport, V]):
 
         `timeout` applies to each request that has no timeout of its own.
 
-        Example:
+        Examples:
             >>> with db.pipeline() as pipeline:
             ...     for key, value in rows:
             ...         pipeline.submit(op.put(key, value))

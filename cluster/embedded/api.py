@@ -65,7 +65,7 @@ def open(
 ) -> Clerk[Any]:
     """Return a clerk for the node in a directory, and start that node unless it is running.
 
-    Example:
+    Examples:
         >>> with kvorum.open("./app-data", codec="json") as db:
         ...     db.put("greeting", "hello")
 
@@ -132,7 +132,7 @@ def open_async(
 ) -> Opening[AsyncClerk[Any]]:
     """Like `open`, but return an `AsyncClerk` without blocking the event loop.
 
-    Example:
+    Examples:
         >>> db = await kvorum.open_async("./app-data")
         >>> async with kvorum.open_async("./app-data") as db:
         ...     await db.put("greeting", "hello")

@@ -53,7 +53,7 @@ class JobCollector(Collector):
         TypeError: `queues` or `schedulers` is not a list of names.
         ValueError: A name is invalid, or two clerks have the same space.
 
-    Example:
+    Examples:
         >>> REGISTRY.register(JobCollector(db, queues=["mails"], schedulers=["scheduler"]))
     """
 

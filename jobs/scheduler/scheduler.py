@@ -36,7 +36,7 @@ class AsyncScheduler(ProcessLocal):
 
     An `async with` block calls `start` and `stop`. Jobs may be defined before or after the start.
 
-    Example:
+    Examples:
         >>> scheduler = AsyncScheduler(db)
         >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
         ... async def nightly_report(run): ...

@@ -50,7 +50,7 @@ class Queue(Generic[V]):
 
     Iterating over the queue claims one job at a time, and waits whenever none is available.
 
-    Example:
+    Examples:
         >>> mails = Queue(db, "mails", max_attempts=3)
         >>> mails.put("to Ann")
         >>> mails.work(send_mail, concurrency=8)
@@ -145,7 +145,7 @@ class Queue(Generic[V]):
     ) -> Request[str]:
         """Build the request that `put` would send, for `txn` or `job.done`. Its result is the ID.
 
-        Example:
+        Examples:
             >>> db.txn(then=[op.put("user/7", "Ann"), queue.put_request("welcome 7")])
         """
         (job_id,), request = self._add([value], delay, id)

@@ -35,7 +35,7 @@ class Scheduler(ProcessLocal):
 
     A `with` block calls `start` and `stop`. Jobs may be defined before or after the start.
 
-    Example:
+    Examples:
         >>> scheduler = Scheduler(db)
         >>> @scheduler.cron("0 3 * * *", timezone="Europe/Berlin")
         ... def nightly_report(run): ...

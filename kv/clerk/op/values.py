@@ -136,7 +136,7 @@ class DecodeError(ValueError):
 class Codec(NamedTuple, Generic[V]):
     """Converts between Python values and stored bytes.
 
-    Example:
+    Examples:
         >>> users = Codec(lambda user: user.model_dump_json().encode(), User.model_validate_json)
         >>> db = Clerk(codec=users)
 
