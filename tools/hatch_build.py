@@ -1,9 +1,13 @@
-"""The build hook, which records the version and supports editable installs.
+"""The build hooks, which write the version and the description, and support editable installs.
 
 The repository root is the package, but a checkout may have any name. For an editable install, the
-hook links `build/editable/kvorum` to the root, and the install puts `build/editable` on `sys.path`.
+build links `build/editable/kvorum` to the root, and the install puts `build/editable` on the path.
+
+The address of the repository is known only in a workflow, from the variables of GitHub Actions.
 """
 
+import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,11 +15,82 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 ROOT = Path(__file__).parents[1]
 
+RELATIVE_LINK = re.compile(
+    r"(?P<picture>!?)\[(?P<text>[^\[\]]*)\]\((?P<path>[\w.@/-]+)(?P<anchor>#[\w-]+)?\)"
+)
 
-class BuildHook(BuildHookInterface):
+INDEX_SUBSTITUTIONS = {
+    # The package index would show a diagram's source.
+    r"(?s)^```mermaid\n.*?^```$": "The [README in the repository](README.md) has a diagram.",
+    # Its readers have no checkout.
+    r"pip install \.(?=[\s`])": "pip install kvorum",
+    r"'\.\[": "'kvorum[",
+    r"^python launcher\.py up .*": "kvorum up",
+}
+
+
+def repository_url() -> str | None:
+    """Return the address of the repository, if it is known."""
+    repository = os.environ.get("GITHUB_REPOSITORY")
+    if not repository:
+        return None
+    server = os.environ.get("GITHUB_SERVER_URL", "https://github.com")
+    return f"{server}/{repository}"
+
+
+def with_absolute_links(markdown: str) -> str:
+    """Point relative links at the repository. If its address is unknown, keep only their text."""
+
+    def replace(link: re.Match[str]) -> str:
+        if repository_url() is None:
+            return "" if link["picture"] else link["text"]
+        view = "raw" if link["picture"] else "blob"
+        url = _file_url(link["path"], view)
+        return f"{link['picture']}[{link['text']}]({url}{link['anchor'] or ''})"
+
+    return RELATIVE_LINK.sub(replace, markdown)
+
+
+def _file_url(path: str, view: str = "blob") -> str:
+    # A branch would move on, and the links of an old version would break.
+    if os.environ.get("GITHUB_REF", "").startswith("refs/tags/"):
+        revision = os.environ["GITHUB_REF"].removeprefix("refs/tags/")
+    else:
+        revision = os.environ.get("GITHUB_SHA", "HEAD")
+    return f"{repository_url()}/{view}/{revision}/{path}"
+
+
+class MetadataHook(MetadataHookInterface):
+    """Provides the description and the links that the package index shows."""
+
+    def update(self, metadata: dict[str, Any]) -> None:
+        """Add the fields, unless they have been read from a source distribution."""
+        metadata.setdefault("readme", {"content-type": "text/markdown", "text": self._readme()})
+        metadata.setdefault("urls", self._urls())
+
+    def _readme(self) -> str:
+        text = (ROOT / "README.md").read_text(encoding="utf-8")
+        for pattern, replacement in INDEX_SUBSTITUTIONS.items():
+            text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
+        return with_absolute_links(text)
+
+    def _urls(self) -> dict[str, str]:
+        repository = repository_url()
+        if repository is None:
+            return {}
+        return {
+            "Source": repository,
+            "Documentation": _file_url("docs/index.md"),
+            "Changelog": _file_url("CHANGELOG.md"),
+            "Issues": f"{repository}/issues",
+        }
+
+
+class BuildHook(BuildHookInterface):  # type: ignore[type-arg]
     """Writes the file that `kvorum.__version__` comes from, and links an editable install."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:

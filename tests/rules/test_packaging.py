@@ -1,5 +1,6 @@
 """Builds the wheel from this checkout and checks what it contains."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -12,8 +13,11 @@ from packaging.version import Version
 
 from tests import ROOT
 from tests.rules.packages import SHIPPED, files
+from tests.rules.repositories import commit_all, git, needs_git
 
 pytestmark = pytest.mark.slow
+
+RELATIVE_LINK = r"\]\((?!https?://|#).*?\)"
 
 
 @pytest.fixture
@@ -42,9 +46,19 @@ def built_version(checkout: Path) -> Version:
     return Version(reported)
 
 
-def git(directory: Path, *arguments: str) -> None:
-    identity = ["-c", "user.name=Test", "-c", "user.email=test@example.com"]
-    subprocess.run(["git", *identity, *arguments], cwd=directory, check=True, capture_output=True)
+def unpack(archive: Path, directory: Path) -> Path:
+    """Extract an archive, and return the one directory that it contains."""
+    with tarfile.open(archive) as tar:
+        tar.extraction_filter = lambda member, _: member
+        tar.extractall(directory)
+    (contents,) = directory.iterdir()
+    return contents
+
+
+def metadata_of(file: Path) -> str:
+    with ZipFile(file) as wheel:
+        (name,) = (name for name in wheel.namelist() if name.endswith("/METADATA"))
+        return wheel.read(name).decode()
 
 
 def build_wheel(checkout: Path, hook: str = "build_wheel") -> set[str]:
@@ -80,27 +94,70 @@ def test_earlier_builds_do_not_end_up_in_the_wheel(checkout):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+@needs_git
 def test_an_archive_a_clone_an_sdist_and_a_tag_each_have_a_version(checkout, tmp_path):
     assert built_version(checkout) == Version("0.1.dev0")
 
-    git(checkout, "init")
-    (checkout / ".gitignore").write_text("dist/\n")
-    git(checkout, "add", ".")
-    git(checkout, "commit", "--message=first")
+    (checkout / ".gitignore").write_text("__pycache__/\ndist/\n")
+    commit_all(checkout)
     first = built_version(checkout)
     git(checkout, "commit", "--allow-empty", "--message=second")
     git(checkout, "tag", "deploy-eu1")
     second = built_version(checkout)
     assert Version(first.public) < Version(second.public)
 
-    with tarfile.open(build(checkout, "build_sdist")) as sdist:
-        sdist.extraction_filter = lambda member, _: member
-        sdist.extractall(checkout / "dist/unpacked")
-    assert built_version(next(checkout.glob("dist/unpacked/*"))) == second
+    sdist = unpack(build(checkout, "build_sdist"), tmp_path / "sdist")
+    assert built_version(sdist) == second
 
     git(tmp_path, "clone", "--depth=1", checkout.as_uri(), "shallow")
     assert built_version(tmp_path / "shallow").local == second.local
 
     git(checkout, "tag", "v1.2.3")
     assert built_version(checkout) == Version("1.2.3")
+
+
+@pytest.mark.exhaustive
+@needs_git
+@pytest.mark.parametrize(
+    ("tag", "version"),
+    [("v1.2.3", "1.2.3"), ("v1.2.3-rc1", "1.2.3rc1"), ("v1.2.3-eu1", None), ("v1.2.3-1", None)],
+)
+def test_a_tag_and_its_source_archive_have_the_same_version(checkout, tmp_path, tag, version):
+    for name in ".gitattributes", ".git_archival.txt", ".gitignore":
+        shutil.copy(ROOT / name, checkout)
+    commit_all(checkout)
+    git(checkout, "tag", tag)
+    git(checkout, "archive", "--prefix=kvorum/", f"--output={tmp_path}/source.tar", tag)
+    archive = unpack(tmp_path / "source.tar", tmp_path / "archive")
+
+    assert built_version(checkout).public == (version or "0.1.dev1")
+    assert built_version(archive).public == (version or "0.1.dev0")
+
+
+def test_the_description_links_to_the_repository_even_from_an_sdist(
+    checkout, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("GITHUB_SERVER_URL", "https://example.com")
+    monkeypatch.setenv("GITHUB_REPOSITORY", "Owner/kvorum")
+    monkeypatch.setenv("GITHUB_REF", "refs/tags/v1.2.3")
+    sdist = unpack(build(checkout, "build_sdist"), tmp_path / "sdist")
+    monkeypatch.setenv("GITHUB_REPOSITORY", "another/project")
+
+    metadata = metadata_of(build(sdist))
+
+    home = "https://example.com/Owner/kvorum"
+    assert f"Project-URL: Source, {home}\n" in metadata
+    assert f"]({home}/raw/v1.2.3/docs/pictures/failover.webp)" in metadata
+    assert f"]({home}/blob/v1.2.3/docs/comparison.md#when-not-to-use-kvorum)" in metadata
+    assert re.findall(RELATIVE_LINK, metadata) == []
+    assert "```mermaid" not in metadata
+    assert "pip install ." not in metadata
+
+
+def test_the_description_has_no_dead_links_if_the_repository_is_unknown(checkout, monkeypatch):
+    monkeypatch.delenv("GITHUB_REPOSITORY", raising=False)
+
+    metadata = metadata_of(build(checkout))
+
+    assert "Project-URL:" not in metadata
+    assert re.findall(RELATIVE_LINK, metadata) == []
