@@ -18,7 +18,7 @@ INSTALL := sh tools/venv.sh install
 PYTEST := $(BIN)/python -m pytest --numprocesses=$(WORKERS) --dist=worksteal
 SERIAL_TESTS := $(BIN)/python -m pytest --tier=serial
 
-.PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel clean
+.PHONY: help env up test sim generate lint coverage docs check check-all exhaustive wheel dist clean
 .PHONY: always test-without-linux bench needs-go etcd-reference compat
 
 help:
@@ -36,6 +36,7 @@ help:
 	@echo 'make exhaustive  Run only the tests that check-all adds to check'
 	@echo 'make test-without-linux  Run the fast tests without /proc and the calls that macOS lacks'
 	@echo 'make wheel     Build a wheel into build/wheel'
+	@echo 'make dist      Build and check the packages, the chart, the release notes and the site; needs Helm'
 	@echo 'make etcd-reference  Build etcd 3.7 and its tools into build/reference; needs Go'
 	@echo 'make compat    Run the tests of etcd, Kubernetes and tooz on etcd 3.7 and on Kvorum; needs Go'
 	@echo 'make clean     Remove .venv and the caches'
@@ -116,6 +117,11 @@ wheel: $(NODES)
 	@rm -rf build/wheel
 	@$(BIN)/python -m pip wheel --quiet --no-deps --wheel-dir build/wheel .
 
+dist: env
+	@$(BIN)/python -m tools.dist
+	@$(BIN)/mkdocs build --strict
+	@echo 'make: built dist, build/release and build/site'
+
 needs-go:
 	@command -v go >/dev/null \
 		|| { echo 'make $(MAKECMDGOALS) needs Go 1.26: install it from https://go.dev/dl' >&2; exit 1; }
@@ -140,4 +146,4 @@ compat: etcd-reference env $(TOOZ)/.installed
 	@$(BIN)/python -m tests.etcd.compat $(SUITE)
 
 clean:
-	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build VERSION
+	rm -rf .venv .coverage .hypothesis .mypy_cache .pytest_cache .ruff_cache build dist VERSION

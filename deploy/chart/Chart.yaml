@@ -2,4 +2,4 @@ apiVersion: v2
 name: kvorum
 description: A replicated key-value store
 type: application
-version: 0.1.0 # the release workflow replaces it with Kvorum's version
+version: 0.1.0 # `make dist` replaces it with Kvorum's version

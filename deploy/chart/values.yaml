@@ -1,6 +1,7 @@
 # See docs/guides/operations/kubernetes.md.
 
-# Required: an image of deploy/Dockerfile. Give a string, or a repository with a tag or a digest:
+# An image of deploy/Dockerfile. It is required, except in a released chart, which names its own.
+# Give a string, or a repository with a tag or a digest:
 #   image: registry.example.com/kvorum:0.1.0
 #   image: {repository: registry.example.com/kvorum, tag: "0.1.0"}
 # If both are set, the digest decides.
