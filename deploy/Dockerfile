@@ -2,9 +2,11 @@
 # Unlike the slim image, the full one has git, from which the version is derived.
 FROM python:3.11 AS build
 COPY . /src
+# The release workflow names the wheel that it publishes, such as dist/kvorum-0.1.0-py3-none-any.whl.
+ARG PACKAGE=.
 # pyproject.toml bounds the versions of the dependencies.
 # hadolint ignore=DL3013
-RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir '/src[cloud,etcd]'
+RUN python -m venv /opt/kvorum && /opt/kvorum/bin/pip install --no-cache-dir "/src/${PACKAGE}[cloud,etcd]"
 
 FROM python:3.11-slim
 # Buckets need the certificates. Some Xeons run faster with this libsodium than with pyzmq's.
