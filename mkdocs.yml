@@ -52,6 +52,7 @@ plugins:
             separate_signature: true
             show_bases: false
             show_if_no_docstring: false
+            show_overloads: false  # up to four signatures would precede the real one
             show_root_full_path: false
             show_root_heading: true
             show_signature_annotations: true
