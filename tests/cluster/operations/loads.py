@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 from itertools import count
 from typing import Any
 
-from kvorum import AsyncClerk
+from kvorum import AsyncClerk, op
 
 MODEST_CLIENTS, MODEST_PAUSE_S = 20, 0.2
 
@@ -35,9 +35,10 @@ async def modest(url: str) -> None:
     await asyncio.gather(*map(shop, clerks))
 
 
-async def counts(url: str) -> None:
+async def search(url: str) -> None:
+    """Scan for keys that do not exist, which keeps a node busy however slow this process is."""
     clerk = AsyncClerk(url, timeout=None)
-    await repeat(lambda _: clerk.count("bulk/", revision=clerk.revision), tasks=4)
+    await repeat(lambda _: clerk.call(op.page("bulk/", min_mod_revision=2**40)), tasks=8)
 
 
 async def scan(url: str) -> None:

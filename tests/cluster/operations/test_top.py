@@ -106,14 +106,14 @@ def test_the_log_and_the_doctor_name_the_client_of_a_saturated_node(tmp_path):
             clerk.admin.add_user("reporter", "secret", roles=["all"])
         cluster.run("auth", "enable")
 
-        with running("counts", f"kvorum://reporter:secret@{cluster.endpoint(1)}") as pid:
+        with running("search", f"kvorum://reporter:secret@{cluster.endpoint(1)}") as pid:
             (line, *_) = until(logged, interval_s=POLL_S)
-            until(lambda: "count of bulk/" in load_check()["detail"], interval_s=POLL_S)
+            until(lambda: "scan of bulk/" in load_check()["detail"], interval_s=POLL_S)
             until(lambda: load_check("--endpoints", cluster.endpoint(1))["fix"], interval_s=POLL_S)
             anonymous = load_check("--endpoints", cluster.endpoint(1))["detail"]
             metrics = build_opener(ProxyHandler({})).open(f"{cluster.page_url(1)}metrics").read()
 
-        assert f"client=loads.py[{pid}] on 127.0.0.1 user=reporter operation=count" in line
+        assert f"client=loads.py[{pid}] on 127.0.0.1 user=reporter operation=scan" in line
         assert line.endswith("keys=bulk/")
         assert len(logged()) <= 3
         assert anonymous.endswith("% busy")
