@@ -135,15 +135,18 @@ class RegionHealing:
         """Run the simulation until `condition` holds, or fail with "liveness: no <what>".
 
         The deadline restarts if a replica is still catching up when it passes, however slowly. If
-        that never finishes, the timeline's limit on events ends the run.
+        that never finishes, the timeline's limit on events ends the run. It also restarts during
+        an announced outage, which keeps regions from shrinking for longer than the deadline.
         """
         while True:
             if self._run_until(condition, TICKS_MAX - PROGRESS_TICKS):
                 return
             lagging = self._lagging_replicas()
+            has_outage = self._has_announced_outage()
             if self._run_until(condition, PROGRESS_TICKS):
                 return
-            if not any(region.machine.applied_index > index for region, index in lagging):
+            has_progressed = any(region.machine.applied_index > index for region, index in lagging)
+            if not (has_progressed or has_outage):
                 break
         pending = sorted(self._invariants.calls.pending, key=lambda call: call.number)
         reasons = [*self._problems(), *(f"{call} is pending" for call in pending)]
@@ -166,6 +169,11 @@ class RegionHealing:
                 return True
             self._timeline.run(TICK)
         return False
+
+    def _has_announced_outage(self) -> bool:
+        replicas = (node.server.system.replica for node in self._cluster.servers.values())
+        leaders = (replica for replica in replicas if replica.is_leader)
+        return any(each.machine.catalog.reserved_servers(each.now_ms) for each in leaders)
 
     def _lagging_replicas(self) -> list[tuple[Region, int]]:
         """Return each replica that lacks committed entries, with its applied index."""
