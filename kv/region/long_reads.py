@@ -27,7 +27,7 @@ class _LongRead(NamedTuple):
     operation: Operation
     slices: Sliced[Any]
     on_done: OnDone
-    may_restart: bool  # it began on a cold node, and has not been restarted yet
+    may_restart: bool  # it may pause early, and has not been restarted yet
     is_scan: bool  # False for a transaction that reads only single keys
 
 
@@ -50,25 +50,21 @@ class LongReads:
         if operation[OPCODE] == TRANSACTION:
             slices = _with_revision(view.revision, slices)
             is_scan = any(spec.scope is Scope.RANGE for spec in specs_in(operation))
-        may_restart = self._disk_queue.cache_if_cold is not None and job.fetches < FETCHES_MAX
+        may_pause_early = is_scan or self._disk_queue.cache_if_cold is not None
+        may_restart = may_pause_early and job.fetches < FETCHES_MAX
         read = _LongRead(job, view, operation, slices, on_done, may_restart, is_scan)
-        job = replace(job, lane=Lane.LONG_READ, run=self._continue, subject=read)
-        # This slice is never shortened, because a paused read can get OVERLOADED or COMPACTED.
-        return self._run_slice(job, self._slice_steps)
+        return self._continue(replace(job, lane=Lane.LONG_READ, run=self._continue, subject=read))
 
     def _continue(self, job: Job) -> int:
         read: _LongRead = job.subject
-        if read.view.machine is not self._replica.machine:  # a snapshot has replaced the state
+        view = read.view
+        if view.machine is not self._replica.machine:  # a snapshot has replaced the state
             self._replica.refuse(job.client, 0, job.request_id, ErrorCode.OVERLOADED)
             return 0
-        steps_max = self._scan_pace.turn_steps if read.is_scan else self._slice_steps
-        return self._run_slice(job, steps_max)
-
-    def _run_slice(self, job: Job, steps_max: int) -> int:
-        read: _LongRead = job.subject
-        view = read.view
         cache = self._disk_queue.cache_if_cold
         view.avoid_disk(cache.without_waiting if cache and job.fetches < FETCHES_MAX else None)
+        turn_steps = self._scan_pace.turn_steps
+        steps_max = turn_steps if read.is_scan and read.may_restart else self._slice_steps
         steps = 1
         size = None  # of the response, once there is one
         try:
@@ -78,14 +74,16 @@ class LongReads:
             size = read.on_done(stop.value)
         except Rejected as rejected:
             if rejected.code == ErrorCode.COMPACTED and read.may_restart:
-                # Waiting for the disk must not fail a short scan in a space with little history.
-                return steps + read.first_job.run(replace(read.first_job, fetches=FETCHES_MAX))
+                return steps + _restart(read)
             size = read.on_done(rejected)
         else:
+            gives_way = steps_max < self._slice_steps and not view.missing
+            if gives_way and not self._scheduler.has_capacity(job):
+                return steps + _restart(read)
             self._pause(job, view.missing, has_progressed=steps > 1)
             steps += len(view.missing)
         if read.is_scan:
-            self._scheduler.on_scanned(JOB_STEPS + steps, self._scan_pace.turn_steps)
+            self._scheduler.on_scanned(JOB_STEPS + steps, turn_steps)
         else:
             self._scan_pace.on_other_request()
         calls = 0 if size is None else 1
@@ -96,6 +94,15 @@ class LongReads:
         fetches = (0 if has_progressed else job.fetches) + bool(missing)
         size = PAGE_BYTES + sum(map(len, missing)) if missing else 0  # with its rows so far
         self._scheduler.add_again(replace(job, size=size, missing=missing, fetches=fetches))
+
+
+def _restart(read: _LongRead) -> int:
+    """Run a read again, in ordinary slices that wait for the disk. Return the work done.
+
+    Pausing early, for the disk or to give way, must not fail a read that fits in one slice. It
+    could in a space with little history, or while too many reads are paused.
+    """
+    return read.first_job.run(replace(read.first_job, fetches=FETCHES_MAX))
 
 
 def _with_revision(revision: int, transaction: Sliced[tuple[Any, ...]]) -> Sliced[tuple[Any, ...]]:

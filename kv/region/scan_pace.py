@@ -2,7 +2,7 @@
 
 A node sends nothing until its turn is over, so each request waits for the scans of one or more
 turns. Short turns keep that wait short, but slow the scans. They are therefore short only just
-after another request. A scan's first slice keeps its length, but may then end the turn.
+after another request.
 """
 
 from ..timers import Timers
@@ -10,7 +10,7 @@ from ..timers import Timers
 GIVE_WAY_MS = 100
 """For how long turns stay short after a request that is not a scan."""
 
-SHORT_TURN_DIVISOR = 5
+SHORT_TURN_DIVISOR = 10
 
 
 class ScanPace:

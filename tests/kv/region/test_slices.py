@@ -254,12 +254,23 @@ def test_a_paused_read_only_transaction_reads_one_revision(cluster):
 
 def test_a_paused_read_fails_if_its_revision_is_compacted(cluster):
     cluster.fill(150)
-    call = pause(cluster, SORT)
+    at_revision = SORT.command._replace(revision=cluster.node.machine.revision)
+    call = pause(cluster, SORT._replace(command=at_revision))
 
     cluster.call(compact(cluster.call(op.put("other", ""))))
 
     with pytest.raises(Compacted):
         cluster.wait(call)
+
+
+def test_a_paused_scan_of_the_current_state_starts_again_after_a_compaction(cluster):
+    cluster.fill(150)
+    call = pause(cluster, SORT)
+
+    revision = cluster.call(op.put("other", ""))
+    cluster.call(compact(revision))
+
+    assert cluster.wait(call).revision == revision
 
 
 def test_a_paused_read_fails_if_its_space_is_dropped_and_recreated(cluster):
