@@ -267,10 +267,9 @@ def test_a_paused_scan_of_the_current_state_starts_again_after_a_compaction(clus
     cluster.fill(150)
     call = pause(cluster, SORT)
 
-    revision = cluster.call(op.put("other", ""))
-    cluster.call(compact(revision))
+    cluster.call(compact(cluster.call(op.put("k999", ""))))
 
-    assert cluster.wait(call).revision == revision
+    assert len(cluster.wait(call)) == 151
 
 
 def test_a_paused_read_fails_if_its_space_is_dropped_and_recreated(cluster):
