@@ -7,7 +7,7 @@ On the wire and in the log, a command is an *operation*: the plain tuple `(opcod
 docs/internals/adding-an-operation.md explains how to add one.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import repeat, starmap
 from operator import itemgetter
 from typing import Any
@@ -75,10 +75,13 @@ PART_OPCODES = opcodes_where(lambda spec: spec.scope is Scope.NESTED) - {TRANSAC
 PART = -1
 TWO_PHASE_OPCODES = opcodes_where(lambda spec: spec.is_two_phase)
 
+
+def _history_getter(command: type[Any]) -> Callable[[Operation], tuple[int, int]]:
+    return itemgetter(1 + command._fields.index("revision"), 1 + command._fields.index("offset"))
+
+
 _HISTORY_FIELDS = {
-    opcode: itemgetter(*(1 + spec.command._fields.index(name) for name in ("revision", "offset")))
-    for opcode, spec in COMMANDS.items()
-    if spec.reads_history
+    opcode: _history_getter(spec.command) for opcode, spec in COMMANDS.items() if spec.reads_history
 }
 """Gets those two fields from an operation. Every read needs them, and decoding it takes longer."""
 

@@ -39,7 +39,9 @@ def future_node(request) -> Iterator[str]:
         if isinstance(message, Hello):
             return encode(ErrorResponse(0, message.request_id, ErrorCode.BAD_VERSION, ""))
         if isinstance(message, StatusRequest) and request.param == "all but the status":
-            return encode(Status(message.request_id, "kvorum", 1, "a", "leader", *[1] * 8))
+            return encode(
+                Status(message.request_id, "kvorum", 1, "a", "leader", 1, 1, 1, 1, 1, 0, 0, 1)
+            )
         if request.param != "responses":
             return encode(ErrorResponse(0, 0, ErrorCode.BAD_REQUEST, ""))
         return pack((127, "unknown"))

@@ -254,7 +254,8 @@ def test_a_paused_read_only_transaction_reads_one_revision(cluster):
 
 def test_a_paused_read_fails_if_its_revision_is_compacted(cluster):
     cluster.fill(150)
-    at_revision = SORT.command._replace(revision=cluster.node.machine.revision)
+    revision = cluster.node.machine.revision
+    at_revision = SORT.command._replace(revision=revision)  # type: ignore[attr-defined]
     call = pause(cluster, SORT._replace(command=at_revision))
 
     cluster.call(compact(cluster.call(op.put("other", ""))))
