@@ -72,3 +72,9 @@ def test_untrusted_text_is_escaped(field):
     (row,) = work_rows([node(SAMPLE._replace(**{field: hostile}))])  # type: ignore[arg-type]
 
     assert r"é\n\x1b[2J\u202e\xff" in " ".join(map(str, row))
+
+
+def test_a_client_without_an_introduction_is_known_by_its_address():
+    (row,) = work_rows([node(SAMPLE._replace(program=b"", pid=0))])
+
+    assert row.client == "unnamed on 10.0.0.1"
