@@ -24,6 +24,7 @@ from kvorum.kv.clerk.outcomes import NEVER, Completion, Ok
 from kvorum.kv.clerk.reads import ReadCall
 from kvorum.kv.clerk.watch import WatchLoop
 from kvorum.kv.commands import encode
+from kvorum.kv.region.scan_pace import GIVE_WAY_MS
 from kvorum.kv.region.shared import SLICE_STEPS, Limits
 from kvorum.messages import client_codec, envelope
 from kvorum.messages.client import WAIT
@@ -112,6 +113,13 @@ class LockstepCluster:
                 self._tick()
         for node in nodes:
             node.request_flush()
+        self._busy_servers.update(NODES)
+        while self._step():
+            pass
+
+    def rest(self) -> None:
+        """Let enough time pass that scans no longer give way to the earlier requests."""
+        self._now_ms += GIVE_WAY_MS
         self._busy_servers.update(NODES)
         while self._step():
             pass
@@ -290,6 +298,8 @@ def measure(row: str) -> tuple[Work, Counter[CodeType]]:
         workload(cluster)
 
     with filled_cluster(clients) as cluster:
+        if row.startswith("scan"):  # the budgets are those of scans by themselves
+            cluster.rest()
         bytes_before = cluster.written_bytes
         sys.setprofile(on_event)
         try:
