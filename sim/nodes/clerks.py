@@ -446,14 +446,24 @@ class Workload:
             for clerk in self.clerks:
                 clerk.restart(gracefully=True)
 
-    def call_everything(self) -> list[ClientCall]:
+    def concurrent_groups(self) -> list[list[SimulatedClerk]]:
+        """Return the groups of clients that can write together without losing their sessions.
+
+        A tiny write queue holds about one request, so two clients can keep a third out for a few
+        seconds. A shortened session timeout would expire meanwhile, so then each client is alone.
+        """
+        if self._env.plan.session_idle_ms < SESSION_IDLE_MS:
+            return [[clerk] for clerk in self.clerks]
+        return [self.clerks]
+
+    def call_everything(self, clerks: list[SimulatedClerk]) -> list[ClientCall]:
         """Have each client submit one call of every read and write command type, for every key.
 
         Returns one record per call, which will hold its outcome once the call completes.
         """
         return [
             clerk.call_random(command_type, key)
-            for clerk in self.clerks
+            for clerk in clerks
             for key in self._keys
             for command_type in (*WRITE_COMMANDS, Append, *READ_COMMANDS)
         ]

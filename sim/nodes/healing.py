@@ -112,7 +112,8 @@ class NodeHealing:
         self.wait("free space on every node", self._have_space)
         self.wait("disarming of all alarms", lambda: not self._has_alarms())
         workload.renew_sessions()
-        self._expect_execution(workload.call_everything())
+        for clerks in workload.concurrent_groups():
+            self._expect_execution(workload.call_everything(clerks))
         self.wait("return of a node that was removed late", self._roster.is_complete)
         self.wait("feature level upgrade", self._are_upgraded)
         self.wait("convergence", self.has_converged)
