@@ -112,4 +112,6 @@ def test_a_waiting_node_starts_once_its_move_is_recorded(site, capfd):
 
     with site.unsupervised(["node1", "node2", "node3"]):
         until(lambda: "until a leader calls" in capfd.readouterr().err, COMMAND_S)
+        with site.clerk() as clerk:
+            clerk.get("any key")  # waits until the other two nodes have elected a leader
         site.run("member", "move", "node3", site.endpoint(5))
