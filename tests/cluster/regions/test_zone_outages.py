@@ -14,7 +14,8 @@ from tests.cluster.harness.deployment import Deployment
 from tests.cluster.harness.regions import POLL_S, nodes_of, shard
 from tests.support.waiting import DEADLINE_S, until
 
-pytestmark = pytest.mark.exhaustive
+# Beside other clusters, the nodes lengthen their election timeouts, and miss RECOVERY_S_MAX.
+pytestmark = pytest.mark.serial
 
 ZONES = {"a": (1, 2), "b": (3, 4), "c": (5, 6), "d": (7, 8)}
 ZONE_OF = {node: zone for zone, nodes in ZONES.items() for node in nodes}

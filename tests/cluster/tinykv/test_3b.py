@@ -69,6 +69,9 @@ def test_conf_change_unreliable_recover_3b(make_cluster):
     generic(make_cluster, clients=5, unreliable=True, crash=True, members=True, rounds=1)
 
 
+# These two keep almost no log. On a busy machine, the clients write more than that during each
+# snapshot, so the new member never catches up.
+@pytest.mark.serial
 def test_conf_change_snapshot_unreliable_recover_3b(make_cluster):
     generic(
         make_cluster,
@@ -81,6 +84,7 @@ def test_conf_change_snapshot_unreliable_recover_3b(make_cluster):
     )
 
 
+@pytest.mark.serial
 def test_conf_change_snapshot_unreliable_recover_concurrent_partition_3b(make_cluster):
     generic(
         make_cluster,
