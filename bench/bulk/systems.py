@@ -97,7 +97,15 @@ class LargeEtcd(PlainEtcd):
             if peer != node:
                 self._control(peer, "get", "any key")
         self.start(node, prefix=["env", "ETCD_INITIAL_CLUSTER_STATE=existing"])
-        self._control(node, "get", "any key")
+
+        def serves_reads() -> bool:
+            # In an idle cluster, etcd 3.7 can fail forever to announce a member that has received
+            # a snapshot. Deleting a missing key gives it the log entry that it needs.
+            self._control(leader, "del", "any key")
+            timeouts = "--dial-timeout=500ms", "--command-timeout=500ms"
+            return bool(self._attempt(node, *timeouts, "get", "any key"))
+
+        until(serves_reads, f"{node.name} serves reads", WAIT_S_MAX)
 
     def start_from_backup(self, file: Path) -> None:
         def restore(node: NodeAddress) -> None:
@@ -109,15 +117,16 @@ class LargeEtcd(PlainEtcd):
 
     def _control(self, node: NodeAddress, *words: str) -> str:
         """Repeat a command until it succeeds, because etcd refuses it while members start."""
-
-        def attempt() -> list[str]:
-            options = f"--endpoints={node.client}", "--write-out=json"
-            with suppress(CalledProcessError):
-                return [run_command(self._etcdctl, *options, *words)]
-            return []
-
-        (output,) = until(attempt, f"`etcdctl {' '.join(words)}` succeeds", WAIT_S_MAX)
+        what = f"`etcdctl {' '.join(words)}` succeeds"
+        (output,) = until(lambda: self._attempt(node, *words), what, WAIT_S_MAX)
         return output
+
+    def _attempt(self, node: NodeAddress, *words: str) -> list[str]:
+        """Return a list with the command's output, or an empty list if it fails."""
+        options = f"--endpoints={node.client}", "--write-out=json"
+        with suppress(CalledProcessError):
+            return [run_command(self._etcdctl, *options, *words)]
+        return []
 
 
 LargeSystem = LargeKvorum | LargeEtcd
