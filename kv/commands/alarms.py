@@ -23,6 +23,7 @@ class SetAlarm(NamedTuple):
     28,
     Kind.READ,
     Scope.CLUSTER,
+    reads_live_state=False,
     on_full_disk=True,
     decode_result=lambda rows: tuple(Alarm(*row) for row in rows),
 )

@@ -54,7 +54,7 @@ class RecordRecovery(NamedTuple):
         return True
 
 
-@declare(65, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+@declare(65, Kind.READ, Scope.CLUSTER, reads_live_state=False, on_full_disk=True)
 class RecordDenial(NamedTuple):
     """Stands for a call that a gateway has denied. It is a read, and is always denied itself.
 

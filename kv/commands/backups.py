@@ -30,6 +30,7 @@ class RegionCut(NamedTuple):
     76,
     Kind.READ,
     Scope.RANGE,
+    reads_live_state=False,
     cost=Cost.HEAVY,
     on_full_disk=True,
     reads_history=True,
@@ -64,7 +65,7 @@ class Cut(NamedTuple):
         return (RegionCut(self.start, self.end, revision, view.now_ms),)
 
 
-@declare(101, Kind.READ, Scope.CLUSTER, on_full_disk=True)
+@declare(101, Kind.READ, Scope.CLUSTER, reads_live_state=True, on_full_disk=True)
 class GetBackupList(NamedTuple):
     """Return the `BackupList` of the backups from which the cluster descends (decision 0095)."""
 
@@ -212,7 +213,12 @@ class ReissueLeases(NamedTuple):
 
 
 @declare(
-    46, Kind.READ, Scope.CLUSTER, on_full_disk=True, decode_result=lambda row: BackupRecord(*row)
+    46,
+    Kind.READ,
+    Scope.CLUSTER,
+    reads_live_state=False,
+    on_full_disk=True,
+    decode_result=lambda row: BackupRecord(*row),
 )
 class GetBackupRecord(NamedTuple):
     """Return when the cluster was last backed up, and the progress of the last restore."""

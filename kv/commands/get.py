@@ -7,7 +7,15 @@ from .command import Key, SpaceName, View
 from .spec import Kind, Scope, declare
 
 
-@declare(20, Kind.READ, Scope.KEY, on_full_disk=True, reads_history=True, is_deferrable=True)
+@declare(
+    20,
+    Kind.READ,
+    Scope.KEY,
+    reads_live_state=False,
+    on_full_disk=True,
+    reads_history=True,
+    is_deferrable=True,
+)
 class Get(NamedTuple):
     """Return a key's value, or None if the key does not exist."""
 
@@ -28,6 +36,7 @@ class Get(NamedTuple):
     21,
     Kind.READ,
     Scope.KEY,
+    reads_live_state=False,
     on_full_disk=True,
     reads_history=True,
     is_deferrable=True,

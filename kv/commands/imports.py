@@ -84,6 +84,7 @@ class ImportEvent(NamedTuple):
     54,
     Kind.READ,
     Scope.CLUSTER,
+    reads_live_state=True,
     cost=Cost.HEAVY,
     on_full_disk=True,
     needs_admin=True,

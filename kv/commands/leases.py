@@ -109,6 +109,7 @@ class LeasePage(NamedTuple):
     26,
     Kind.READ,
     Scope.CLUSTER,
+    reads_live_state=True,
     cost=Cost.HEAVY,
     on_full_disk=True,
     decode_result=LeasePage.from_wire,
@@ -142,7 +143,7 @@ class TimeToLive(NamedTuple):
         return LeasePage(*times, tuple(keys), pinned=pinned).to_wire()
 
 
-@declare(27, Kind.READ, Scope.CLUSTER, cost=Cost.HEAVY, on_full_disk=True)
+@declare(27, Kind.READ, Scope.CLUSTER, reads_live_state=True, cost=Cost.HEAVY, on_full_disk=True)
 class ListLeases(NamedTuple):
     """Return the first PAGE_LEASES lease IDs above `after`, in ascending order."""
 

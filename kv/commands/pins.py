@@ -89,7 +89,13 @@ class PinnedPage(NamedTuple):
 
 
 @declare(
-    83, Kind.READ, Scope.PAGE, cost=Cost.HEAVY, on_full_disk=True, decode_result=PinnedPage._make
+    83,
+    Kind.READ,
+    Scope.PAGE,
+    reads_live_state=True,
+    cost=Cost.HEAVY,
+    on_full_disk=True,
+    decode_result=PinnedPage._make,
 )
 class ListPinned(NamedTuple):
     """Return one page of a lease's keys in `[start, end)`, from the region that holds `start`."""

@@ -72,6 +72,7 @@ class CatalogPage(NamedTuple):
     33,
     Kind.READ,
     Scope.CLUSTER,
+    reads_live_state=False,
     cost=Cost.HEAVY,
     on_full_disk=True,
     decode_result=CatalogPage.from_wire,

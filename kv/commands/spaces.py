@@ -60,6 +60,7 @@ class ListedSpace(NamedTuple):
     25,
     Kind.READ,
     Scope.CLUSTER,
+    reads_live_state=False,
     on_full_disk=True,
     decode_result=lambda rows: tuple(ListedSpace(*row) for row in rows),
 )

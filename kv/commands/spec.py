@@ -89,6 +89,7 @@ class Spec(NamedTuple):
     scope: Scope
     cost: Cost = Cost.LIGHT
     feature_level: int = 1
+    reads_live_state: bool = False  # every read must declare it; see `declare`
     reads_history: bool = False  # it reads at its fields `revision` and `offset`
     runs_while_paused: bool = False  # see kv/region/pauses.py
     decode_result: Callable[[Fields], object] | None = None  # names a compound result's fields
@@ -135,8 +136,13 @@ def declare(
 ) -> Callable[[CommandType], CommandType]:
     """Return a class decorator that registers a command. `properties` are fields of `Spec`.
 
+    A read must declare `reads_live_state`. Writes are applied while a read is paused, and its view
+    hides their effects on the keys, the catalog and the replicated clock. Everything else, such as
+    leases, is *live state*: the read sees the latest version, so it must avoid pausing.
+
     Raises:
-        TypeError: The opcode is taken, or the command's fields do not match its scope.
+        TypeError: The opcode is taken, the command's fields do not match its scope, or a read does
+            not declare `reads_live_state`.
     """
 
     def register(command: CommandType) -> CommandType:
@@ -144,6 +150,8 @@ def declare(
             owner = COMMANDS[opcode].command.__name__
             raise TypeError(f"opcode {opcode} belongs to {owner}; choose an unused one")
         _check_scope(command, scope)
+        if kind is Kind.READ and "reads_live_state" not in properties:
+            raise TypeError(f"{command.__name__} is a read, so it must declare `reads_live_state`")
         COMMANDS[opcode] = Spec(command, kind, scope, **properties)
         OPCODES[command] = opcode
         return command

@@ -32,7 +32,7 @@ class Expire(NamedTuple):
         return True
 
 
-@declare(30, Kind.READ, Scope.KEY, on_full_disk=True)
+@declare(30, Kind.READ, Scope.KEY, reads_live_state=False, on_full_disk=True)
 class Ttl(NamedTuple):
     """Return the milliseconds until a key expires, or None if it has no TTL or does not exist."""
 
@@ -46,7 +46,7 @@ class Ttl(NamedTuple):
         return max(0, record.deadline_ms - view.now_ms)
 
 
-@declare(31, Kind.READ, Scope.REGION, on_full_disk=True)
+@declare(31, Kind.READ, Scope.REGION, reads_live_state=False, on_full_disk=True)
 class Clock(NamedTuple):
     """Return the time, in milliseconds, on the clock by which keys expire.
 
@@ -57,7 +57,7 @@ class Clock(NamedTuple):
         return view.now_ms
 
 
-@declare(50, Kind.READ, Scope.REGION, on_full_disk=True)
+@declare(50, Kind.READ, Scope.REGION, reads_live_state=False, on_full_disk=True)
 class WallClock(NamedTuple):
     """Return the Unix time in milliseconds. In a write, it is when the leader logged it."""
 

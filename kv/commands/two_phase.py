@@ -133,7 +133,15 @@ class HandleNotice(NamedTuple):
         return txn.machine.transactions.on_notice(self, txn)
 
 
-@declare(74, Kind.READ, Scope.REGION, on_full_disk=True, is_nestable=False, is_two_phase=True)
+@declare(
+    74,
+    Kind.READ,
+    Scope.REGION,
+    reads_live_state=True,
+    on_full_disk=True,
+    is_nestable=False,
+    is_two_phase=True,
+)
 class GetEpoch(NamedTuple):
     """Return the epoch that a transaction must name for this region to decide it."""
 
@@ -145,6 +153,7 @@ class GetEpoch(NamedTuple):
     75,
     Kind.READ,
     Scope.REGION,
+    reads_live_state=True,
     on_full_disk=True,
     is_nestable=False,
     is_two_phase=True,

@@ -32,7 +32,11 @@ class _LongRead(NamedTuple):
 
 
 class LongReads:
-    """Pauses a read when its slice is used up, or when it needs a page that is not in memory."""
+    """Pauses a read when its slice is used up.
+
+    A read also pauses *early* to give way to other requests, or when it needs a page that is not in
+    memory. A read of live state does not, because it would see the writes that follow.
+    """
 
     def __init__(self, replica: Replica, scheduler: ReadScheduler, node: NodeServices) -> None:
         self._replica = replica
@@ -46,10 +50,13 @@ class LongReads:
         self, job: Job, view: ReadView, operation: Operation, slices: Sliced[Any], on_done: OnDone
     ) -> int:
         """Run the first slice of a job's only operation, and return the work done."""
+        specs = list(specs_in(operation))
+        if any(spec.reads_live_state for spec in specs):
+            job = _without_early_pauses(job)
         is_scan = True
         if operation[OPCODE] == TRANSACTION:
             slices = _with_revision(view.revision, slices)
-            is_scan = any(spec.scope is Scope.RANGE for spec in specs_in(operation))
+            is_scan = any(spec.scope is Scope.RANGE for spec in specs)
         may_pause_early = is_scan or self._disk_queue.cache_if_cold is not None
         may_restart = may_pause_early and job.fetches < FETCHES_MAX
         read = _LongRead(job, view, operation, slices, on_done, may_restart, is_scan)
@@ -97,12 +104,17 @@ class LongReads:
 
 
 def _restart(read: _LongRead) -> int:
-    """Run a read again, in ordinary slices that wait for the disk. Return the work done.
+    """Run a read again without early pauses, and return the work done.
 
-    Pausing early, for the disk or to give way, must not fail a read that fits in one slice. It
-    could in a space with little history, or while too many reads are paused.
+    Pausing early must not fail a read that fits in one slice. It could in a space with little
+    history, or while too many reads are paused.
     """
-    return read.first_job.run(replace(read.first_job, fetches=FETCHES_MAX))
+    return read.first_job.run(_without_early_pauses(read.first_job))
+
+
+def _without_early_pauses(job: Job) -> Job:
+    """Return a job whose first slice has the ordinary size, and waits for the disk."""
+    return replace(job, fetches=FETCHES_MAX)
 
 
 def _with_revision(revision: int, transaction: Sliced[tuple[Any, ...]]) -> Sliced[tuple[Any, ...]]:

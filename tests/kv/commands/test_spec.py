@@ -57,3 +57,8 @@ def test_a_scope_must_match_the_fields(scope):
 def test_an_opcode_cannot_be_declared_twice():
     with pytest.raises(TypeError, match="belongs to Put"):
         declare(PUT, Kind.WRITE, Scope.RANGE)(TouchRange)
+
+
+def test_a_read_must_say_whether_it_reads_live_state():
+    with pytest.raises(TypeError, match="reads_live_state"):
+        declare(UNUSED_OPCODE, Kind.READ, Scope.RANGE)(TouchRange)
