@@ -42,6 +42,9 @@ class _Mirror(BaseMirror):
     ) -> None:
         super().__init__(clerk._link, prefix, inherited)  # noqa: SLF001 - not for applications
         self._clerk = clerk
+        # async-only: begin
+        self._event_loop = asyncio.get_running_loop()
+        # async-only: end
 
     async def start(self) -> Self:
         await drive(self.contents.load(), self._clerk.call)
@@ -61,6 +64,14 @@ class _Mirror(BaseMirror):
             await drive(self.contents.load(RELOAD_S), self._clerk.call)
         AsyncGroup().spawn(self._follow, "kvorum-cache")
         return self
+
+    def _stop_from_finalizer(self) -> None:
+        # async-only: begin
+        if self._process.is_current:
+            with suppress(RuntimeError):  # the event loop is closed
+                self._event_loop.call_soon_threadsafe(self.stop)
+        # async-only: end
+        # sync-only: self.stop()  # closing a blocking watch takes no lock, and does not wait
 
     async def _follow(self) -> None:
         try:
@@ -92,7 +103,7 @@ class AsyncCache(BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of
-    returning stale data.
+    returning stale data. A cache that nothing refers to closes itself, as a file does.
 
     With a blocking clerk, the first use opens the cache. If that fails, as with `Unavailable`, the
     next use tries again. With asyncio, a read cannot wait, so it raises `UsageError` before `open`.

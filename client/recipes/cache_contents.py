@@ -4,6 +4,7 @@ In a sharded space, each part of its range has a revision of its own.
 """
 
 import threading
+import weakref
 from bisect import bisect_right
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
@@ -172,6 +173,7 @@ class BaseMirror:
         self.stop_reason = ""
         self._prefix = prefix
         self._watch: BaseWatch | None = None
+        self._finalizer: weakref.finalize[[], object] | None = None
         self._process = current_process()
         self._link = link
         self._generation = link.generation
@@ -190,6 +192,17 @@ class BaseMirror:
         self.stop_reason = self.stop_reason or "the cache is closed"
         if self._watch is not None and self._process.is_current:
             self._watch.close()
+        if self._finalizer is not None:
+            self._finalizer.detach()
+
+    def stop_when_dropped(self, cache: object) -> None:
+        """Stop once nothing refers to `cache`."""
+        self._finalizer = weakref.finalize(cache, self._stop_from_finalizer)
+        self._finalizer.atexit = False  # the application's exit handlers may still read the cache
+
+    def _stop_from_finalizer(self) -> None:
+        """Like `stop`, but safe in any thread, whichever locks it holds."""
+        raise NotImplementedError
 
 
 class BaseCache(ProcessLocal, Mapping[Any, V]):
@@ -253,6 +266,7 @@ class BaseCache(ProcessLocal, Mapping[Any, V]):
 
         Each thread loads its own, so that none waits for another's timeout during an outage.
         """
+        started.stop_when_dropped(self)
         with _mirror_lock.get():
             if self._mirror is None or self._mirror.is_outdated:
                 self._mirror = started

@@ -1,5 +1,6 @@
 """The cache recipe."""
 
+import asyncio
 import os
 import signal
 import threading
@@ -164,6 +165,32 @@ def test_a_child_that_is_forked_during_the_first_use_opens_the_cache_itself(cler
         code = run_in_fork(read)
         may_finish.set()
         assert (code, first_use.result()) == (0, 1)
+
+
+def test_a_cache_stops_once_nothing_refers_to_it(clerk):
+    def cache_threads():
+        return {thread for thread in threading.enumerate() if thread.name == "kvorum-cache"}
+
+    others = cache_threads()
+    with closing(clerk.cache("dropped/")) as kept:
+        assert not kept
+        for _ in range(30):
+            assert clerk.cache("dropped/").get("dropped/key") is None
+
+        until(lambda: len(cache_threads() - others) == 1)
+        clerk.put("dropped/key", "value")
+        until(lambda: "dropped/key" in kept)
+
+
+async def test_an_async_cache_stops_if_another_thread_drops_it(cluster):
+    async with cluster.async_clerk(timeout=30) as clerk:
+        references = [await clerk.cache("dropped/").open()]
+        await references[0].refresh()
+        (task,) = (task for task in asyncio.all_tasks() if task.get_name() == "kvorum-cache")
+
+        await asyncio.to_thread(references.clear)
+
+        await asyncio.wait_for(task, DEADLINE_S)
 
 
 async def test_an_async_cache_must_be_opened(cluster):

@@ -63,6 +63,9 @@ class _Mirror(BaseMirror):
         Group().spawn(self._follow, "kvorum-cache")
         return self
 
+    def _stop_from_finalizer(self) -> None:
+        self.stop()  # closing a blocking watch takes no lock, and does not wait
+
     def _follow(self) -> None:
         try:
             while not self.stop_reason:
@@ -93,7 +96,7 @@ class Cache(BaseCache[V]):
     """A local, read-only mapping of the keys under a prefix, kept up to date by a watch.
 
     Keys include the prefix. Reading after the watch has stopped raises `ClerkClosed`, instead of
-    returning stale data.
+    returning stale data. A cache that nothing refers to closes itself, as a file does.
 
     With a blocking clerk, the first use opens the cache. If that fails, as with `Unavailable`, the
     next use tries again. With asyncio, a read cannot wait, so it raises `UsageError` before `open`.
