@@ -1,5 +1,6 @@
 """What a client tells the nodes about itself, so that `kvorum top` can name it."""
 
+import os
 import sys
 from pathlib import PurePath
 
@@ -18,7 +19,10 @@ def encode_introduction(name: str) -> bytes:
 
 
 def _program_name() -> str:
-    script = PurePath(sys.argv[0] if sys.argv else "")
+    try:
+        script = PurePath(os.fsdecode(sys.argv[0]))
+    except Exception:  # noqa: BLE001 - `sys.argv` can be anything, and the name is only a label
+        return "python"
     if script.name == "__main__.py":  # `python -m package`
         return script.parent.name
     return "python" if script.name in ("", "-", "-c", "-m") else script.name
