@@ -212,17 +212,22 @@ class NewBackup:
 def _expired(new: Listed, past: list[Listed], keep: int, keep_daily: int) -> list[Listed]:
     """Return the backups in `past`, which is ordered by date, that are no longer needed.
 
-    The newest `keep` stay, and the last ones of `keep_daily` days. So does the last backup that has
-    a space which was later left out. The last one that left it out stays as the record of that.
+    The newest `keep` stay. So does the latest backup of each branch on each of `keep_daily` days:
+    `past` may include a copy's files, and only those of the same day can still tell them apart.
+
+    The last backup that has a space which was later left out stays too, and the last one that left
+    it out stays as the record of that.
     """
     # 0.5 sorts forgotten backups right after the list's first entry, in the order of their dates.
     position = {backup_id: index for index, backup_id in enumerate(times_by_id(new.header.past))}
     past = sorted(past, key=lambda each: position.get(each.header.id, 0.5))
     newest_first = [new, *reversed(past)]
-    last_of_day: dict[date, Listed] = {}
+    by_day: dict[date, list[Listed]] = {}
     for each in newest_first:
-        last_of_day.setdefault(each.header.time.date(), each)
-    kept = newest_first[: max(1, keep)] + list(last_of_day.values())[:keep_daily]
+        by_day.setdefault(each.header.time.date(), []).append(each)
+    kept = newest_first[: max(1, keep)]
+    for backups_of_day in list(by_day.values())[:keep_daily]:
+        kept += latest_of_each_branch(backups_of_day[::-1])
     last_without = {space: each for each in [*past, new] for space in each.summary.without}
     for space, partial_backup in last_without.items():
         holder = next((each for each in newest_first if each.summary.has_space(space)), None)

@@ -126,6 +126,22 @@ def test_a_full_list_adopts_only_older_files_with_the_same_first_backup(cluster,
     assert pruned.diverged == [str(tmp_path / each.name) for each in strangers]
 
 
+def test_each_branch_keeps_its_daily_backups_after_the_list_has_forgotten_them(cluster, tmp_path):
+    cluster.cut()
+    copy = cluster.copy()
+    for time in "2020-01-02", "2020-01-03T10:00":
+        cluster.add(tmp_path, time)
+        copy.add(tmp_path, time)
+    last_own = cluster.add(tmp_path, "2020-01-03T23:00")
+    last_of_copy = copy.add(tmp_path, "2020-01-03T23:01")
+    fill_list(cluster, "2020-01-04")
+    new = cluster.add(tmp_path, "2020-01-04")
+
+    new.prune(1, keep_daily=2)
+
+    assert names_in(tmp_path) == {last_own.name, last_of_copy.name, new.name}
+
+
 def test_a_clock_that_jumps_behind_a_full_list_does_not_hide_the_newest_backup(cluster, tmp_path):
     fill_list(cluster, "2020-02-01")
     cluster.cut("2020-02-01")

@@ -3,6 +3,8 @@
 The test knows which writes each file has, and judges pruning and choosing by that alone.
 """
 
+from collections import defaultdict
+from collections.abc import Iterable
 from contextlib import ExitStack
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
@@ -113,6 +115,15 @@ class Site(RuleBasedStateMachine):
         is_abandoned = new.cuts[0] == old.cuts[0] and len(later_cuts) >= self.memory
         return old.writes <= new.writes or is_abandoned
 
+    def most_branches_in_a_day(self, names: Iterable[str]) -> int:
+        by_day = defaultdict(list)
+        for name in names:
+            by_day[self.saved[name].header.time.date()].append(self.saved[name].writes)
+        return max(
+            sum(not any(writes < other for other in day) for writes in day)
+            for day in by_day.values()
+        )
+
     @rule(index=INDEXES, runs=st.integers(1, 3), keep=st.integers(0, 3), days=st.integers(0, 2))
     def back_up(self, index, runs, keep, days):
         for _ in range(runs):
@@ -126,7 +137,8 @@ class Site(RuleBasedStateMachine):
             assert all(self.supersedes(saved, self.saved[name]) for name in pruned.deleted)
             assert not any(self.saved[name].writes <= saved.writes for name in pruned.diverged)
             if keep:
-                assert len(self.location.files) - len(pruned.diverged) <= keep + days
+                older = self.location.files.keys() - pruned.diverged
+                assert len(older) <= keep + days * self.most_branches_in_a_day(older)
 
     @rule(index=INDEXES)
     def fail_after_the_cut(self, index):

@@ -136,7 +136,7 @@ def run_the_guides_job(db, bucket, data):
     example = example.replace("s3://backups/app", bucket).replace("/var/lib/app/kv", str(data))
     names: dict[str, Any] = {"db": db}
     exec(example, names)
-    names["scheduler"].stop()  # instead of waiting for the next minute
+    names["scheduler"].stop()  # instead of waiting for the next run
     names["back_up"]()
 
 
