@@ -10,6 +10,7 @@ from ..client import (
     Clerk,
     Compacted,
     Conflict,
+    DiskFull,
     Item,
     NoSuchSpace,
     Overloaded,
@@ -82,6 +83,8 @@ class Backup:
 
     Attributes:
         header: Which cluster is backed up, and when.
+        is_remembered: Whether the cluster has added the backup to its list. A completely full disk
+            prevents that, and later backups then do not have this one in their past.
         lacks_users: Whether users and roles are left out, because the client cannot read them.
         missing_spaces: The spaces that were to be excluded, but do not exist.
     """
@@ -97,7 +100,7 @@ class Backup:
             fast: Read ahead in unsharded spaces even while clients are writing.
 
         Raises:
-            BackupError: A region is unavailable, or no node reports its status.
+            BackupError: A region is unavailable or cannot write, or no node reports its status.
         """
         self._unread: dict[bytes, deque[RegionCut]] = {}  # by sharded space
         self._without = set(without)
@@ -105,7 +108,7 @@ class Backup:
         created_at = datetime.now(UTC).isoformat(timespec="milliseconds")  # the TTLs count from it
         backup_id = 1 + secrets.randbelow(INTEGER_MAX)
         header = BackupHeader("", "", revision, created_at, backup_id, past)
-        clerk.call(remember_backup(header.id, header.time_ms))
+        self.is_remembered = _remember(clerk, header)
         self.missing_spaces = sorted(self._without.difference(space.name for space in spaces))
         self._sharded = {
             space.name: ShardingSummary(space.separator, space.replicas, space.splittable)
@@ -147,6 +150,8 @@ class Backup:
             except NoSuchSpace:  # it has just been dropped
                 names = []
                 continue
+            except DiskFull as error:
+                raise BackupError(_full_disk_message(names)) from error
             except (Unavailable, Overloaded, Conflict) as error:
                 if not names:
                     raise
@@ -272,6 +277,14 @@ class Backup:
         return tuple(entries)
 
 
+def _remember(clerk: Clerk, header: BackupHeader) -> bool:
+    try:
+        clerk.call(remember_backup(header.id, header.time_ms))
+    except DiskFull:
+        return False
+    return True
+
+
 def _serving_nodes(clerk: Clerk) -> dict[str, Status]:
     for timeout in STATUS_TIMEOUTS_S:
         statuses = clerk.admin.statuses(timeout=timeout)
@@ -290,6 +303,14 @@ def _compacted_region_message(space: bytes) -> str:
     return (
         f"a region of space {name} discarded its history before it was read: slow its"
         f" writers down, or exclude the space with --without {name}. {_FULL_STORE_ADVICE}"
+    )
+
+
+def _full_disk_message(sharded: list[bytes]) -> str:
+    options = " ".join(f"--without {name.decode(errors='replace')}" for name in sharded)
+    return (
+        "the cluster's disk is completely full, and a backup of sharded spaces must begin with a"
+        f" write. Free some space, or back up the rest with `kvorum backup create FILE {options}`"
     )
 
 

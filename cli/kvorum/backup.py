@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
-from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import BinaryIO
@@ -59,6 +58,17 @@ DIVERGED = (
     " deleted. Either they are from a copy with the same cluster.key or from an earlier version of"
     " Kvorum, or this cluster was emptied or set back. Find out which side has the right data, and"
     " move the other side's backups away:"
+)
+
+CANNOT_REMEMBER = (
+    "the cluster's disk is completely full, so it cannot add a backup to its list. Free some space,"
+    " or use `kvorum backup create FILE`, with a file outside the scheduled backups' location"
+)
+
+NOT_REMEMBERED = (
+    "the cluster's disk is completely full, so it does not remember this backup. The file can be"
+    " restored, but keep it out of the scheduled backups' location: after the next backup, a"
+    " restore from there could not tell which file is the newest"
 )
 
 _fast_option = click.option(
@@ -149,7 +159,7 @@ def create(
     type=click.IntRange(min=1),
     metavar="N",
     help="Also keep the last backup of each of the latest N days (UTC) that have one."
-    " Without --keep, keep only those.",
+    " If backups have diverged, keep that of each branch. Without --keep, keep only those.",
 )
 @click.option(
     "--every",
@@ -188,12 +198,17 @@ def run(
             f"{path_or_url} is a file: name a location, or use `kvorum backup create`"
         )
     location = open_location(path_or_url)
-    start = partial(Backup, without=[os.fsencode(space) for space in without], fast=fast)
     is_interactive = (
         connection.user
         or connection.password_stdin
         or STANDARD_STREAM in (connection.login, selector.config)
     )
+
+    def start(clerk: Clerk) -> Backup:
+        job = Backup(clerk, list(map(os.fsencode, without)), fast=fast)
+        if not job.is_remembered:  # such files would pile up, and stop restores from the location
+            raise BackupError(CANNOT_REMEMBER)
+        return job
 
     def back_up_again() -> None:
         # The members and the keys may have changed, but a password can be read only once.
@@ -315,6 +330,8 @@ def _warn_of_limitations(job: Backup) -> None:
     # An error would stop the scheduled backups of a cluster that was restored from one of them.
     if job.missing_spaces:
         warn(f"{_describe_missing(job)}. Check the names after --without")
+    if not job.is_remembered:
+        warn(NOT_REMEMBERED)
     if job.lacks_users:
         warn(
             "the backup has no users or roles, and will not enable authentication when it is"

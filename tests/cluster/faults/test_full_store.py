@@ -20,6 +20,7 @@ from kvorum.backup.file import BackupError, BackupReader
 from kvorum.cluster.files.data_directory import has_supervisor
 from kvorum.cluster.handle import LAUNCHER
 from kvorum.jobs import Queue
+from tests.cluster.backup.command import run
 from tests.support.smalldisk import mounted
 from tests.support.waiting import until
 
@@ -167,6 +168,46 @@ def test_a_backup_of_a_full_disk_asks_to_pause_the_workers_and_then_succeeds(
         assert not caplog.records, "the workers have had no error"
     entries = (entry for block in BackupReader(data).blocks() for entry in block.items)
     assert sum(entry.value == jobs[0] for entry in entries) == backlog
+
+
+@pytest.mark.slow
+def test_only_a_manual_backup_succeeds_once_other_files_have_taken_the_reserve(
+    make_cluster, tmp_path, capsys
+):
+    cluster = make_cluster(1, start=False, disk_reserve_bytes=RESERVE_BYTES, **PATIENT)
+    location = tmp_path / "scheduled"
+
+    def is_completely_full() -> bool:
+        with suppress(OSError), (disk / "ballast").open("ab", buffering=0) as ballast:
+            while True:
+                ballast.write(bytes(65_536))
+        try:
+            clerk.delete("missing", timeout=1)
+        except (DiskFull, OutcomeUnknown) as error:
+            return isinstance(error, DiskFull)
+        return False
+
+    with ExitStack() as stack:
+        disk = stack.enter_context(mounted(cluster.directory / cluster.nodes[1].name, 64 * MIB))
+        stack.callback(cluster.kill)
+        cluster.start()
+        clerk = stack.enter_context(Clerk(cluster.endpoints(), timeout=30))
+        clerk.create_space("sharded", sharded=True)
+        clerk.space("sharded").put("key", "value")
+        clerk.put("order", "paid")
+        until(is_completely_full)
+
+        assert run("create", cluster, tmp_path) == 1
+        assert "--without sharded" in capsys.readouterr().err
+        assert run("run", cluster, location, "--without", "sharded") == 1
+        assert "kvorum backup create" in capsys.readouterr().err
+        assert run("create", cluster, tmp_path, "--without", "sharded") == 0
+        assert "does not remember this backup" in capsys.readouterr().err
+
+    assert not list(location.rglob("*.kvorum"))
+    with (tmp_path / "backup").open("rb") as file:
+        entries = [entry for block in BackupReader(file).blocks() for entry in block.items]
+    assert [(entry.key, entry.value) for entry in entries] == [(b"order", b"paid")]
 
 
 def test_an_embedded_node_starts_on_a_disk_that_other_files_have_filled(tmp_path):
