@@ -1,7 +1,7 @@
 """Adds up the nodes' samples of work, for `kvorum top`, the page, the doctor and the log."""
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from .access import OPERATOR
@@ -10,6 +10,18 @@ from .segments import SEPARATORS, first_segment
 
 SATURATED_PERCENT = 75
 """A node that is this busy makes requests wait noticeably."""
+
+SIGNIFICANT_STEPS_PER_S = 10_000
+"""Less sampled work than this cannot explain why a node is busy.
+
+It is about 300 small requests a second. The cheapest loads that saturate a slow node, such as
+grants of leases, are sampled as half as much again.
+"""
+
+NO_CULPRIT = (
+    "its clients' requests are too few to explain the load: look at the leader's writes, which"
+    " every replica applies, or at a lack of CPU"
+)
 
 SMALL_GROUP_SHARE = 0.05
 """A group of keys with less of the work of its client and operation becomes `OTHER_KEYS`.
@@ -43,6 +55,22 @@ class _Rate(NamedTuple):
     steps: float
     calls: float
     size: float
+
+
+def has_significant_work(workload: Workload) -> bool:
+    """Return whether a node's clients cause enough work for one of them to be named as a cause."""
+    steps = sum(sample.steps for sample in workload.samples)
+    return 1000 * steps >= SIGNIFICANT_STEPS_PER_S * workload.duration_ms
+
+
+def describe_unexplained(workloads: Mapping[str, Workload | None]) -> list[str]:
+    """Return a sentence for each node, by name, that is saturated without a client to blame."""
+    return [
+        f"{name} is saturated, but {NO_CULPRIT}"
+        for name, workload in workloads.items()
+        if workload and workload.busy_percent >= SATURATED_PERCENT
+        if not has_significant_work(workload)
+    ]
 
 
 def work_rows(

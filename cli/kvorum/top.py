@@ -19,7 +19,13 @@ from ...client.admin.nodes import read_workloads
 from ...cluster.handle import OperationError, Selector
 from ...config import ConfigError
 from ...messages.client import SAMPLED_KEY_BYTES_MAX
-from ...messages.workload import SATURATED_PERCENT, Grouping, WorkRow, work_rows
+from ...messages.workload import (
+    SATURATED_PERCENT,
+    Grouping,
+    WorkRow,
+    describe_unexplained,
+    work_rows,
+)
 from ..commands import Command
 from ..options import ConnectionOptions, connection_options
 from ..output import ExitCode, format_bytes, format_count, print_json, wants_json
@@ -35,6 +41,7 @@ PIPE_ROWS, PIPE_WIDTH = 30, 2_000
 class _Reading(NamedTuple):
     busy_percents: dict[str, int | None]  # by node name; None if the node did not answer
     rows: list[WorkRow]
+    unexplained: list[str]  # a sentence for each saturated node whose load the rows do not explain
 
 
 @click.command(
@@ -99,7 +106,8 @@ def _read(
     workloads = perform(clerk, read_workloads(running, timeout=timeout)) if running else {}
     percents = {endpoint: workload.busy_percent for endpoint, workload in workloads.items()}
     by_name = {node.name: percents.get(node.endpoint) for node in nodes}
-    return _Reading(by_name, work_rows(workloads.values(), prefix, by))
+    unexplained = describe_unexplained({node.name: workloads.get(node.endpoint) for node in nodes})
+    return _Reading(by_name, work_rows(workloads.values(), prefix, by), unexplained)
 
 
 def _refresh_forever(
@@ -139,7 +147,8 @@ def _describe_nodes(reading: _Reading) -> Text:
         else:
             style = "yellow" if percent >= SATURATED_PERCENT else "default"
             parts.append(Text(f"{name} {percent}% busy", style))
-    return Text("   ").join(parts)
+    notes = [Text(sentence, "yellow") for sentence in reading.unexplained]
+    return Text("\n").join([Text("   ").join(parts), *notes])
 
 
 def _table(rows: list[WorkRow]) -> Table:

@@ -6,14 +6,21 @@ from ...client import Clerk, KvorumError, Target
 from ...client._sync.link import perform
 from ...client.admin.nodes import read_workloads
 from ...messages.client import Workload
-from ...messages.workload import SATURATED_PERCENT, rows_without_secrets
+from ...messages.workload import (
+    NO_CULPRIT,
+    SATURATED_PERCENT,
+    has_significant_work,
+    rows_without_secrets,
+)
 from .checks import CLUSTER, OK, SKIPPED, WARNING, Finding
 from .survey import Survey
 
 TIMEOUT_S = 3.0
 
 CHECK = "load"
-FIX = "Run `kvorum top` as an administrator, and slow down or stop the client in its first row."
+CULPRIT_FIX = "Slow down or stop that client. `kvorum top` shows the others."
+NO_CULPRIT_FIX = "Run `kvorum top` to see who writes, and check the host's load and CPU limits."
+UNKNOWN_CAUSE_FIX = "Run `kvorum top` as an administrator to find the cause."
 
 
 def check_load(survey: Survey, target: Target) -> list[Finding]:
@@ -26,11 +33,18 @@ def check_load(survey: Survey, target: Target) -> list[Finding]:
     percents = [node.health.busy_percent or 0 for node in nodes]
     for node, percent in zip(nodes, percents, strict=True):
         if percent >= SATURATED_PERCENT:
-            own = [workloads[node.endpoint]] if node.endpoint in workloads else []
-            detail = f"{percent}% busy{_describe_largest(own)}"
-            findings.append(Finding(CHECK, node.name, WARNING, detail, FIX))
+            cause, fix = _cause_and_fix(workloads.get(node.endpoint))
+            findings.append(Finding(CHECK, node.name, WARNING, f"{percent}% busy{cause}", fix))
     detail = f"at most {max(percents)}% busy{_describe_largest(workloads.values())}"
     return findings or [Finding(CHECK, CLUSTER, OK, detail)]
+
+
+def _cause_and_fix(workload: Workload | None) -> tuple[str, str]:
+    if workload is None:
+        return "", UNKNOWN_CAUSE_FIX
+    if has_significant_work(workload):
+        return _describe_largest([workload]), CULPRIT_FIX
+    return f"; {NO_CULPRIT}", NO_CULPRIT_FIX
 
 
 def _read_if_allowed(target: Target) -> dict[str, Workload]:
@@ -42,7 +56,7 @@ def _read_if_allowed(target: Target) -> dict[str, Workload]:
 
 
 def _describe_largest(workloads: Iterable[Workload]) -> str:
-    rows = rows_without_secrets(workloads)
+    rows = rows_without_secrets(filter(has_significant_work, workloads))
     if not rows:
         return ""
     row = rows[0]

@@ -26,7 +26,7 @@ from ...client.link import perform
 from ...client.procedures import ClientProcedure
 from ...host.members_file import KnownMembers, Nodes
 from ...messages.supervisor import Processes
-from ...messages.workload import work_rows
+from ...messages.workload import describe_unexplained, work_rows
 from .model.cluster import ClusterModel
 from .model.history import history
 from .model.regions import Catalog, RegionMap
@@ -144,6 +144,9 @@ class LiveCluster:
                 {"name": node.name, "busy_percent": percents.get(node.endpoint)} for node in nodes
             ],
             "rows": [row._asdict() for row in work_rows(workloads.values())[:TOP_ROWS]],
+            "notes": describe_unexplained(
+                {node.name: workloads.get(node.endpoint) for node in nodes}
+            ),
         }
 
     async def watches(self) -> dict[str, Any]:

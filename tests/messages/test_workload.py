@@ -3,7 +3,14 @@
 import pytest
 
 from kvorum.messages.client import Workload, WorkSample
-from kvorum.messages.workload import WorkRow, rows_without_secrets, work_rows
+from kvorum.messages.workload import (
+    NO_CULPRIT,
+    SIGNIFICANT_STEPS_PER_S,
+    WorkRow,
+    describe_unexplained,
+    rows_without_secrets,
+    work_rows,
+)
 
 SAMPLE = WorkSample(b"app", 7, "10.0.0.1", b"ann", "get", b"", b"k", steps=10, calls=1, size=4)
 
@@ -78,3 +85,15 @@ def test_a_client_without_an_introduction_is_known_by_its_address():
     (row,) = work_rows([node(SAMPLE._replace(program=b"", pid=0))])
 
     assert row.client == "unnamed on 10.0.0.1"
+
+
+def test_only_a_saturated_node_with_little_work_is_unexplained():
+    heavy = SAMPLE._replace(steps=SIGNIFICANT_STEPS_PER_S)
+    workloads = {
+        "quiet": node(SAMPLE),
+        "loaded": node(heavy)._replace(busy_percent=90),
+        "throttled": node(heavy, duration_ms=5_000)._replace(busy_percent=90),
+        "silent": None,
+    }
+
+    assert describe_unexplained(workloads) == [f"throttled is saturated, but {NO_CULPRIT}"]

@@ -11,12 +11,13 @@ const FIGURES = {
 const TEXTS = ["Client", "User", "Operation", "Space", "Keys"];
 
 /** Render a response of /api/top, as a list of elements. */
-export function topClients({ nodes, rows }) {
+export function topClients({ nodes, rows, notes }) {
   const loads = nodes.map(({ name, busy_percent: percent }) =>
     percent === null ? `${name} is not answering` : `${name} ${percent}% busy`,
   );
   const empty = el("p", {}, "No requests in the last five seconds.");
-  return [el("p", {}, loads.join(", ")), rows.length ? table(rows) : empty];
+  const sentences = notes.map((note) => el("p", {}, `${note}.`));
+  return [el("p", {}, loads.join(", ")), ...sentences, rows.length ? table(rows) : empty];
 }
 
 function table(rows) {
