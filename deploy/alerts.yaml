@@ -17,9 +17,11 @@ groups:
           action: "Run `kvorum status`, and start the nodes that are down."
 
       - alert: KvorumQuorumAtRisk
+        # No node is ready during a restore, which has its own alert.
         expr: >
           sum by (job) (kvorum_ready) <= floor(max by (job) (kvorum_raft_voters) / 2) + 1
           and max by (job) (kvorum_raft_voters) > 1
+          unless max by (job) (kvorum_restore_unfinished) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -150,6 +152,38 @@ groups:
         annotations:
           summary: "The disk of node {{ $labels.instance }} is over 90% full."
           action: "Free some disk space, or lower storage.history_ms or storage.history_bytes."
+
+      - alert: KvorumQuotaAlmostReached
+        expr: max by (job) (kvorum_data_bytes / (kvorum_quota_bytes > 0)) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota."
+          action: "Delete keys, which `clerk du` helps to find, or raise storage.quota_bytes."
+
+      - alert: KvorumNoSpaceAlarm
+        # The alarm may end by itself, once workers have drained their queues.
+        expr: max by (job, alarm) (kvorum_alarm_active{alarm="NOSPACE"}) == 1
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.job }} refuses new data, because the NOSPACE alarm is active."
+          action: "Delete keys, or raise storage.quota_bytes. If the alarm stays, compact and disarm it."
+
+      - alert: KvorumAlarm
+        expr: max by (job, alarm) (kvorum_alarm_active{alarm!="NOSPACE"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "A client has raised the {{ $labels.alarm }} alarm of {{ $labels.job }}."
+          action: "Find out why, run `kvorum doctor`, and then `etcdctl alarm disarm`."
+
+      - alert: KvorumRestoreUnfinished
+        expr: max by (job) (kvorum_restore_unfinished) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.job }} serves no keys until a restore or an import finishes."
+          action: "Wait for it or, if it was interrupted, repeat its command. See `kvorum status`."
 
       - alert: KvorumSlowDisk
         expr: >

@@ -23,6 +23,7 @@ from .. import __version__
 from ..client import Status
 from ..client.admin.problems import ETCD_READINESS
 from ..messages.health import NodeHealth, health_of
+from ..messages.remedies import ALARMS
 from .readiness import readiness_problem
 
 Counters = Mapping[str, int]
@@ -156,6 +157,23 @@ GAUGES = (
         {"read": "waiting_reads", "leader": "waiting_for_leader"},
         "kind",
     ),
+    Definition(
+        "kvorum_alarm_active",
+        "1 if such an alarm is active. During NOSPACE, writes that add data are refused.",
+        {name: f"alarm_{name.lower()}" for name in ALARMS},
+        "alarm",
+    ),
+    Definition(
+        "kvorum_restore_unfinished",
+        "1 if no keys are served, because a restore or an import has not finished.",
+        "restore_unfinished",
+    ),
+    Definition(
+        "kvorum_data_bytes",
+        "Size of the unsharded data and its history, which counts toward the quota.",
+        "data_bytes",
+    ),
+    Definition("kvorum_quota_bytes", "storage.quota_bytes, or 0 without a quota.", "quota_bytes"),
     Definition("kvorum_disk_full", "1 if writes are rejected for lack of disk space.", "disk_full"),
     Definition(
         "kvorum_disk_hung", "1 if a read or write of the node's data does not finish.", "disk_hung"
@@ -327,6 +345,7 @@ def _status_counters(status: Status, health: NodeHealth) -> Counters:
         "ready": not readiness_problem(status, health, excluded=[ETCD_READINESS]),
         "is_leader": status.role == "leader",
         "has_leader": status.leader != 0,
+        "restore_unfinished": status.importing != 0,
         "term": status.term,
         "voters": kinds.count("voter"),
         "learners": kinds.count("learner"),

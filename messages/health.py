@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from .client import PlacementProblems, reported_release
+from .remedies import ALARMS
 
 
 class DiskReport(NamedTuple):
@@ -91,6 +92,7 @@ class NodeHealth(NamedTuple):
     snapshot_bytes_received: int | None
 
     # The cluster's state, as far as this node has applied the log.
+    alarms: tuple[str, ...]  # the names of the active kinds; empty if none was reported
     is_auth_enabled: bool | None
     backup_time_s: int | None  # a Unix time, or 0 if there has been no backup
     restore_revision: int | None
@@ -122,6 +124,7 @@ def health_of(
         open_files=counters.get("open_files"),
         open_files_max=counters.get("open_files_max"),
         snapshot_bytes_received=counters.get("snapshot_bytes"),
+        alarms=tuple(name for name in ALARMS if counters.get(f"alarm_{name.lower()}")),
         is_auth_enabled=_flag(counters, "auth_enabled"),
         backup_time_s=counters.get("backup_time_s"),
         restore_revision=counters.get("restore_revision"),

@@ -68,6 +68,11 @@ class Alarm(NamedTuple):
     member: int  # an arbitrary ID chosen by whoever raised it
 
 
+def alarm_name(kind: int) -> str:
+    """Return "NOSPACE" or "CORRUPT", or "UNKNOWN" for any other kind that a client has raised."""
+    return {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}.get(kind, "UNKNOWN")
+
+
 QUOTA_ALARM = Alarm(NOSPACE, 0)
 """The alarm that the leader raises when the storage quota is exceeded."""
 

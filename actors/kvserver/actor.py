@@ -34,6 +34,7 @@ from ..connections.inbox import Inbox
 from ..connections.large_responses import SMALL_BYTES, LargeResponses
 from ..connections.listener import Listener
 from ..loop import Actor, Drain, Handler, send, send_local
+from .condition_log import ConditionLog
 from .disk_reads import DiskReadMeter
 from .health_log import HealthLog
 from .key_follower import KeyFollower
@@ -71,9 +72,10 @@ class KVServerActor(Actor):
         local: A Unix socket on which to serve clients as well.
         disk_reads: The owner of the server's page cache.
         failed_entry: The marker to remove once its entry has been applied.
+        is_disk_hung: Returns whether one of the node's threads is stuck in a disk operation.
     """
 
-    def __init__(  # noqa: PLR0913 - the last four are optional
+    def __init__(  # noqa: PLR0913 - the last five are optional
         self,
         context: Context,
         server: Server,
@@ -87,6 +89,7 @@ class KVServerActor(Actor):
         local: Path | None = None,
         disk_reads: DiskReadMeter | None = None,
         failed_entry: FailedEntryFile | None = None,
+        is_disk_hung: Callable[[], bool] = lambda: False,
     ) -> None:
         super().__init__(TICK_MS, server.timers)
         self._server = server
@@ -112,6 +115,7 @@ class KVServerActor(Actor):
         self._state_writer = local_dealer(context, INPROC_STATEWRITER, KVSERVER)
         self._large_responses = LargeResponses(server.budgets.responses, self.timers)
         self._health = HealthLog(log, server, self._listener, self._inbox)
+        self._conditions = ConditionLog(log, server, is_disk_hung)
         self.timers.call_within(0, self._log_health)
         # An empty message tells the other actors this actor's address.
         for socket in (self._raft, self._state_writer):
@@ -146,7 +150,7 @@ class KVServerActor(Actor):
         self._meter.tick()
         self._server.tick(time.monotonic())
         self._check_port()
-        self._health.log_disk_space()
+        self._conditions.check_node()
 
     def is_idle(self) -> bool:
         """Return whether there are no sharded spaces, whose placement needs regular turns."""
@@ -276,4 +280,5 @@ class KVServerActor(Actor):
         self._audit.write()  # what a full disk has held back
         self._health.log_problems()
         with self._server.containment.around("metrics"):
+            self._conditions.check_regions()
             self._health.log_saturation()

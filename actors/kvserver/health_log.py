@@ -1,12 +1,18 @@
 """Writes changes in the KVServer's health to the node's event log."""
 
+from functools import partial
 from typing import Any
 
 from ...host.logging import EventLog
 from ...kv.server.server import Server
 from ...messages.hello import node_of
 from ...messages.local import RoleChanged
-from ...messages.workload import SATURATED_PERCENT, rows_without_secrets
+from ...messages.workload import (
+    NO_CULPRIT,
+    SATURATED_PERCENT,
+    has_significant_work,
+    rows_without_secrets,
+)
 from ..connections.inbox import Inbox
 from ..connections.listener import Listener
 
@@ -22,14 +28,8 @@ class HealthLog:
         self._listener = listener
         self._inbox = inbox
         self._disagreeing: set[int] = set()  # the regions whose state hash mismatch has been logged
-        self._had_space = True
-        self._saturation_due_ms = 0
-
-    def log_disk_space(self) -> None:
-        """Log if the disk has filled up, or has space again."""
-        if self._server.disk.has_space != self._had_space:
-            self._had_space = self._server.disk.has_space
-            self._log.event("disk_has_space" if self._had_space else "disk_full", "warning")
+        self._culprits_due_ms = 0
+        self._no_culprit_due_ms = 0
 
     def log_problems(self) -> None:
         """Log misbehaving clients, and regions whose replicas have different states."""
@@ -47,15 +47,23 @@ class HealthLog:
                 self._log.event("states_differ", "warning", **fields, reason=reason)
 
     def log_saturation(self) -> None:
-        """Log who causes the most work while the node is nearly saturated, once a minute."""
+        """While the node is nearly saturated, log who causes the most work, or that nobody does.
+
+        Each is logged once a minute, so that the latter cannot hide a culprit who arrives later.
+        """
         work, now_ms = self._server.work, self._server.timers.now_ms
-        if now_ms < self._saturation_due_ms or work.busy_percent(now_ms) < SATURATED_PERCENT:
+        if work.busy_percent(now_ms) < SATURATED_PERCENT:
             return
         workload = work.report(0, now_ms)
-        for row in rows_without_secrets([workload])[:SATURATION_ROWS]:
-            self._saturation_due_ms = now_ms + SATURATION_LOG_MS
-            fields = {name: value for name, value in row._asdict().items() if value != ""}
-            self._log.event("saturated", "warning", busy_percent=workload.busy_percent, **fields)
+        log = partial(self._log.event, "saturated", "warning", busy_percent=workload.busy_percent)
+        if not has_significant_work(workload):
+            if now_ms >= self._no_culprit_due_ms:
+                self._no_culprit_due_ms = now_ms + SATURATION_LOG_MS
+                log(advice=NO_CULPRIT)
+        elif now_ms >= self._culprits_due_ms:
+            self._culprits_due_ms = now_ms + SATURATION_LOG_MS
+            for row in rows_without_secrets([workload])[:SATURATION_ROWS]:
+                log(**{name: value for name, value in row._asdict().items() if value != ""})
 
     def log_role(self, message: RoleChanged) -> None:
         """Log this node's new role in a region."""

@@ -421,14 +421,13 @@ class Node:
 
     def _counters(self, started_at: int) -> CounterList:
         """Collect counters on the KVServer's thread, without changing what other threads own."""
-        is_disk_hung = self._log_watchdog.is_hung() or self._state_watchdog.is_hung()
         return (
             *measure(self._process.path, started_at),
             *self._writer.verification.counters(),
             *self._writer.flushes.counters("flushes"),
             *(self._transport.counters() if self._transport else ()),
             *self._disk_reads.counters(),
-            ("disk_hung", int(is_disk_hung)),
+            ("disk_hung", int(self._is_disk_hung())),
             ("disk_unreturned_bytes", self._defragmenter.unreturned_bytes),
             ("snapshots_without_room", self._writer.snapshots_without_room),
             ("address_space_full", int(self._is_address_space_full())),
@@ -437,6 +436,9 @@ class Node:
             *self._process.gateway_counters(),
             *reported_settings(self._config, self._address),
         )
+
+    def _is_disk_hung(self) -> bool:
+        return self._log_watchdog.is_hung() or self._state_watchdog.is_hung()
 
     def _states(self) -> list[StateStore]:
         return [self._state, *self._peer_states.states()]
@@ -549,6 +551,7 @@ class Node:
             local=served_socket(config, address),
             disk_reads=self._disk_reads,
             failed_entry=self._failed_entry,
+            is_disk_hung=self._is_disk_hung,
         )
 
 

@@ -87,9 +87,8 @@ def status(
     elif view.silent or any(
         node.state or node.report or node.incompatibility or node.problems for node in view.nodes
     ):
-        screen.console().print(
-            screen.overview(view, regions), *screen.lags(view), sep="\n", highlight=False
-        )
+        notes = [*screen.leaderless_advice(view), *screen.lags(view)]
+        screen.console().print(screen.overview(view, regions), *notes, sep="\n", highlight=False)
     else:
         endpoints = ", ".join(node.endpoint for node in view.nodes)
         is_local = all(is_loopback(node.address.host) for node in view.nodes)

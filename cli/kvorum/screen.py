@@ -15,7 +15,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ...client.admin.monitor import NON_MEMBER, SILENT, ClusterStatus, NodeStatus, describe_silent
-from ...client.admin.problems import Problem, closed_problem
+from ...client.admin.problems import Problem
 from ...client.admin.status import status_fields
 from ...cluster.status.regions import RegionMap
 from ...cluster.status.survival import down_zones, node_names, survival
@@ -141,8 +141,7 @@ def overview(view: ClusterStatus, regions: RegionMap | None = None) -> Renderabl
     lines = filter(None, (*reasons, describe_silent(view.nodes), *slow, *config_differences(view)))
     warnings = [*_down_zone_lines(view), *_problem_lines(view), *_empty_node_lines(view)]
     warnings += [Text(line, "yellow") for line in lines]
-    if closed := closed_problem(view.closed_by):
-        warnings.append(Text(f"{closed.detail}. {closed.fix}", "red"))
+    warnings += [Text(f"{problem.detail}. {problem.fix}", "red") for problem in view.problems]
     if regions:
         warnings += region_status.warnings(regions)
     return Group(headline(view, regions), table(view, regions), *warnings, *_survival_line(view))
@@ -241,6 +240,22 @@ def lags(view: ClusterStatus) -> Iterator[str]:
             yield f"{node.name} is {lag:,} {'entry' if lag == 1 else 'entries'} behind"
 
 
+def leaderless_advice(view: ClusterStatus) -> Iterator[Text]:
+    """Yield what to do if there is no leader, unless the overview already says so.
+
+    A live screen leaves this out, because it would appear during every election.
+    """
+    if view.leader or not view.listed:
+        return
+    is_explained = (
+        view.waiting & view.voters
+        or any(node.failed_entry for node in view.nodes)
+        or view.no_leader_advice == describe_silent(view.members)
+    )
+    if not is_explained:
+        yield Text(f"no leader, so writes are refused: {view.no_leader_advice}", "red")
+
+
 def headline(view: ClusterStatus, regions: RegionMap | None = None) -> Text:
     """Render the cluster's name, its leader, and how many members are up."""
     if all(node.state is ChildState.STOPPED for node in view.nodes):
@@ -299,6 +314,8 @@ def status_object(view: ClusterStatus, regions: RegionMap) -> dict[str, object]:
             "fatal": [domain._asdict() for domain in verdict.fatal],
             "message": f"the cluster {verdict.summary}",
         }
+    if alarms := view.latest_health.alarms:
+        status["alarms"] = list(alarms)
     if view.closed_by:
         status["importing" if view.closed_by == ClosedBy.IMPORT else "restoring"] = True
     if not view.has_regions:

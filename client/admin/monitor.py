@@ -16,7 +16,14 @@ from ...messages.supervisor import SERVING_STATES, ChildState, Processes
 from ...net.curve import Encryption
 from ...platforms.clocks import monotonic
 from ..target import TIMEOUT_S, parse_endpoints
-from .problems import DISK_HUNG, INTERNAL_ERRORS, Problem, node_problems
+from .problems import (
+    DISK_HUNG,
+    INTERNAL_ERRORS,
+    Problem,
+    alarm_problem,
+    closed_problem,
+    node_problems,
+)
 from .status import Leadership, draining_nodes, is_from, leadership
 
 POLL_INTERVAL_S = 0.1
@@ -198,6 +205,21 @@ class ClusterStatus(NamedTuple):
     def closed_by(self) -> int:
         """The unfinished restore or import that the leader reports, as a `ClosedBy`."""
         return self.statuses[self.leader].importing if self.leader else 0
+
+    @property
+    def latest_health(self) -> NodeHealth:
+        """The health of the leader or, if it has reported none, of the most up-to-date member."""
+        reports = [node.report for node in self.members if node.report]
+        reports.sort(key=lambda report: report.status.applied_index, reverse=True)
+        candidates = [self.health(self.leader), *(report.health for report in reports)]
+        return next((health for health in candidates if health.is_reported), NOT_REPORTED)
+
+    @property
+    def problems(self) -> list[Problem]:
+        """The problems that belong to no single node: an unfinished restore, and alarms."""
+        closed = closed_problem(self.closed_by)
+        alarms = list(map(alarm_problem, self.latest_health.alarms))
+        return [closed, *alarms] if closed else alarms
 
     @property
     def commit_index(self) -> int:

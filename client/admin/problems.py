@@ -1,7 +1,7 @@
 """The problems that a node reports in its counters, or leaves behind when it stops.
 
-`kvorum status`, `kvorum doctor`, /readyz and the web page all get them from `node_problems`, so
-they agree on what is wrong.
+`kvorum status`, `kvorum doctor`, /readyz and the web page all get them from here, so they agree on
+what is wrong.
 """
 
 import time
@@ -10,32 +10,34 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ...host.markers.failed_entry import FailedEntry
+from ...messages import remedies
 from ...messages.gateway_health import EXPIRY_WARNING_S, GatewayState
 from ...messages.health import GatewayReport, NodeHealth
 from ...messages.meta import ClosedBy
 
 
 class Problem(NamedTuple):
-    """Something on one node that needs an operator's attention."""
+    """Something on one node, or in the whole cluster, that needs an operator's attention."""
 
     check: str  # its name in `kvorum doctor`
     detail: str
     fix: str
     readiness_check: str | None  # if it fails /readyz, its name in /readyz?exclude=NAME
     is_warning: bool = False  # nothing has failed yet
+    refuses_writes: bool = False  # the whole cluster refuses ordinary writes
 
 
 DISK_HUNG = Problem(
     check="disk",
     detail="the disk is hung, so the node cannot store writes",
-    fix="Check the disk and the kernel's log, or replace the node. Do not stop another node.",
+    fix=remedies.DISK_HUNG,
     readiness_check="disk",
 )
 
 DISK_FULL = Problem(
     check="free space",
     detail="the disk is full, so the node rejects writes",
-    fix="Delete other files, enlarge the disk, or delete keys.",
+    fix=remedies.DISK_FULL,
     readiness_check=None,  # clients must still reach the node, to read and to delete keys
 )
 
@@ -147,6 +149,20 @@ def closed_problem(closed_by: int) -> Problem | None:
             " users and cluster.key."
         ),
         readiness_check="restore",
+        refuses_writes=True,
+    )
+
+
+def alarm_problem(name: str) -> Problem:
+    """Describe one of the active alarms in `NodeHealth.alarms`."""
+    is_full = name == "NOSPACE"
+    effect = "writes that add data are refused" if is_full else "etcd's health checks fail"
+    return Problem(
+        check="alarm",
+        detail=f"the {name} alarm is active, so {effect}",
+        fix=remedies.ALARMS[name],
+        readiness_check=None,  # clients must still reach the nodes, to end the alarm
+        refuses_writes=is_full,
     )
 
 

@@ -24,12 +24,12 @@ from ...client.admin.problems import (
     DISK_FULL,
     INTERNAL_ERRORS,
     SUPERSEDED,
-    closed_problem,
     describe_expiry,
 )
 from ...config import Config, ConfigError
 from ...config.raft import raft_config
-from ...messages.health import Listeners, NodeHealth
+from ...messages import remedies
+from ...messages.health import NOT_REPORTED, Listeners, NodeHealth
 from ...net.keys import FILE as KEY_FILE
 from ...net.keys import read_key
 from ...platforms.descriptors import DESCRIPTORS_RESERVED
@@ -47,6 +47,7 @@ SYNCS_MIN = 10
 ROUND_TRIPS_PER_TIMEOUT = 10
 DESCRIPTORS_ADVISED = 4_096
 CLOCK_SKEW_S_MAX = 300
+QUOTA_PERCENT_MAX = 80  # as in the alert KvorumQuotaAlmostReached
 
 CLUSTER, THIS_HOST = "cluster", "this host"
 
@@ -78,7 +79,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
     findings = [
         *(_node(survey, node) for node in survey.nodes if not node.failed_entry),
         _leader(survey),
-        *_closed(survey),
+        *_cluster_problems(survey),
         *_regions(survey),
         *_room_for_copies(survey),
         *_survival(survey),
@@ -88,6 +89,7 @@ def diagnose(survey: Survey, backup_age_s_max: float) -> list[Finding]:
         *_fsync(survey),
         *_processor(survey),
         *_free_space(survey),
+        *_quota(survey),
         *_unreturned_space(survey),
         *_room_for_replicas(survey),
         *_descriptors(survey),
@@ -188,9 +190,8 @@ def _leader(survey: Survey) -> Finding:
     return finding(FAILED, "no node that responded is the leader", fix)
 
 
-def _closed(survey: Survey) -> Iterator[Finding]:
-    report = survey.leader.report if survey.leader else None
-    if report and (problem := closed_problem(report.status.importing)):
+def _cluster_problems(survey: Survey) -> Iterator[Finding]:
+    for problem in survey.status.problems if survey.status else ():
         yield Finding(problem.check, CLUSTER, FAILED, problem.detail, problem.fix)
 
 
@@ -389,6 +390,20 @@ def _free_space(survey: Survey) -> Iterator[Finding]:
             yield finding(WARNING, detail, fix)
         else:
             yield finding(OK, detail)
+
+
+def _quota(survey: Survey) -> Iterator[Finding]:
+    health = survey.status.latest_health if survey.status else NOT_REPORTED
+    size = health.disk.data_bytes
+    quota = health.settings.quota_bytes
+    if size is None or not quota:
+        return
+    percent = 100 * size / quota
+    detail = f"the data and its history take {percent:.0f}% of storage.quota_bytes ({quota:,})"
+    if percent > QUOTA_PERCENT_MAX:
+        yield Finding("quota", CLUSTER, WARNING, detail, remedies.NEAR_QUOTA)
+    else:
+        yield Finding("quota", CLUSTER, OK, detail)
 
 
 def _unreturned_space(survey: Survey) -> Iterator[Finding]:

@@ -144,6 +144,11 @@ class Placement:
             ("repairs_without_room", reports.repairs_without_room()),
         )
 
+    def count_leaderless(self) -> int | None:
+        """On the leader, count the regions that have no leader. Elsewhere, return None."""
+        reports = self._cluster_reports()
+        return None if reports is None else dict(reports.gauges())["regions_without_leader"]
+
     def problems(self) -> PlacementProblems:
         """On the leader, return the changes that wait, and what the regions depend on or lack."""
         reports = self._cluster_reports()

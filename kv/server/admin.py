@@ -37,6 +37,7 @@ from ...messages.local import DesiredMembers, LogStatus, LogStatusRequest
 from ...messages.meta import ENDPOINT, MemberAddress
 from ...messages.peer import SYSTEM_REGION
 from ...messages.regions import encode_row
+from ...messages.remedies import ALARMS
 from ..placement.placement import Placement
 from ..region.region import Region
 from ..region.shared import NodeServices
@@ -377,6 +378,7 @@ class AdminService:
         machine = self._system.machine
         regions = self._regions.values()
         refusals = self._outbox.refusals.items()
+        alarms = machine.catalog.alarm_names
         self._totals.update(regions)
         return (
             ("operations", self._totals.writes),
@@ -394,6 +396,7 @@ class AdminService:
             ("waiting_for_leader", sum(len(region.replica.parked) for region in regions)),
             ("data_bytes", self._system.state.data_bytes),
             ("quota_bytes", self._limits.quota_bytes),
+            *((f"alarm_{name.lower()}", int(name in alarms)) for name in ALARMS),
             ("disk_full", int(not self._disk.has_space)),
             ("backup_time_s", machine.catalog.backups.backup_time_ms // 1000),
             *self._restore_counters(),

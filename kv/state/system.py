@@ -22,6 +22,7 @@ from ...messages.meta import (
     MemberAddress,
     Members,
     Space,
+    alarm_name,
 )
 from ...messages.regions import NO_REGIONS, RegionCatalog
 from ..commands.command import Rejected
@@ -69,6 +70,11 @@ class Catalog(NamedTuple):
     def is_out_of_space(self) -> bool:
         """Whether a NOSPACE alarm is active."""
         return bool(self.alarms) and any(alarm.kind == NOSPACE for alarm in self.alarms)
+
+    @property
+    def alarm_names(self) -> set[str]:
+        """The names of the kinds of alarms that are active."""
+        return {alarm_name(alarm.kind) for alarm in self.alarms}
 
     def quota_error(self, sharded_space: bytes) -> ErrorCode | None:
         """Return the error that says which quota a sharded space has reached, if any."""

@@ -150,3 +150,30 @@ tests:
           - {labels: '{alertname="KvorumNodeDown", job="short"}', value: 1}
           - {labels: '{alertname="KvorumNodeMissing", job="short"}', value: 1}
           - {labels: '{alertname="KvorumQuorumAtRisk", job="short"}', value: 1}
+
+  # States that can end by themselves fire only if they last.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_alarm_active{job="full", alarm="NOSPACE"}', values: 1x10 0x10}
+      - {series: 'kvorum_alarm_active{job="full", alarm="CORRUPT"}', values: 0x20}
+      - {series: 'kvorum_alarm_active{job="drained", alarm="NOSPACE"}', values: 0x8 1x1 0x10}
+      - {series: 'kvorum_alarm_active{job="corrupt", alarm="CORRUPT"}', values: 0x9 1 0x10}
+      - {series: 'kvorum_data_bytes{job="near"}', values: 81x10 50x10}
+      - {series: 'kvorum_quota_bytes{job="near"}', values: 100x20}
+      - {series: 'kvorum_data_bytes{job="roomy"}', values: 79x20}
+      - {series: 'kvorum_quota_bytes{job="roomy"}', values: 100x20}
+      - {series: 'kvorum_data_bytes{job="unlimited"}', values: 81x20}
+      - {series: 'kvorum_quota_bytes{job="unlimited"}', values: 0x20}
+      - {series: 'kvorum_restore_unfinished{job="interrupted"}', values: 1x10 0x10}
+      - {series: 'kvorum_restore_unfinished{job="restoring"}', values: 0x7 1x2 0x10}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="KvorumNoSpaceAlarm", job="full"}', value: 1}
+          - {labels: '{alertname="KvorumAlarm", job="corrupt"}', value: 1}
+          - {labels: '{alertname="KvorumQuotaAlmostReached", job="near"}', value: 1}
+          - {labels: '{alertname="KvorumRestoreUnfinished", job="interrupted"}', value: 1}
+      - expr: ALERTS
+        eval_time: 12m
+        exp_samples: []

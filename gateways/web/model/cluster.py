@@ -226,6 +226,10 @@ class ClusterModel:
             "node": self._served_by,
             "leader": leadership(filter(None, map(self._group_status, status.up))).leader,
             "quorum": status.quorum,
+            "problems": [
+                {"detail": each.detail, "fix": each.fix, "refuses_writes": each.refuses_writes}
+                for each in status.problems
+            ],
             "nodes": [self._node_json(node, now) for node in shown],
             "messages": [
                 message.to_json(self.names, self._epoch_ms)

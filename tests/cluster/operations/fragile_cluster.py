@@ -30,14 +30,14 @@ DISK_BYTES = 4 * 2**30
 class FragileCluster:
     """Three nodes under `kvorum up`. Each has a disk of its own below `directory`."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, **sections: object) -> None:
         self.directory = directory
         self.data = directory / "data"
         base_port = reserve_base_port()
         self.certificate = directory / "etcd.pem"  # shared by all gateways
         self.install_certificate(server_pem())
         etcd = {"port": base_port + 301, "cert": str(self.certificate)}
-        settings = {"raft": SLOW_ELECTIONS, "etcd": etcd}
+        settings = {"raft": SLOW_ELECTIONS, "etcd": etcd, **sections}
         config_file = directory / "config.yaml"
         config_file.write_text(yaml.safe_dump(settings))
         self._selector = Selector(config_file, self.data, NODES, base_port)
@@ -67,6 +67,10 @@ class FragileCluster:
         with redirect_stdout(output), redirect_stderr(output):
             launcher.main([*arguments, "--data", str(self.data)])
         return output.getvalue()
+
+    def exit_code(self, *arguments: str) -> int:
+        """Run a `kvorum` command and return its exit code."""
+        return launcher.main([*arguments, "--data", str(self.data)])
 
     def clerk_command(self, *arguments: str) -> str:
         """Run a `clerk` command, which must succeed, and return what it printed."""

@@ -322,7 +322,9 @@ INCIDENTS = [
 
 @pytest.fixture(scope="module")
 def deployment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FragileCluster]:
-    deployment = FragileCluster(tmp_path_factory.mktemp("incidents"))
+    deployment = FragileCluster(
+        tmp_path_factory.mktemp("incidents"), storage={"quota_bytes": 2**31}
+    )
     with deployment.running():
         wait_until_quiet(deployment)
         yield deployment

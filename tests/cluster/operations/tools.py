@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from typing import Any
 from urllib.error import HTTPError
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
@@ -31,6 +32,10 @@ EXPECTED_WARNINGS = {"backup", "load", "speed", "peer", "fsync"}
 HEALTHY_VALUES = {
     "up": 1,
     "kvorum_ready": 1,
+    "kvorum_raft_has_leader": 1,
+    "kvorum_regions_without_leader": 0,
+    "kvorum_alarm_active": 0,
+    "kvorum_restore_unfinished": 0,
     "kvorum_disk_full": 0,
     "kvorum_disk_hung": 0,
     "kvorum_etcd_gateway_up": 1,
@@ -39,6 +44,24 @@ HEALTHY_VALUES = {
     "kvorum_schedule_failing": 0,
     "kvorum_schedule_overdue": 0,
 }
+
+CONDITIONS = {
+    "alarm raised": "alarm ended",
+    "disk full": "disk has space",
+    "disk hung": "disk responds",
+    "no leader": "has leader",
+    "regions without leader": "regions have leaders",
+    "restore unfinished": "restore finished",
+}
+"""The log events with which each state that refuses writes begins and ends."""
+
+HEADLINE_SCRIPT = """
+import { readFileSync } from "node:fs";
+import { summary } from "./gateways/web/page/model/health.js";
+const frame = JSON.parse(readFileSync(0));
+const { sign, headline, rest, advice } = summary(frame, Infinity, frame.regions);
+if (sign !== "healthy") console.log(`${sign}: ${headline} ${rest} ${advice}`);
+"""
 
 ALERT_MINUTES = 15
 """For how long the alerting rules see the current metrics, so that their delays pass."""
@@ -63,18 +86,30 @@ def doctor(deployment: FragileCluster) -> list[str]:
 
 
 def page(deployment: FragileCluster) -> list[str]:
-    config = deployment.config
-    port = config.ports(config.nodes[0])["web"]
-    for frame in Page(port).frames():
-        if all(node["state"] != "starting" for node in frame["nodes"]):
-            return _problems(frame["nodes"])
-    raise AssertionError("the page's stream has ended")
+    return _problems(_settled_frame(deployment)["nodes"])
+
+
+def headline(deployment: FragileCluster) -> list[str]:
+    """Return the page's status line, as its own code computes it, unless all is well."""
+    frame = json.dumps(_settled_frame(deployment))
+    command = ["node", "--input-type=module", "-e", HEADLINE_SCRIPT]
+    return subprocess.check_output(command, input=frame, cwd=ROOT, text=True).splitlines()
+
+
+def conditions_in_log(deployment: FragileCluster) -> list[str]:
+    """Return the log lines that have begun a state which no later line has ended."""
+    complaints = []
+    for name in deployment.names:
+        lines = deployment.kvorum("logs", name, "--lines", "10000").splitlines()
+        for begins, ends in CONDITIONS.items():
+            events = [line for line in lines if re.search(f" {name} ({begins}|{ends})", line)]
+            if events and f" {name} {begins}" in events[-1]:
+                complaints.append(events[-1])
+    return complaints
 
 
 def jobs_tab(deployment: FragileCluster) -> list[str]:
-    config = deployment.config
-    port = config.ports(config.nodes[0])["web"]
-    jobs = json.loads(Page(port).request("GET", "/api/jobs"))
+    jobs = json.loads(_page(deployment).request("GET", "/api/jobs"))
     dead = [f"{each['name']}: dead letters" for each in jobs["queues"] if each["counts"]["dead"]]
     unattended = _flagged(jobs["queues"], "unattended")
     return dead + unattended + _flagged(jobs["schedules"], "failing", "overdue")
@@ -154,12 +189,31 @@ ALL: list[Tool] = [
     livez,
     readyz,
     native_readyz,
+    conditions_in_log,
     gateway_log,
     etcd_health,
     etcd_readyz,
     metrics,
     alerts,
 ]
+
+
+def _page(deployment: FragileCluster) -> Page:
+    config = deployment.config
+    return Page(config.ports(config.nodes[0])["web"])
+
+
+def _settled_frame(deployment: FragileCluster) -> dict[str, Any]:
+    regions = None  # only some frames carry the map
+    for frame in _page(deployment).frames():
+        regions = frame.get("regions", regions)
+        # The page calls a missing leader a problem only after it has seen that for a while.
+        has_map = not frame.get("sharded") or (
+            regions and all(each["leader"] or each["problem"] for each in regions["items"])
+        )
+        if has_map and all(node["state"] != "starting" for node in frame["nodes"]):
+            return frame | {"regions": regions}
+    raise AssertionError("the page's stream has ended")
 
 
 def _problems(nodes) -> list[str]:

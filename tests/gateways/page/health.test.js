@@ -87,3 +87,13 @@ for (const [name, leaderlessMs, nodes, expected] of CASES) {
     assert.equal(`${sign}|${headline} ${rest}|${warning}`, expected);
   });
 }
+
+test("an alarm comes first, and does not hide a node that is down", () => {
+  const problems = [{ detail: "the store is full", fix: "Delete keys.", refuses_writes: true }];
+  const nodes = [leader("node1"), node("node2", { state: "killed" }), node("node3")];
+  const { sign, headline, rest, advice } = summary({ ...frame(0, ...nodes), problems }, 0);
+  assert.deepEqual(
+    [sign, headline, rest, advice],
+    ["down", "The store is full. node2 is down.", "", "Delete keys."],
+  );
+});

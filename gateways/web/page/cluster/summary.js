@@ -20,16 +20,23 @@ let shown = "";
 
 /** Show a status from model/health.js. Screen readers announce it when it changes. */
 export function showStatus(summary) {
-  const text = `${summary.sign}|${summary.headline}|${summary.rest}`;
+  const text = `${summary.sign}|${summary.headline}|${summary.rest}|${summary.advice}`;
   if (text === shown) return;
   shown = text;
   byId("status").replaceChildren(el("strong", {}, summary.headline), ` ${summary.rest}`);
+  if (summary.advice) byId("status").append(adviceLine(summary.advice));
   const sign = byId("sign");
   sign.setAttribute("class", `sign ${summary.sign}`);
   const shapes = [["circle", { cx: 12, cy: 12, r: 10 }], ...SIGNS[summary.sign]];
   sign.replaceChildren(...shapes.map(([tag, attributes]) => shape(tag, attributes)));
   document.title = summary.sign === "healthy" ? "kvorum: healthy" : `kvorum: ${summary.headline}`;
   byId("icon").href = `icons/${summary.sign === "replay" ? "starting" : summary.sign}.svg`;
+}
+
+/** The text between backticks is a command. */
+function adviceLine(text) {
+  const parts = text.split("`").map((part, index) => (index % 2 ? el("code", {}, part) : part));
+  return el("span", { className: "advice" }, " ", ...parts);
 }
 
 /** Show the current metrics. `open` is called with "top", "leases" or "watches". */

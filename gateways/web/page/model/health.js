@@ -14,12 +14,36 @@ const STATE_LABELS = {
   damaged: "damaged",
 };
 
+const ADVICE = {
+  noQuorum: "Start the nodes that are down, and check the network. See `kvorum status`.",
+  diskFull: "Delete other files, enlarge the disk, or delete keys.",
+  diskHung: "Check the disks and the kernel's log. Do not stop another node.",
+  other: "`kvorum doctor` says what to do.",
+};
+
 /** The node that the frame names as the leader, or null. */
 export const findLeader = ({ nodes, leader }) => nodes.find(({ name }) => name === leader) ?? null;
 
-/** The status line, as {sign, headline, rest, warning}. `sign` is healthy, degraded or down.
-    `map` is the region map, if there are sharded spaces. */
+/** The status line, as {sign, headline, rest, warning, advice}. `sign` is healthy, degraded or
+    down. `map` is the region map, if there are sharded spaces. */
 export function summary(frame, leaderlessMs, map = null) {
+  const replicas = replicaSummary(frame, leaderlessMs, map);
+  return frame.problems?.length ? withProblems(replicas, frame.problems) : replicas;
+}
+
+/** Put the problems of the whole cluster, such as alarms, before those of its replicas. */
+function withProblems(replicas, problems) {
+  const headlines = problems.map(({ detail }) => `${detail[0].toUpperCase()}${detail.slice(1)}.`);
+  if (replicas.sign !== "healthy") headlines.push(replicas.headline);
+  const headline = headlines.join(" ");
+  if (replicas.sign === "down") return { ...replicas, headline };
+  const advice = problems.map(({ fix }) => fix).join(" ");
+  return problems.some((problem) => problem.refuses_writes)
+    ? { ...replicas, sign: "down", headline, rest: "", advice }
+    : { ...replicas, sign: "degraded", headline, advice };
+}
+
+function replicaSummary(frame, leaderlessMs, map) {
   const regions = servingRegions(map);
   const spare = Math.min(...regions.filter((region) => region.leader).map(spareVoters));
   const system = groupSummary(frame, leaderlessMs, spare);
@@ -32,7 +56,7 @@ export function summary(frame, leaderlessMs, map = null) {
   if (leaderless) {
     const [verb, whose] = leaderless === 1 ? ["has", "Its"] : ["have", "Their"];
     const headline = `${pluralize(leaderless, "region")} ${verb} no leader.`;
-    return status("down", headline, `${whose} keys are unavailable.`);
+    return down(headline, `${whose} keys are unavailable.`, ADVICE.noQuorum);
   }
   if (!short || system.sign !== "healthy") return system;
   const headline = `${pluralize(short, "region")} ${short === 1 ? "is" : "are"} ${SHORT}.`;
@@ -49,18 +73,21 @@ function groupSummary(frame, leaderlessMs, spareMax) {
   const hung = up.filter((node) => node.disk_hung);
   const working = up.filter((node) => !node.disk_hung);
   if (working.length < quorum) {
-    return status("down", `Disk hung on ${nodeNames(hung)}.`, "Writes are blocked.");
+    return down(`Disk hung on ${nodeNames(hung)}.`, "Writes are blocked.", ADVICE.diskHung);
   }
   if (!leader) return noLeader(voters, leaderlessMs);
 
   const full = frame.nodes.filter((node) => node.disk_full);
-  if (full.length) return diskFull(full, leader);
+  const withSpace = working.filter((node) => !node.disk_full);
+  if (full.length) return diskFull(full, leader, withSpace.length >= quorum);
   const missing = frame.nodes.filter((node) => isMissing(node));
   const lagging = working.filter((node) => isBehind(node));
   const spare = Math.min(spareMax, working.length - lagging.length - quorum);
   if (missing.length) return degraded(describeMissing(missing), leader, spare, lagging);
   const troubled = frame.nodes.filter((node) => node.problems.length);
-  if (troubled.length) return degraded(describeProblem(troubled), leader, spare, lagging);
+  if (troubled.length) {
+    return { ...degraded(describeProblem(troubled), leader, spare, lagging), advice: ADVICE.other };
+  }
   return healthy(voters, leader, spare, lagging);
 }
 
@@ -88,7 +115,7 @@ function noTolerance(lagging) {
 function noLeader(voters, leaderlessMs) {
   const missing = voters.filter((node) => isMissing(node));
   const rest = "Writes are blocked until a leader is elected.";
-  if (leaderlessMs >= ELECTION_MS) return status("down", "No leader.", rest);
+  if (leaderlessMs >= ELECTION_MS) return down("No leader.", rest, ADVICE.noQuorum);
   return missing.length
     ? status("degraded", describeMissing(missing), rest)
     : status("healthy", "Election in progress.", rest);
@@ -97,14 +124,14 @@ function noLeader(voters, leaderlessMs) {
 function noQuorum(voters, up, quorum) {
   const verb = up.length === 1 ? "is" : "are";
   const rest = `${up.length} of ${voters.length} nodes ${verb} up; writes need ${quorum}.`;
-  return status("down", "No quorum.", rest);
+  return down("No quorum.", rest, ADVICE.noQuorum);
 }
 
-function diskFull(full, leader) {
+function diskFull(full, leader, hasQuorumWithSpace) {
   const headline = `Disk full on ${nodeNames(full)}.`;
-  return full.includes(leader)
-    ? status("down", headline, "Reads are available; writes are rejected.")
-    : status("degraded", headline, stillWritable(leader));
+  return full.includes(leader) || !hasQuorumWithSpace
+    ? down(headline, "Reads are available; writes are rejected.", ADVICE.diskFull)
+    : { ...status("degraded", headline, stillWritable(leader)), advice: ADVICE.diskFull };
 }
 
 function describeMissing(missing) {
@@ -127,3 +154,4 @@ const nodeNames = (nodes) => joinNames(nodes.map((node) => node.name));
 const isMissing = (node) => node.state !== "up" && !["removed", "unknown"].includes(node.member);
 const isBehind = (node) => node.snapshot !== null || node.lag_ms > 5000;
 const status = (sign, headline, rest, warning = "") => ({ sign, headline, rest, warning });
+const down = (headline, rest, advice) => ({ ...status("down", headline, rest), advice });
