@@ -23,6 +23,7 @@ check_platform()  # on Windows, the imports below would fail without an explanat
 from .queue._sync.job import Job
 from .queue._sync.queue import Queue
 from .queue._sync.worker import Worker
+from .queue.errors import QueueTimeout
 from .queue.job import AsyncJob
 from .queue.keys import DeadLetter, QueueCounts
 from .queue.queue import AsyncQueue
@@ -45,6 +46,7 @@ __all__ = [
     "JobCollector",
     "Queue",
     "QueueCounts",
+    "QueueTimeout",
     "Run",
     "ScheduledJob",
     "Scheduler",

@@ -28,6 +28,7 @@ from .backoff import Backoff, default_backoff
 from .claimer import AsyncClaimer
 from .claims import ClaimOptions
 from .dispatcher import GRACE_S, WorkOptions
+from .errors import QueueTimeout
 from .job import AsyncJob
 from .job_ids import new_job_id
 from .keys import DeadLetter, JobChange, QueueCounts, Ticket, Tickets, delay_ms, encode_id
@@ -57,7 +58,8 @@ class AsyncQueue(Generic[V]):
 
     Args:
         clerk: The `AsyncClerk` whose connections, space and codec the queue uses.
-        name: The queue's name. The queue stores its keys under the prefix `name//`.
+        name: The queue's name. The queue stores its keys under the prefix `name//`, so do not name
+            it after a prefix of your own keys.
         ttl: How long a claim outlives a worker that has died, in seconds or as a timedelta.
         max_attempts: A job becomes a dead letter when it has failed this often. None retries
             forever. The first time that a job loses its worker does not count.
@@ -157,8 +159,8 @@ class AsyncQueue(Generic[V]):
         By default it waits forever. Finish the returned job with `done`, `fail` or `requeue`.
 
         Raises:
-            TimeoutError: No job could be claimed within `timeout` seconds. If the cluster did not
-                respond, the error is one of its subclasses `Unavailable` and `OutcomeUnknown`.
+            QueueTimeout: No job became available within `timeout` seconds.
+            Unavailable: The cluster did not respond. The error may also be `OutcomeUnknown`.
             QuotaExceeded: The user owns too many leases.
             DiskFull: The store is full, and this clerk has used its share of the headroom.
         """
@@ -178,7 +180,7 @@ class AsyncQueue(Generic[V]):
             raise
         if job is None:
             await self._give_up(claimer, deadline.leave_s)
-            raise TimeoutError(
+            raise QueueTimeout(
                 f"could not claim a job from {self._name!r} within {deadline.seconds:g} s"
             )
         return job

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from kvorum import Clerk, LeaseExpired, TooLarge, UsageError, op
-from kvorum.jobs import AsyncQueue, Queue
+from kvorum import Clerk, KvorumError, LeaseExpired, TooLarge, UsageError, op
+from kvorum.jobs import AsyncQueue, Queue, QueueTimeout
 from kvorum.jobs.monitoring.queues import QueueReader
 from kvorum.jobs.queue.claims import ClaimedJob, ClaimOptions, Ending
 from kvorum.jobs.queue.keys import Ticket
@@ -87,8 +87,9 @@ async def test_concurrent_workers_get_different_jobs_at_the_first_try(cluster):
 
 
 def test_take_waits_for_a_job_or_times_out(cluster, clerk):
-    with pytest.raises(TimeoutError):
+    with pytest.raises(QueueTimeout) as raised:
         Queue(clerk, "empty").take(timeout=0.1)
+    assert not isinstance(raised.value, KvorumError)
     with cluster.clerk(timeout=30) as other, ThreadPoolExecutor(1) as executor:
         waiting = executor.submit(Queue(other, "empty").take)
         Queue(clerk, "empty").put("at last")
