@@ -985,7 +985,8 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             ...     await db.txn(when=[lock.fence], then=[op.put("schema", "7")])
 
         Args:
-            name: The lock's name. The lock stores its keys under the prefix `name//`.
+            name: The lock's name. The lock stores its keys under the prefix `name//`, so do not
+                name it after a prefix of your own keys.
             ttl: How long the lock outlives a holder that has died, in seconds or as a timedelta.
             timeout: Raise `LockTimeout` after waiting this long; see `AsyncLock.acquire`.
             time_limit: The lock expires this long after each acquisition, even if its holder

@@ -83,4 +83,6 @@ class AsyncElection(AsyncLock, Generic[V]):
         return self._codec.encode(value)  # type: ignore[arg-type]
 
     def _decode(self, leader: Item) -> V:
-        return decode_value(self._codec, leader.key, leader.value)
+        # With the whole key, an error would take the election's value for a stray one.
+        name, _, _ = leader.key.partition(b"//")
+        return decode_value(self._codec, name, leader.value)

@@ -107,6 +107,30 @@ def test_an_undecodable_value_fails_only_its_own_read(space):
     assert isinstance(bad, DecodeError) and good == 1
 
 
+@pytest.mark.parametrize(
+    ("mark", "owner"),
+    [
+        ("lock", "lock or election"),
+        ("semaphore", "semaphore"),
+        ("queue", "queue"),
+        ("job", "scheduler"),
+        ("history", "scheduler"),
+    ],
+)
+def test_an_undecodable_value_of_a_recipe_names_its_owner(space, mark, owner):
+    space.put(f"orders//{mark}/1", "")
+
+    with pytest.raises(DecodeError, match=f"belongs to the {owner} 'orders'.* such as 'orders-"):
+        list(space.with_codec("json").scan("orders/"))
+
+
+def test_an_elections_own_value_is_not_taken_for_a_stray_key(space):
+    with space.election("primary", "not JSON"), pytest.raises(DecodeError) as raised:
+        space.with_codec("json").election("primary").leader()
+
+    assert "belongs to" not in str(raised.value)
+
+
 def test_an_undecodable_event_loses_no_other_in_its_batch(space):
     space.txn(then=[op.put("a", "1"), op.put("b", "{"), op.put("c", "3")])
     with space.with_codec("json").watch(after=space.revision - 1) as watch:

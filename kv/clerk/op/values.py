@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple
 from ....messages.client import LEASE as LEASE_READ
 from ....messages.client import LINEARIZABLE, STALE
 from ....messages.history import prefix_end
+from ....messages.regions import RECIPE_MARK
 from ...commands.command import NAME_BYTES_MAX, Key, Name, Value
 from ..interruptions import is_interruption
 
@@ -165,6 +166,16 @@ class Codec(NamedTuple, Generic[V]):
 BYTES: Codec[bytes] = Codec(to_bytes, bytes, "bytes", b"", b"", can_increment=True, can_append=True)
 
 
+_OWNERS = {
+    b"//lock/": "lock or election",
+    b"//semaphore/": "semaphore",
+    b"//queue/": "queue",
+    b"//job/": "scheduler",
+    b"//history/": "scheduler",
+}
+"""What each `RECIPE_MARK` in a key belongs to."""
+
+
 def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
     """Decode a value, or raise a DecodeError that names the key."""
     try:
@@ -173,7 +184,22 @@ def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
         if is_interruption(error):
             raise
         message = f"the {codec.name} codec cannot decode the value of {key!r}: {error}"
-        raise DecodeError(message) from error
+        raise DecodeError(message + _explain_owner(key)) from error
+
+
+def _explain_owner(key: bytes) -> str:
+    """Return the advice for a key of a recipe or a job, or "" if the key is the application's."""
+    mark = RECIPE_MARK.search(key)
+    if mark is None:
+        return ""
+    name = key[: mark.start()].decode(errors="replace")
+    kind = _OWNERS[mark[0]]
+    suggestion = f"{name.replace('/', '-')}-{kind.split()[0]}"
+    return (
+        f". The key belongs to the {kind} {name!r}, which keeps its keys under {name + '//'!r}."
+        f" Give that a name outside the range that you read, such as {suggestion!r}, or read a"
+        " narrower prefix"
+    )
 
 
 def encode_if_text(value: Any) -> Value:  # noqa: ANN401 - anything that a codec accepts
