@@ -6,25 +6,36 @@ curl localhost:8000/hello/SESSION_ID
 clerk put config/greeting '"Good morning"'     # takes effect without a restart
 """
 
+import asyncio
+import logging
 import secrets
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from datetime import timedelta
 from http import HTTPStatus
 
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
-from kvorum import AsyncClerk, KvorumError
+from kvorum import AsyncClerk, KvorumError, Overloaded, Unavailable
 
 SESSION_TTL = timedelta(minutes=30)
 
+logger = logging.getLogger(__name__)
 db = AsyncClerk(codec="json")  # KVORUM_ENDPOINTS, or the cluster of `kvorum up`
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    async with db.cache("config/") as app.state.config:
+    # If this raised during an outage, `uvicorn --workers` would stop all workers for good.
+    while True:
+        try:
+            app.state.config = await db.cache("config/").open()
+            break
+        except (Overloaded, Unavailable) as error:
+            logger.warning("waiting for the cluster: %s", error)
+            await asyncio.sleep(1)
+    with closing(app.state.config):
         yield
 
 

@@ -88,6 +88,19 @@ def test_fastapi_service_survives_a_leader_kill(start, cluster, clerk):
     assert fetch(hello) == 401
 
 
+def test_fastapi_service_waits_for_the_cluster_at_startup(start, cluster, capfd):
+    for name in "node1", "node2":
+        cluster.kill(name)
+    try:
+        url = serve(start, "-m uvicorn --log-level warning --fd {} web_service:app")
+        until(lambda: "waiting for the cluster" in capfd.readouterr().err)
+    finally:
+        for name in "node1", "node2":
+            cluster.start(name)
+
+    assert fetch(f"{url}/hello/unknown") == 401
+
+
 def test_preloaded_gunicorn_workers_survive_a_leader_kill(start, cluster, clerk):
     url = serve(start, "-m gunicorn --preload --workers 3 --bind fd://{} prefork_worker:app")
     invoices: list[str] = []
