@@ -13,7 +13,7 @@ _new: Any = tuple.__new__  # twice as fast as calling a NamedTuple class
 class WithRevision(NamedTuple, Generic[T]):
     """A result, together with the store's revision when it was produced.
 
-    Its truth value is that of `result`.
+    Its truth value is that of `result`, but pyright takes every named tuple to be true.
     """
 
     revision: int
@@ -74,6 +74,8 @@ class ScopedPage(Page[Any]):
 
 class TxnResult(NamedTuple):
     """The result of a transaction. Its truth value is `succeeded`.
+
+    Test `succeeded` if you use pyright, which takes every named tuple to be true.
 
     Attributes:
         succeeded: Whether all compares held.
