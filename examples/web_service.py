@@ -10,33 +10,42 @@ import asyncio
 import logging
 import secrets
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from http import HTTPStatus
+from typing import Any
 
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
-from kvorum import AsyncClerk, KvorumError, Overloaded, Unavailable
+from kvorum import AsyncCache, AsyncClerk, KvorumError, Overloaded, Unavailable
 
 SESSION_TTL = timedelta(minutes=30)
+STARTUP_S = 3
 
 logger = logging.getLogger(__name__)
 db = AsyncClerk(codec="json")  # KVORUM_ENDPOINTS, or the cluster of `kvorum up`
 
 
-@asynccontextmanager
-async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    # If this raised during an outage, `uvicorn --workers` would stop all workers for good.
+async def open_config() -> AsyncCache[Any]:
     while True:
         try:
-            app.state.config = await db.cache("config/").open()
-            break
+            return await db.cache("config/").open()
         except (Overloaded, Unavailable) as error:
             logger.warning("waiting for the cluster: %s", error)
             await asyncio.sleep(1)
-    with closing(app.state.config):
-        yield
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[None]:
+    # An outage must not fail the startup, or `uvicorn --workers` stops all workers for good. Nor
+    # may it block the startup for long, because uvicorn ignores Ctrl-C until that has finished.
+    app.state.config = asyncio.create_task(open_config())
+    with suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.shield(app.state.config), STARTUP_S)
+    yield
+    app.state.config.cancel()
+    del app.state.config  # a cache closes once nothing refers to it
 
 
 app = FastAPI(lifespan=lifespan)
@@ -56,10 +65,10 @@ async def log_in(user: str) -> str:
 
 @app.get("/hello/{session_id}")
 async def hello(session_id: str) -> str:
-    config = app.state.config  # a local copy, so reading it costs no request
     session = await db.get(f"session/{session_id}")
     if session is None:
         raise HTTPException(HTTPStatus.UNAUTHORIZED, "the session has expired")
+    config = await asyncio.shield(app.state.config)  # a local copy, which costs no request
     # The TTL starts with a user's first request, which makes this a fixed one-minute window.
     hits = await db.increment(f"hits/{session['user']}", ttl=60)
     if hits > config.get("config/requests_per_minute", 100):

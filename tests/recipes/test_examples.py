@@ -94,11 +94,13 @@ def test_fastapi_service_waits_for_the_cluster_at_startup(start, cluster, capfd)
     try:
         url = serve(start, "-m uvicorn --log-level warning --fd {} web_service:app")
         until(lambda: "waiting for the cluster" in capfd.readouterr().err)
+        assert fetch(f"{url}/hello/unknown") == 503
     finally:
         for name in "node1", "node2":
             cluster.start(name)
 
-    assert fetch(f"{url}/hello/unknown") == 401
+    session = fetch(f"{url}/login/bob", "POST")
+    assert fetch(f"{url}/hello/{session}") == "Hello, bob"
 
 
 def test_preloaded_gunicorn_workers_survive_a_leader_kill(start, cluster, clerk):
