@@ -83,6 +83,5 @@ class AsyncElection(AsyncLock, Generic[V]):
         return self._codec.encode(value)  # type: ignore[arg-type]
 
     def _decode(self, leader: Item) -> V:
-        # With the whole key, an error would take the election's value for a stray one.
-        name, _, _ = leader.key.partition(b"//")
-        return decode_value(self._codec, name, leader.value)
+        advice = "It belongs to an election, so give all candidates and observers the same codec"
+        return decode_value(self._codec, leader.key, leader.value, advice)

@@ -128,7 +128,7 @@ def test_an_elections_own_value_is_not_taken_for_a_stray_key(space):
     with space.election("primary", "not JSON"), pytest.raises(DecodeError) as raised:
         space.with_codec("json").election("primary").leader()
 
-    assert "belongs to" not in str(raised.value)
+    assert str(raised.value).endswith("observers the same codec")
 
 
 def test_an_undecodable_event_loses_no_other_in_its_batch(space):

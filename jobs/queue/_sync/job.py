@@ -52,7 +52,8 @@ class Job(ProcessLocal, Generic[V]):
     @property
     def value(self) -> V:
         """The job's value, decoded by the clerk's codec."""
-        return decode_value(self._codec, self._claim.ticket.id, self._claim.value)
+        advice = "It belongs to a job, so give the queue's producers and workers the same codec"
+        return decode_value(self._codec, self._claim.ticket.id, self._claim.value, advice)
 
     @property
     def is_lost(self) -> bool:

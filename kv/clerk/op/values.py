@@ -176,15 +176,20 @@ _OWNERS = {
 """What each `RECIPE_MARK` in a key belongs to."""
 
 
-def decode_value(codec: Codec[V], key: bytes, value: bytes) -> V:
-    """Decode a value, or raise a DecodeError that names the key."""
+def decode_value(codec: Codec[V], key: bytes, value: bytes, advice: str = "") -> V:
+    """Decode a value, or raise a DecodeError that names the key.
+
+    A recipe that reads its own value passes `advice` for that error. Otherwise, a recipe's key is
+    taken to be in the way of the application's.
+    """
     try:
         return codec.decode(value)
     except Exception as error:
         if is_interruption(error):
             raise
         message = f"the {codec.name} codec cannot decode the value of {key!r}: {error}"
-        raise DecodeError(message + _explain_owner(key)) from error
+        advice = advice or _explain_owner(key)
+        raise DecodeError(f"{message}. {advice}" if advice else message) from error
 
 
 def _explain_owner(key: bytes) -> str:
@@ -196,7 +201,7 @@ def _explain_owner(key: bytes) -> str:
     kind = _OWNERS[mark[0]]
     suggestion = f"{name.replace('/', '-')}-{kind.split()[0]}"
     return (
-        f". The key belongs to the {kind} {name!r}, which keeps its keys under {name + '//'!r}."
+        f"The key belongs to the {kind} {name!r}, which keeps its keys under {name + '//'!r}."
         f" Give that a name outside the range that you read, such as {suggestion!r}, or read a"
         " narrower prefix"
     )
