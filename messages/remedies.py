@@ -20,7 +20,7 @@ NEAR_QUOTA = (
 )
 
 ALARMS = {
-    "NOSPACE": f"{NEAR_QUOTA} If the alarm stays, run `clerk compact`, and {_DISARM}.",
+    "NOSPACE": f"{NEAR_QUOTA} If the alarm stays, run `clerk compact REVISION`, and {_DISARM}.",
     "CORRUPT": (
         "A client has raised it, because damaged nodes repair themselves without an alarm. Find out"
         f" why, search the nodes' logs for `damaged` and `states differ`, and then {_DISARM}."
