@@ -18,6 +18,7 @@ from ..kv.clerk.op.requests import bind, check_request, list_leases
 from ..kv.clerk.op.values import (
     UNSET,
     Codec,
+    Unset,
     V,
     consistency_code,
     decode_value,
@@ -179,16 +180,16 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     async def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
     async def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
-    async def get(
+    async def get(  # type: ignore[misc]  # mypy ignores that `self` fixes V
         self,
         key: Text,
-        default: object = UNSET,
+        default: T | Unset = UNSET,
         *,
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> V | T | None:
         """Return a key's value.
 
         A missing key yields `default` if it is given. Otherwise it yields the empty value: `b""`
@@ -209,7 +210,8 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
             renewal = await self.txn(
                 then=[op.expire(key, ttl), op.get(key, default)], timeout=timeout
             )
-            return renewal.results[-1]
+            result: V | T | None = renewal.results[-1]
+            return result
         # The hot path: it builds the request directly, which saves a third of the client's time.
         command = Get(encode_key(key), revision, 0, Name(self._space) or None)
         level = consistency_code(consistency)
@@ -268,7 +270,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         must_exist: bool = False,
         previous: bool = False,
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Set a key's value, and return the new revision.
 
         Args:
@@ -374,7 +376,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     ) -> Item[V] | None: ...
     async def append(
         self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
         The key keeps its TTL or lease. With `previous`, it returns the previous `Item`, or None.
@@ -414,7 +416,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
         ttl: Duration | None = None,
         previous: bool = False,
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
         The counter is stored as decimal digits. `ttl` (seconds or a timedelta) applies only if this
@@ -440,7 +442,7 @@ class AsyncClerk(BaseClerk[AsyncTransport, V]):
     async def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     async def delete(
         self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
-    ) -> object:
+    ) -> bool | int | Item[V] | None:
         """Delete a key, and return whether it existed.
 
         If `previous` is set, return the deleted `Item` instead, or None if the key did not exist.

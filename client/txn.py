@@ -4,7 +4,7 @@ from typing import Self, TypeVar, overload
 
 from ..actors.clerk.aio import AsyncTransport
 from ..kv.clerk.op import Text
-from ..kv.clerk.op.values import UNSET, V, decode_value, encode_key
+from ..kv.clerk.op.values import UNSET, Unset, V, decode_value, encode_key
 from ..kv.clerk.outcomes import rejected
 from ..kv.clerk.txn_buffer import RequestProcedure
 from ..kv.commands.command import Rejected
@@ -36,7 +36,7 @@ class AsyncTransaction(BaseTransaction[AsyncTransport, V]):
     async def get(self, key: Text) -> V | None: ...
     @overload
     async def get(self, key: Text, default: T) -> V | T: ...
-    async def get(self, key: Text, default: object = UNSET) -> object:
+    async def get(self, key: Text, default: T | Unset = UNSET) -> V | T | None:  # type: ignore[misc]
         """Return a key's value. A missing key yields `default`, or the codec's empty value.
 
         Raises:

@@ -18,6 +18,7 @@ from ...kv.clerk.op.requests import bind, check_request, list_leases
 from ...kv.clerk.op.values import (
     UNSET,
     Codec,
+    Unset,
     V,
     consistency_code,
     decode_value,
@@ -178,16 +179,16 @@ class Clerk(BaseClerk[Transport, V]):
     def get(self, key: Text, **options: Unpack[GetOptions]) -> V | None: ...
     @overload
     def get(self, key: Text, default: T, **options: Unpack[GetOptions]) -> V | T: ...
-    def get(
+    def get(  # type: ignore[misc]  # mypy ignores that `self` fixes V
         self,
         key: Text,
-        default: object = UNSET,
+        default: T | Unset = UNSET,
         *,
         ttl: Duration | None = None,
         revision: int = 0,
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> V | T | None:
         """Return a key's value.
 
         A missing key yields `default` if it is given. Otherwise it yields the empty value: `b""`
@@ -206,7 +207,8 @@ class Clerk(BaseClerk[Transport, V]):
                     "a get with a ttl is a write, so it takes no revision or consistency"
                 )
             renewal = self.txn(then=[op.expire(key, ttl), op.get(key, default)], timeout=timeout)
-            return renewal.results[-1]
+            result: V | T | None = renewal.results[-1]
+            return result
         # The hot path: it builds the request directly, which saves a third of the client's time.
         command = Get(encode_key(key), revision, 0, Name(self._space) or None)
         level = consistency_code(consistency)
@@ -265,7 +267,7 @@ class Clerk(BaseClerk[Transport, V]):
         must_exist: bool = False,
         previous: bool = False,
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Set a key's value, and return the new revision.
 
         Args:
@@ -371,7 +373,7 @@ class Clerk(BaseClerk[Transport, V]):
     ) -> Item[V] | None: ...
     def append(
         self, key: Text, value: Text, *, previous: bool = False, timeout: Duration | None = None
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Append to a key's value, and return the new revision. A missing key counts as empty.
 
         The key keeps its TTL or lease. With `previous`, it returns the previous `Item`, or None.
@@ -411,7 +413,7 @@ class Clerk(BaseClerk[Transport, V]):
         ttl: Duration | None = None,
         previous: bool = False,
         timeout: Duration | None = None,
-    ) -> object:
+    ) -> int | Item[V] | None:
         """Atomically add to a counter, and return the new count. A missing key counts as 0.
 
         The counter is stored as decimal digits. `ttl` (seconds or a timedelta) applies only if this
@@ -437,7 +439,7 @@ class Clerk(BaseClerk[Transport, V]):
     def delete(self, key: Text, *others: Text, timeout: Duration | None = None) -> int: ...
     def delete(
         self, key: Text, *others: Text, previous: bool = False, timeout: Duration | None = None
-    ) -> object:
+    ) -> bool | int | Item[V] | None:
         """Delete a key, and return whether it existed.
 
         If `previous` is set, return the deleted `Item` instead, or None if the key did not exist.
