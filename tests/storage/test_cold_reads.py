@@ -29,6 +29,7 @@ from kvorum.storage.page_cache import CHECKS_MAX, PageCache
 from kvorum.storage.saved import database_name
 from tests.kv.conftest import FLUSH_LIMITS, LIMITS, NODE_INFO, fill
 from tests.storage.pages import needs_known_layout
+from tests.support.needs import needs_proc
 from tests.support.waiting import pause, until
 
 pytestmark = needs_known_layout
@@ -243,6 +244,7 @@ def test_a_node_that_warms_up_while_its_hints_are_ignored_stops_checking(node):
     assert node.state._cache is None
 
 
+@needs_proc  # without it, the store never asks
 def test_an_unmapped_address_is_not_in_memory():
     assert not is_in_memory(range(mmap.PAGESIZE, 2 * mmap.PAGESIZE))
 

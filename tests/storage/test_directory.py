@@ -252,6 +252,7 @@ def test_two_processes_never_share_a_directory(directory):
     assert allowed == ""
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="macOS refuses such a low RLIMIT_AS")
 def test_limited_address_space_gets_a_smaller_map(directory):
     limit = 1 << 36
 

@@ -14,6 +14,7 @@ from kvorum.messages.hello import NODE_IDS, MemberStage, MemberState, PeerHello
 from kvorum.messages.peer import AppendEntries, Heartbeat, InstallSnapshot, Membership, PeerMessage
 from kvorum.net.keys import make_key, peer_port_keys
 from kvorum.raftstore.bootstrap import Bootstrap
+from tests.support.needs import needs_loopback_range
 from tests.support.waiting import DEADLINE_S
 
 CHUNK = InstallSnapshot(0, 1, 2, 3, 9, 2, Membership((1, 2)), 0, b"chunk", done=True)
@@ -21,7 +22,9 @@ APPEND = AppendEntries(0, 1, 2, 3, 0, 0, 0, ())
 HEARTBEAT = Heartbeat(0, 1, 2, 3, 4, 5)
 
 
-@pytest.mark.parametrize("host", ["127.0.0.1", "first-address-is-dead.test"])
+@pytest.mark.parametrize(
+    "host", ["127.0.0.1", pytest.param("first-address-is-dead.test", marks=needs_loopback_range)]
+)
 def test_heartbeats_do_not_share_a_connection_with_entries_or_snapshot_chunks(
     tmp_path, monkeypatch, host
 ):
