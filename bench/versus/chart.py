@@ -9,7 +9,8 @@ from ..support.svg import save_svg
 from .tables import Results, measured_headlines
 
 INCHES_WIDE, INCHES_PER_BAR = 8.0, 0.27
-TICKS = (0.25, 0.5, 1, 2, 4, 8, 16)
+TICKS = [2.0**exponent for exponent in range(-6, 7)]
+LABEL_MARGIN = 0.1  # of the range of the bars, on the logarithmic axis
 COLORS = {"kvorum": "#2b6cb0", "gateway": "#dd8a1f"}
 LABELS = {"kvorum": "Python client", "gateway": "etcd's Go client, through the gateway"}
 
@@ -33,7 +34,9 @@ def draw(results: Results, notes: str, file: Path) -> None:
     axes.invert_yaxis()
     axes.set_xscale("log")
     axes.set_xticks(TICKS, [f"{tick:g}" for tick in TICKS])
-    axes.set_xlim(min(TICKS[0], *speeds), max(TICKS[-1], *speeds))
+    lowest, highest = min(0.5, *speeds), max(2, *speeds)
+    margin = (highest / lowest) ** LABEL_MARGIN
+    axes.set_xlim(lowest / margin, highest * margin)
     axes.minorticks_off()
     axes.axvline(1, color="black", linewidth=1)
     axes.set_xlabel("speed relative to etcd (above 1, Kvorum is faster)")
