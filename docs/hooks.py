@@ -7,6 +7,7 @@ paths. The site gets a plain-text copy of each file that a page links to.
 import logging
 import posixpath
 import re
+import sys
 from collections.abc import Iterator
 from importlib.metadata import distribution
 from pathlib import Path
@@ -23,6 +24,11 @@ from kvorum.cli.clerk.main import root as clerk
 from kvorum.cli.kvorum.main import root as kvorum
 
 ROOT = Path(__file__).resolve().parent.parent
+
+# MkDocs loads this file by its path, and restores the search path afterwards.
+sys.path.insert(0, str(ROOT))
+from tools.release_pages import published, repository_url, site_url  # noqa: E402
+
 ROOT_PAGES = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md")
 SETTINGS_PAGE = "reference/settings.md"  # config.yaml as a page: the search indexes only pages
 MERMAID = "assets/javascripts/mermaid.js"
@@ -46,10 +52,15 @@ _package_parent = TemporaryDirectory()
 
 @event_priority(100)
 def on_config(config: MkDocsConfig) -> None:
-    """Point mkdocstrings at a temporary `kvorum` package of symlinks to the API's source files.
+    """Set the addresses of the site and the repository, and tell mkdocstrings where the API is.
 
-    The real package directory is the repository root, which also contains the tests and .venv.
+    It gets a temporary `kvorum` package of symlinks to the source files. The real package directory
+    is the repository root, which also contains the tests and .venv.
     """
+    config.site_url = site_url() or config.site_url  # `mkdocs serve` sets its own
+    if repository := repository_url():
+        config.repo_url = repository
+        config.repo_name = "/".join(repository.split("/")[-2:])
     package = Path(_package_parent.name, "kvorum")
     if not package.exists():
         package.mkdir()
@@ -81,7 +92,9 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
-    """Point each relative link at its target's location in the site."""
+    """Adapt the page to a release, and point each relative link at its target in the site."""
+    name = page.file.src_uri
+    markdown = published(name if name in ROOT_PAGES else f"docs/{name}", markdown)
 
     def relocate(link: re.Match[str]) -> str:
         target = _site_path(_repository_path(page.file, link[1]))

@@ -16,12 +16,10 @@ from packaging.utils import parse_wheel_filename
 from packaging.version import Version
 
 from tools.hatch_build import ROOT, with_absolute_links
+from tools.release_pages import RELEASE_TAG, Release, missing_passages, registry_path
 
 PACKAGES = ROOT / "dist"
 RELEASE = ROOT / "build/release"
-
-NUMBER = r"(0|[1-9][0-9]*)"
-RELEASE_TAG = re.compile(rf"v{NUMBER}\.{NUMBER}\.{NUMBER}(-rc{NUMBER})?")
 
 # The README's first example expects a running cluster.
 START_CLUSTER = """
@@ -41,6 +39,8 @@ def main() -> None:
     for directory in PACKAGES, RELEASE:
         shutil.rmtree(directory, ignore_errors=True)
     tag = find_tag(ROOT)
+    if problems := missing_passages():
+        raise ReleaseError("\n".join(problems))
     if not shutil.which("helm"):
         raise ReleaseError("Helm is not installed: see https://helm.sh/docs/intro/install/")
 
@@ -56,6 +56,8 @@ def main() -> None:
             raise ReleaseError(f"the tag is {tag}, but the build has the version {version}")
 
         notes = release_notes((ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), version)
+        if tag is not None:
+            notes += installation_notes(Release(tag.removeprefix("v")))
         (release / "notes.md").write_text(with_absolute_links(notes), encoding="utf-8")
         outputs = workflow_outputs(version, list_tags(ROOT))
         lines = [f"{name}={value}\n" for name, value in outputs.items()]
@@ -137,6 +139,19 @@ def release_notes(changelog: str, version: Version) -> str:
     )
 
 
+def installation_notes(release: Release) -> str:
+    """Return the section of the release notes that says how to install exactly this version."""
+    fields = release.fields()
+    commands = [f"pip install kvorum=={fields['version']}"]
+    if "image" in fields:
+        commands.append(f"docker pull {fields['image']}")
+        commands.append(f"helm pull {fields['chart']} --version {release.tag}")
+    lines = ["", "### Install", "", "```sh", *commands, "```"]
+    if release.site:
+        lines += ["", f"The [documentation]({release.site}) has tutorials and deployment guides."]
+    return "\n".join(lines) + "\n"
+
+
 def workflow_outputs(version: Version, tags: list[str]) -> dict[str, str]:
     """Return the names and flags that release.yml publishes a version with."""
     tagged = [Version(tag) for tag in tags if RELEASE_TAG.fullmatch(tag)]
@@ -146,11 +161,8 @@ def workflow_outputs(version: Version, tags: list[str]) -> dict[str, str]:
         "prerelease": str(version.is_prerelease).lower(),
         "latest": str(is_latest).lower(),
     }
-    repository = os.environ.get("GITHUB_REPOSITORY")
-    if repository:
-        # A registry accepts no capitals in a path, and no plus sign in a tag.
-        path = f"ghcr.io/{repository.lower()}"
-        image_tag = semantic_version(version).replace("+", "_")
+    if path := registry_path():
+        image_tag = semantic_version(version).replace("+", "_")  # a registry accepts no plus sign
         outputs["image"] = f"{path}:{image_tag}"
         outputs["latest-image"] = f"{path}:latest"
         outputs["charts"] = f"oci://{path}/charts"

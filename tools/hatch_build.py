@@ -2,8 +2,6 @@
 
 The repository root is the package, but a checkout may have any name. For an editable install, the
 build links `build/editable/kvorum` to the root, and the install puts `build/editable` on the path.
-
-The address of the repository is known only in a workflow, from the variables of GitHub Actions.
 """
 
 import os
@@ -19,27 +17,15 @@ from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 ROOT = Path(__file__).parents[1]
 
+# Hatch loads this file by its path, so the repository's root is not importable.
+sys.path.insert(0, str(ROOT))
+from tools.release_pages import current_release, published, repository_url  # noqa: E402
+
+sys.path.remove(str(ROOT))
+
 RELATIVE_LINK = re.compile(
     r"(?P<picture>!?)\[(?P<text>[^\[\]]*)\]\((?P<path>[\w.@/-]+)(?P<anchor>#[\w-]+)?\)"
 )
-
-INDEX_SUBSTITUTIONS = {
-    # The package index would show a diagram's source.
-    r"(?s)^```mermaid\n.*?^```$": "The [README in the repository](README.md) has a diagram.",
-    # Its readers have no checkout.
-    r"pip install \.(?=[\s`])": "pip install kvorum",
-    r"'\.\[": "'kvorum[",
-    r"^python launcher\.py up .*": "kvorum up",
-}
-
-
-def repository_url() -> str | None:
-    """Return the address of the repository, if it is known."""
-    repository = os.environ.get("GITHUB_REPOSITORY")
-    if not repository:
-        return None
-    server = os.environ.get("GITHUB_SERVER_URL", "https://github.com")
-    return f"{server}/{repository}"
 
 
 def with_absolute_links(markdown: str) -> str:
@@ -74,18 +60,18 @@ class MetadataHook(MetadataHookInterface):
 
     def _readme(self) -> str:
         text = (ROOT / "README.md").read_text(encoding="utf-8")
-        for pattern, replacement in INDEX_SUBSTITUTIONS.items():
-            text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
-        return with_absolute_links(text)
+        return with_absolute_links(published("README.md", text))
 
     def _urls(self) -> dict[str, str]:
         repository = repository_url()
         if repository is None:
             return {}
+        release = current_release()
+        site = release.site if release else None
         return {
             "Source": repository,
-            "Documentation": _file_url("docs/index.md"),
-            "Changelog": _file_url("CHANGELOG.md"),
+            "Documentation": site or _file_url("docs/index.md"),
+            "Changelog": f"{site}CHANGELOG.html" if site else _file_url("CHANGELOG.md"),
             "Issues": f"{repository}/issues",
         }
 

@@ -39,6 +39,8 @@ jobs:
           python-version: "3.11"
       - name: Run make dist
         id: dist
+        env:
+          SITE_URL: ${{ vars.SITE_URL }} # only for a custom domain
         run: |
           make dist PYTHON="$(command -v python)"
           cat build/release/outputs.txt >>"$GITHUB_OUTPUT"

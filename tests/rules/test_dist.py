@@ -166,8 +166,12 @@ def test_make_dist_builds_a_release_candidate_in_a_shallow_clone(tmp_path, monke
         assert values is not None
         assert yaml.safe_load(values)["image"] == "ghcr.io/owner/kvorum:7.8.9-rc1"
     notes = (clone / "build/release/notes.md").read_text()
-    assert notes == "See [this](https://example.com/Owner/Kvorum/blob/v7.8.9-rc1/README.md).\n"
-    assert (clone / "build/site/index.html").exists()
+    changes, installation = notes.split("\n### Install\n")
+    assert changes == "See [this](https://example.com/Owner/Kvorum/blob/v7.8.9-rc1/README.md).\n"
+    assert "\npip install kvorum==7.8.9rc1\n" in installation
+    first_page = (clone / "build/site/index.html").read_text()
+    assert "kvorum[etcd]==7.8.9rc1" in first_page
+    assert 'href="https://example.com/Owner/Kvorum"' in first_page
 
     workflow = (ROOT / ".github/workflows/release.yml").read_text()
     outputs = (clone / "build/release/outputs.txt").read_text()
